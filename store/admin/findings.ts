@@ -263,7 +263,7 @@ export function slowNodes(statuses: readonly StatusReport[]): Finding[] {
       const message = `${node} was slow, and resumes leading partitions in ${duration(slow.probationLeftMs)}`
       return [note('slow', [node], slow.cause === undefined ? message : `${message} (cause: ${cause})`)]
     }
-    const next = `${advice}; other nodes lead its partitions meanwhile`
+    const next = `${advice}; other nodes lead its partitions meanwhile, where they can`
     if (cause !== 'cpu') return [{ ...note('slow', [node], `${node} is slow: ${symptom}`), next }]
     const message = `${node} is slow: its event loop delay is ${number(slow.delayMs)} ms, against ${number(slow.peersDelayMs)} ms on its peers`
     return [problem('slow', [node], message, next)]

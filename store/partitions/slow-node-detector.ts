@@ -22,7 +22,7 @@ import type { StoreId } from '../../membership/model/index.ts'
 import type { DelayMessage } from '../peers/delay-messages.ts'
 import type { SlowStores } from '../replication/state/replica-state.ts'
 import { BUSY_PER_SECOND, Comparison } from './fitness/comparison.ts'
-import { type DelayCause, DelayMeter, WINDOW_MS } from './fitness/delay-meter.ts'
+import { type DelayCause, DelayMeter, HISTORY_MS, WINDOW_MS } from './fitness/delay-meter.ts'
 import { Probation, PROBATION_MS_MAX } from './fitness/probation.ts'
 import { type Ending, Removals } from './fitness/removals.ts'
 import { Sampler, type SamplerComponents } from './fitness/sampler.ts'
@@ -54,6 +54,12 @@ export interface SlowNodeDetectorComponents extends Pick<SamplerComponents, 'dis
   readonly changed: () => void
 }
 
+/** A peer that should not lead. One that was removed too often is `unaware` until it announces its probation. */
+interface SlowPeer {
+  readonly state: SlowStatus['state'] | 'unaware'
+  readonly until: number
+}
+
 type Finding = Required<Omit<SlowStatus, 'state' | 'probationLeftMs'>>
 
 export class SlowNodeDetector implements SlowStores {
@@ -64,10 +70,10 @@ export class SlowNodeDetector implements SlowStores {
   readonly #probation = new Probation()
   readonly #removals = new Removals()
   #stores: ReadonlySet<StoreId> = new Set()
+  #acute: ReadonlySet<StoreId> = new Set()
   /** The incarnation of each store in the configuration. */
   #live: ReadonlyMap<StoreId, number> = new Map()
-  /** The peers that should not lead, and until when. A peer is `unaware` until it announces that itself. */
-  readonly #slowPeers = new Map<StoreId, { readonly until: number; readonly state: 'unaware' | 'announced' }>()
+  readonly #slowPeers = new Map<StoreId, SlowPeer>()
   /** Why and when this node was last found slow. Undefined in the normal state. */
   #own: { readonly finding: Finding; readonly at: number } | undefined
   #viewAt = -Infinity
@@ -89,6 +95,10 @@ export class SlowNodeDetector implements SlowStores {
 
   get stores(): ReadonlySet<StoreId> {
     return this.#stores
+  }
+
+  get acute(): ReadonlySet<StoreId> {
+    return this.#acute
   }
 
   get hasSlowDisk(): boolean {
@@ -126,7 +136,9 @@ export class SlowNodeDetector implements SlowStores {
       if (wasPresent) this.#removals.removed(now, store, endingOf(store))
     }
     for (const [store, incarnation] of live) {
-      const probationMs = before.get(store) === incarnation ? 0 : this.#removals.returned(now, store)
+      if (before.get(store) === incarnation || store === self) continue
+      this.#introduce(now, store)
+      const probationMs = this.#removals.returned(now, store)
       if (probationMs > 0) this.#slowPeers.set(store, { until: now + probationMs, state: 'unaware' })
     }
     this.#live = live
@@ -139,22 +151,20 @@ export class SlowNodeDetector implements SlowStores {
 
   receive(from: StoreId, message: DelayMessage): void {
     if (this.#stopped || !this.#live.has(from)) return
-    const { environment, send, changed } = this.#components
+    const { environment, changed } = this.#components
     const now = environment.clock.now()
     switch (message.kind) {
       case 'ask':
-        if (message.probationMs !== undefined) this.#onRemovedOften(now, message.probationMs)
-        else send(from, this.#comparison.report(now))
-        this.sampler.test(now, 'read', WINDOW_MS)
+        if (message.probationMs === undefined) this.#respond(now, from)
+        else if (message.store === undefined) this.#onRemovedOften(now, message.probationMs)
+        else if (!this.#slowPeers.has(message.store)) this.#addPeer(now, message.store, 'slow', message.probationMs)
         break
       case 'delay':
         this.#comparison.receive(from, message)
         break
-      case 'slow': {
-        const until = now + Math.min(message.forMs ?? VALID_MS, PROBATION_MS_MAX)
-        this.#slowPeers.set(from, { until, state: 'announced' })
+      case 'slow':
+        this.#addPeer(now, from, message.onProbation === true ? 'probation' : 'slow', message.forMs ?? VALID_MS)
         break
-      }
       case 'recovered':
         this.#slowPeers.delete(from)
         break
@@ -162,13 +172,30 @@ export class SlowNodeDetector implements SlowStores {
     if (this.#updateStores()) changed()
   }
 
-  /** The peers to compare with. Slow peers come last. */
+  #respond(now: number, to: StoreId): void {
+    const { sampler } = this
+    this.#components.send(to, this.#comparison.report(now, sampler.idleWriteMs(now)))
+    // The next response should not make an unused disk look fast.
+    sampler.test(now, 'read', WINDOW_MS)
+    sampler.checkDisk(now, HISTORY_MS)
+  }
+
+  #addPeer(now: number, store: StoreId, state: SlowPeer['state'], forMs: number): void {
+    if (store !== this.#components.self && this.#live.has(store))
+      this.#slowPeers.set(store, { state, until: now + Math.min(forMs, PROBATION_MS_MAX) })
+  }
+
+  /** Names the slow peers to a store that has joined. Their faults may keep them from learning of it. */
+  #introduce(now: number, joiner: StoreId): void {
+    for (const [store, { until }] of this.#slowPeers)
+      if (until > now) this.#components.send(joiner, { kind: 'ask', store, probationMs: Math.round(until - now) })
+  }
+
+  /** The peers to compare with. Slow ones could hide this node's fault, so they count only if few others are left. */
   #referencePeers(): StoreId[] {
-    const rank = (store: StoreId): number => Number(this.#slowPeers.has(store))
-    return this.#components
-      .peers()
-      .toSorted((a, b) => rank(a) - rank(b))
-      .slice(0, PEERS_MAX)
+    const peers = this.#components.peers()
+    const fit = peers.filter(store => !this.#slowPeers.has(store))
+    return (fit.length >= 2 ? fit : peers).slice(0, PEERS_MAX)
   }
 
   /** Returns the cause that must stay under test. */
@@ -218,7 +245,8 @@ export class SlowNodeDetector implements SlowStores {
 
   #announce(now: number): void {
     this.#announcedAt = now
-    if (this.#own !== undefined) this.#sendToAll({ kind: 'slow', forMs: this.#probation.leftMs(now) })
+    const { state: own, probationLeftMs: forMs = 0 } = this.status ?? {}
+    if (own !== undefined) this.#sendToAll({ kind: 'slow', forMs, ...(own === 'probation' && { onProbation: true }) })
     for (const [store, { until, state }] of this.#slowPeers)
       if (state === 'unaware' && until > now)
         this.#components.send(store, { kind: 'ask', probationMs: Math.round(until - now) })
@@ -230,11 +258,16 @@ export class SlowNodeDetector implements SlowStores {
     for (const store of this.#live.keys()) if (store !== self) send(store, message)
   }
 
-  /** Returns true if the set has changed. */
+  /** Returns true if either set has changed. */
   #updateStores(): boolean {
     const stores = [...this.#slowPeers.keys(), ...(this.#own === undefined ? [] : [this.#components.self])]
-    if (stores.length === this.#stores.size && stores.every(store => this.#stores.has(store))) return false
+    const acute = stores.filter(store => (this.#slowPeers.get(store) ?? this.status)?.state !== 'probation')
+    if (hasExactly(this.#stores, stores) && hasExactly(this.#acute, acute)) return false
+    this.#acute = new Set(acute)
     this.#stores = new Set(stores)
     return true
   }
 }
+
+const hasExactly = (set: ReadonlySet<StoreId>, stores: readonly StoreId[]): boolean =>
+  stores.length === set.size && stores.every(store => set.has(store))

@@ -5,12 +5,15 @@
  */
 import { wire } from '../../membership/base/index.ts'
 import { NUMBER_MAX } from '../log/entries.ts'
+import { storeId } from '../log/entry-validation.ts'
 
 export const DelayMessage = wire.union({
   /** Requests one `delay`. */
   ask: wire.object({
-    /** A hint that replaces the request: the receiver was removed too often, and should not lead for this long. */
-    probationMs: wire.optional(wire.natural(NUMBER_MAX))
+    /** A hint that replaces the request: `store` should not lead for this long. */
+    probationMs: wire.optional(wire.natural(NUMBER_MAX)),
+    /** By default the receiver, which has been removed too often. */
+    store: wire.optional(storeId)
   }),
   delay: wire.object({
     /** The sender's mean delay over the last few seconds. */
@@ -23,7 +26,9 @@ export const DelayMessage = wire.union({
   /** The sender is too slow to lead. */
   slow: wire.object({
     /** A hint: the rest of the sender's probation. */
-    forMs: wire.optional(wire.natural(NUMBER_MAX))
+    forMs: wire.optional(wire.natural(NUMBER_MAX)),
+    /** A hint: the sender has recovered, and only waits for the end of its probation. */
+    onProbation: wire.flag
   }),
   /** The sender can lead again. */
   recovered: wire.object({})

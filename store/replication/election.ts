@@ -9,7 +9,7 @@
  * A leader that has exited or vanished is replaced before membership removes it (see ../partitions/crash-detector.ts).
  *
  * A slow leader transfers its leadership (transfer/handover.ts). Its fault may prevent that, so the fit members take
- * over after a while, in the group's order, if they are a majority. That needs nothing from the slow store (rule S27).
+ * over after a while, in the group's order, if the others are a majority. That needs nothing from the slow store (rule S27).
  *
  * The store that started a generation's highest ballot has that ballot on disk, so it runs again by itself after a
  * restart. If it has left the configuration, all stores that know the ballot expect the same successor.
@@ -81,8 +81,13 @@ export class Election {
 
   /** True if the highest ballot belongs to a slow store that the group can do without. */
   get #hasSlowLeader(): boolean {
-    const { slow, highestBallot } = this.#state
-    return slow.stores.size > 0 && slow.stores.has(highestBallot.store) && this.#state.fitMajority.length > 0
+    return this.#state.slow.stores.size > 0 && this.#successors.length > 0
+  }
+
+  /** The members that may take over from a slow leader. */
+  get #successors(): readonly StoreId[] {
+    const { unfit, highestBallot } = this.#state
+    return unfit.has(highestBallot.store) ? this.#state.successorsOf(highestBallot.store) : []
   }
 
   /** True if this store would be expected to start leading, but is slow. It asks a fit member instead. */
@@ -93,7 +98,7 @@ export class Election {
   /** This store's position among the members that may take over from a slow leader, or -1. */
   get #reliefRank(): number {
     const state = this.#state
-    return this.#hasSlowLeader && state.hasBase && !state.isDamaged ? state.fitMajority.indexOf(state.self) : -1
+    return this.#hasSlowLeader && state.hasBase && !state.isDamaged ? this.#successors.indexOf(state.self) : -1
   }
 
   #relieveSlowLeader(now: number): void {
@@ -139,7 +144,7 @@ export class Election {
   inherit(now: number): void {
     const { view, promised: ballot, highestBallot, self, hasBase } = this.#state
     this.#relief = undefined
-    if (this.#hasSlowLeader) this.#nominate(now, this.#state.fitMajority[0]!)
+    if (this.#hasSlowLeader) this.#nominate(now, this.#successors[0]!)
     if (
       ballot.store !== self ||
       this.#declines ||
@@ -173,13 +178,13 @@ export class Election {
    * a view change. A candidate that lacks entries then defers to the store with the most advanced log.
    */
   onCrashes(now: number): void {
-    const { group, view, self, closing, crashed, slow } = this.#state
+    const { group, view, self, closing, crashed, unfit } = this.#state
     const leader = this.expected()
     if (leader === undefined || !crashed.has(leader)) return
     const running = group!.members.filter(
       member => view!.live.has(member) && !crashed.has(member) && !closing.stores.has(member)
     )
-    const next = running.find(member => !slow.stores.has(member)) ?? running[0]
+    const next = running.find(member => !unfit.has(member)) ?? running[0]
     if (next === self) this.lead(now, true)
   }
 
@@ -248,21 +253,26 @@ export class Election {
     return now - seen.stopAt < POLL_RETRIES.stopping * retryMs
   }
 
-  /** True if the owner of the highest known ballot is in the group and in the configuration. */
+  /**
+   * True if the owner of the highest known ballot is in the group and in the configuration. A slow store also trusts a
+   * ballot from a later configuration: with a hung disk it never enters that one, and would depose every joiner.
+   */
   get #hasLeader(): boolean {
-    const { group, view, highestBallot } = this.#state
-    return group?.members.includes(highestBallot.store) === true && view!.live.has(highestBallot.store)
+    const { group, view, highestBallot, slow, self } = this.#state
+    if (group?.members.includes(highestBallot.store) !== true) return false
+    return view!.live.has(highestBallot.store) || (highestBallot.epoch > view!.epoch && slow.stores.has(self))
   }
 
   tick(now: number): void {
-    const { options, hasBase, slowdown } = this.#state
+    const { options, hasBase, slowdown, unfit, self } = this.#state
     if (this.#host.isLeading) return
     this.lead(now)
     this.#relieveSlowLeader(now)
     if (this.#host.isLeading) return
     if (now >= this.#waitingSince + this.#waitMs * slowdown.factor) this.sendRequest(now)
-    if (this.#unansweredSince !== undefined && now - this.#unansweredSince >= options.takeoverMs && hasBase)
-      this.lead(now, true)
+    if (this.#unansweredSince === undefined || now - this.#unansweredSince < options.takeoverMs || !hasBase) return
+    // A slow store's own fault is the likelier reason for the silence, so it leaves the takeover to the others.
+    if (!unfit.has(self) || this.#state.successorsOf(this.expected() ?? self).length === 0) this.lead(now, true)
   }
 
   /**
@@ -318,6 +328,7 @@ export class Election {
       return
     }
     this.#scheduleNext(now)
+    if (!this.#state.view!.live.has(to)) return
     if (compareBallots(this.#requestedBallot, highestBallot) !== 0 || this.#unansweredSince === undefined)
       this.#unansweredSince = now
     this.#requestedBallot = highestBallot

@@ -38,7 +38,7 @@ export class FollowerReads {
       data.commit < request.after
     )
       return false
-    if (this.#state.slow.hasSlowDisk === true && this.#state.fitMajority.length > 0) return false
+    if (this.#state.slow.hasSlowDisk === true && this.#state.successorsOf(this.#state.self).length > 0) return false
     const lookup = new KeyLookup(request, data)
     const token = lookup.fetch(this.#out)
     if (token === undefined) this.#out.respond(request.ticket, lookup.response())

@@ -9,7 +9,7 @@
  */
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { DelayMessage } from '../../peers/delay-messages.ts'
-import { type DelayCause, type DelayMeter, median, type Stalls, type SteadyDelay } from './delay-meter.ts'
+import { type DelayCause, type DelayMeter, HISTORY_MS, median, type Stalls, type SteadyDelay } from './delay-meter.ts'
 
 /** The least repeated stalls and the least ratio to the peers at which a node becomes slow, and at which it stays so. */
 const LIMITS = Object.freeze({ fit: { repeatedMs: 1500, ratio: 4 }, unfit: { repeatedMs: 500, ratio: 2 } })
@@ -18,6 +18,8 @@ const LIMITS = Object.freeze({ fit: { repeatedMs: 1500, ratio: 4 }, unfit: { rep
  * of it would make a peer look sick that has stalled just once more.
  */
 const WORST_REPORTED_MS = 2000
+/** A disk that is less than four times as slow as these is already late, or stalled, under load (sampler.ts). */
+const IDLE_WRITE_MS = Object.freeze({ late: 25, stalled: 125 })
 /** Stalls count as over after this long. */
 const RECENT_MS = 5000
 /**
@@ -66,12 +68,17 @@ export class Comparison {
     this.#components = components
   }
 
-  /** The response to a peer's request. */
-  report(now: number): DelayReport {
+  /**
+   * The response to a peer's request.
+   * @param idleWriteMs see `Sampler.idleWriteMs`. An idle node reports the delay that it would have with work to do.
+   */
+  report(now: number, idleWriteMs: number): DelayReport {
     const { meter } = this.#components
     const { repeatedMs, loadMs, worstMs } = meter.stalls(now)
-    const stalledMs = repeatedMs + loadMs + Math.min(worstMs, WORST_REPORTED_MS)
-    return { kind: 'delay', delayMs: meter.delayMs, perSecond: meter.perSecond, stalledMs }
+    const stalledMs =
+      idleWriteMs >= IDLE_WRITE_MS.stalled ? HISTORY_MS : repeatedMs + loadMs + Math.min(worstMs, WORST_REPORTED_MS)
+    const delayMs = Math.max(meter.delayMs, idleWriteMs >= IDLE_WRITE_MS.late ? Math.round(idleWriteMs) : 0)
+    return { kind: 'delay', delayMs, perSecond: meter.perSecond, stalledMs }
   }
 
   receive(from: StoreId, report: DelayReport): void {

@@ -19,7 +19,7 @@ const LATE_MS = 10
 const LATE_WINDOWS = 3
 /** Samples are capped at this value. */
 const DELAY_MS_MAX = 250
-const HISTORY_MS = 60_000
+export const HISTORY_MS = 60_000
 /** The resolution of the history. */
 const SLOT_MS = 100
 /** Everything within this time counts as one stall. */

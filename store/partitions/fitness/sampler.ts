@@ -36,6 +36,8 @@ export interface SampledDisk {
   /** When the write in flight began, and the oldest read. Infinity if there is none. */
   writingSince(): number
   readingSince(): number
+  /** Identifies the oldest read of a few keys that has left its queue. */
+  oldestKeyRead(): object | undefined
   /** Reads one key, ahead of any queued reads. */
   testRead(done: () => void): void
   /** Writes a record without effect. */
@@ -57,16 +59,31 @@ export interface SamplerComponents {
   readonly sampled: (now: number) => DelayCause | undefined
 }
 
+/** Counts how long one operation has been in flight, in sampling intervals, so that pauses do not add to it. */
+class Pending {
+  #operation: unknown
+  #forMs = 0
+
+  /** @param operation identifies the operation in flight; undefined or Infinity if there is none */
+  observe(operation: unknown, waitMs = 0): number {
+    const continues = operation === this.#operation && operation !== undefined && operation !== Infinity
+    this.#operation = operation
+    return (this.#forMs = continues ? this.#forMs + waitMs : 0)
+  }
+}
+
 export class Sampler {
   readonly #components: SamplerComponents
   /** Until when samples are frequent, and until when each test runs. */
   readonly #until = { frequent: -Infinity, read: -Infinity, write: -Infinity, network: -Infinity }
   #samples = 0
-  #sampledAt = 0
+  readonly #pending = { write: new Pending(), testRead: new Pending(), keyRead: new Pending() }
   #dueAt = -Infinity
   /** When the latest pause ended. The disk's results could not arrive before then. */
   #awakeSince = -Infinity
+  /** When the latest write ended, and how long it took. */
   #writtenAt = -Infinity
+  #writeMs = 0
   #testReadSince = Infinity
   /** The longest disk operation that has ended since the last sample. */
   #diskMs = 0
@@ -77,16 +94,27 @@ export class Sampler {
   }
 
   get hungDisk(): HungDisk | undefined {
-    const waitMs = (since: number): number => Math.round(this.#sampledAt - Math.max(since, this.#awakeSince))
-    const waits: HungDisk[] = [
-      { operation: 'write', forMs: waitMs(this.#components.disk.writingSince()) },
-      { operation: 'read', forMs: waitMs(this.#testReadSince) }
-    ]
-    return waits.find(({ forMs }) => forMs >= HUNG_MS)
+    const waits = this.#observePending(0)
+    const operation = waits.write >= HUNG_MS ? 'write' : 'read'
+    return waits[operation] < HUNG_MS ? undefined : { operation, forMs: Math.round(waits[operation]) }
+  }
+
+  #observePending(waitMs: number): Record<HungDisk['operation'], number> {
+    const { disk } = this.#components
+    const { write, testRead, keyRead } = this.#pending
+    return {
+      write: write.observe(disk.writingSince(), waitMs),
+      read: Math.max(testRead.observe(this.#testReadSince, waitMs), keyRead.observe(disk.oldestKeyRead(), waitMs))
+    }
+  }
+
+  /** How long the latest write took if the disk is idle, and otherwise 0. An idle disk may be slow without a sign. */
+  idleWriteMs(now: number): number {
+    return now - this.#writtenAt < WINDOW_MS ? 0 : this.#writeMs
   }
 
   start(): void {
-    this.#schedule((this.#sampledAt = this.#components.clock.now()))
+    this.#schedule(this.#components.clock.now())
   }
 
   stop(): void {
@@ -107,6 +135,7 @@ export class Sampler {
   /** Called when a write to the log has finished. */
   written(now: number, tookMs: number): void {
     this.#writtenAt = now
+    this.#writeMs = Math.min(tookMs, now - this.#awakeSince)
     this.#diskWaited(now, now - tookMs)
   }
 
@@ -115,9 +144,9 @@ export class Sampler {
     this.#watch(now, forMs)
   }
 
-  /** Writes unless the disk has just done so. An idle node would not notice that its disk hangs. */
-  checkDisk(now: number): void {
-    if (now - this.#writtenAt >= HUNG_MS) this.#testWrite()
+  /** Writes unless the disk has done so within `idleMs`. An idle node would not notice that its disk hangs. */
+  checkDisk(now: number, idleMs = HUNG_MS): void {
+    if (now - this.#writtenAt >= idleMs) this.#testWrite()
   }
 
   /** Called when a member has been removed, which explains the probes that it has missed. */
@@ -144,9 +173,10 @@ export class Sampler {
     const loopMs = now - this.#dueAt
     this.ticked(now, loopMs)
     this.#diskWaited(now, Math.min(disk.writingSince(), this.#testReadSince))
+    // The cache may serve the test read, although the reads of clients stall.
+    this.#waited({ cause: 'disk', from: now - this.#observePending(waitMs).read, to: now })
     meter.add({ at: now, loopMs, diskMs: this.#diskMs, answered: answered() })
     this.#diskMs = 0
-    this.#sampledAt = now
     if (now < this.#until.read) this.#testRead(now)
     if (now < this.#until.write) this.#testWrite()
     // Probes would add to the load of a saturated process, and measure only that.

@@ -214,8 +214,10 @@ export interface StoredReplica {
  * ../../partitions/slow-node-detector.ts.
  */
 export interface SlowStores {
-  /** The set is replaced on every change. */
+  /** The set is replaced on every change, also of `acute`. */
   readonly stores: ReadonlySet<StoreId>
+  /** The stores that are still slow, and not merely on probation. @default all */
+  readonly acute?: ReadonlySet<StoreId>
   /** True if this store is in the set because of its disk. @default false */
   readonly hasSlowDisk?: boolean
 }
@@ -427,15 +429,26 @@ export class ReplicaState implements ReplicaContext {
 
   /** The target of a leadership transfer: like `firstInOrder`, but skipping slow stores if possible. */
   get preferredLeader(): StoreId | undefined {
-    return this.#firstExcept(this.slow.stores) ?? this.firstInOrder
+    return this.#firstExcept(this.unfit) ?? this.firstInOrder
   }
 
-  /** The members that are fit to lead, in the group's order, if they are a majority. Otherwise none. */
-  get fitMajority(): readonly StoreId[] {
-    const { members = [] } = this.#group ?? {}
-    const unfit = [this.slow.stores, this.closing.stores, this.#crashed]
-    const fit = members.filter(member => this.#view?.live.has(member) && !unfit.some(stores => stores.has(member)))
-    return fit.length >= majorityOf(members.length) ? fit : []
+  /** The stores that should not lead. If that would be all members, those on probation may. */
+  get unfit(): ReadonlySet<StoreId> {
+    const { stores, acute = stores } = this.slow
+    return stores.size === 0 || this.#view === undefined || this.#firstExcept(stores) !== undefined ? stores : acute
+  }
+
+  /** The fit members in the group's order, if a majority can elect one without `leader`. Otherwise none. */
+  successorsOf(leader: StoreId): readonly StoreId[] {
+    const { group, view, closing, crashed, unfit } = this
+    if (group === undefined || view === undefined) return []
+    const running = group.members.filter(
+      member => member !== leader && !closing.stores.has(member) && !crashed.has(member)
+    )
+    const live = running.filter(member => view.live.has(member))
+    // A view that is older than the group may lack members that have joined.
+    const voters = view.epoch < group.epoch ? running : live
+    return voters.length >= majorityOf(group.members.length) ? live.filter(member => !unfit.has(member)) : []
   }
 
   #firstExcept(avoided: ReadonlySet<StoreId>): StoreId | undefined {
@@ -461,6 +474,10 @@ export class ReplicaState implements ReplicaContext {
   /** Like `missingMajority`, but also counts crashed members as missing. */
   crashedMajority(): StoreId[] | undefined {
     return this.#missing(this.#crashed)
+  }
+
+  hasMajorityWithout(stores: ReadonlySet<StoreId>): boolean {
+    return this.#missing(stores) === undefined
   }
 
   #missing(crashed: ReadonlySet<StoreId>): StoreId[] | undefined {

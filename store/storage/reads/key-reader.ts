@@ -54,11 +54,18 @@ export class KeyReader {
   readonly #index: Pick<StoreIndex, 'buffered'>
   readonly #segments: SegmentReader
   readonly #requests = new Semaphore(REQUESTS_AT_ONCE_MAX)
+  /** The short requests that have left the queue, oldest first. */
+  readonly #running = new Set<object>()
 
   constructor(database: Database, index: Pick<StoreIndex, 'buffered'>, segments: SegmentReader) {
     this.#database = database
     this.#index = index
     this.#segments = segments
+  }
+
+  /** Identifies the oldest short request that is waiting for the disk, and not merely for its turn. */
+  get oldest(): object | undefined {
+    return this.#running.values().next().value
   }
 
   /** True if the database and the segments can be read synchronously. */
@@ -90,7 +97,14 @@ export class KeyReader {
    * @throws {Error} if `stop` has been called
    */
   read(lists: readonly KeyReadRequest[]): Promise<StoredValues[]> {
-    return this.#requests.use(() => this.#segments.protect(() => this.#read(lists)))
+    return this.#requests.use(async () => {
+      if (lists.every(({ keys }) => keys.length <= KEYS_PER_REQUEST_MAX)) this.#running.add(lists)
+      try {
+        return await this.#segments.protect(() => this.#read(lists))
+      } finally {
+        this.#running.delete(lists)
+      }
+    })
   }
 
   async #read(given: readonly KeyReadRequest[]): Promise<StoredValues[]> {

@@ -97,6 +97,11 @@ export class StoreReader {
     return this.#keys.read(wanted)
   }
 
+  /** See `KeyReader.oldest`. */
+  get oldestKeyRead(): object | undefined {
+    return this.#keys.oldest
+  }
+
   /** Looks up a key that does not exist, ahead of any queued reads, to show how fast the database responds. */
   async test(): Promise<void> {
     await this.#database.getMany<Uint8Array, Uint8Array>([batchKey(0)], BINARY)

@@ -47,6 +47,8 @@ export interface LivenessResult {
 const SHAPES = [{ size: 3 }, { size: 5, zones: 4 }, { size: 12, zones: 4 }, { size: 3 }, { size: 5, replicas: 5 }]
 
 const SETTLE_MS = 45_000
+/** A node that starts with its fault may join late. Only then can the cluster begin to notice the fault. */
+const LATE_SETTLE_MS = 30_000
 const SLOW_SHARE_MAX = 0.01
 const JOIN_MS_MAX = 45_000
 /**
@@ -88,6 +90,8 @@ class LivenessScenario {
   readonly #core: Core
   readonly #pace: typeof FULL
   #sickness: readonly string[] = []
+  /** When the sick nodes that were down have first joined. */
+  readonly #lateJoinsMs: number[] = []
   #pauseMs: number
   #isStopped = false
 
@@ -211,7 +215,14 @@ class LivenessScenario {
     for (const { fault } of plan) this.#faults.victims.count(`lasting ${fault}`)
     // The manual says that a client must reach every node to take a snapshot.
     if (plan.some(({ fault }) => fault === 'cut-from-clients')) probes.skipped.add('snapshot')
+    const down = sick.filter(index => !simulation.host(this.#cluster.addressOf(index)).running)
     this.#sickness = inflict(this.#cluster, plan)
+    const late = new Set(down.flatMap(index => nodes.get(index) ?? []))
+    nodes.get(core[0]!)!.on('view-change', ({ joined }) => {
+      for (const node of late)
+        if (joined.some(({ address }) => address === node.address) && late.delete(node))
+          this.#lateJoinsMs.push(simulation.nowMs)
+    })
   }
 
   async #checkProgress(
@@ -223,7 +234,9 @@ class LivenessScenario {
     report.observe()
     await simulation.runFor(this.#options.settleMs ?? SETTLE_MS)
     const settledMs = simulation.nowMs
-    const judged = (): Probe[] => probes.records.filter(({ startMs }) => startMs >= settledMs)
+    const meetsLateJoin = ({ startMs, tookMs = Infinity }: Probe): boolean =>
+      this.#lateJoinsMs.some(joinMs => startMs + tookMs >= joinMs && startMs < joinMs + LATE_SETTLE_MS)
+    const judged = (): Probe[] => probes.records.filter(probe => probe.startMs >= settledMs && !meetsLateJoin(probe))
     this.#pauseMs = this.#pace.judgedPauseMs
     probes.killOwner()
     await simulation.runFor(this.#pace.beforeJoinMs)

@@ -59,6 +59,7 @@ class Stores {
           disk: {
             writingSince: () => Infinity,
             readingSince: () => Infinity,
+            oldestKeyRead: () => undefined,
             testRead: done => done(),
             testWrite() {}
           },
