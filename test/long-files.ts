@@ -11,6 +11,7 @@ export const LONG_FILES = [
   'test/sim/membership/{random-histories,restart,scarce-cpu,tree,update}',
   'test/sim/service/{handover,member-service,ownership,service}',
   'test/sim/store/{batches,blackout,blocks,close-warning,deletions,deposed,determinism,disks,drain,few-partitions}',
+  'test/sim/store/{failover,fitness}',
   'test/sim/store/{file-snapshots,force,gap,grace,growth,health,join-cost,large-values,leave-check,leave-on-stop}',
   'test/sim/store/{links,list-append,liveness,locks,lost-quorum,move-pace,move-progress,nearby,operators,overload}',
   'test/sim/store/{planned-changes,power,queue-races,queues,relay,replica-count,restart,restart-moves,restore,scans}',

@@ -132,7 +132,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.instance }} is much slower than its peers.'
-          description: Check its CPU limit, and what else runs on its machine.
+          description: coterie status and coterie_slow_cause name the cause.
       - alert: CoterieConnectionsNearLimit
         expr: coterie_connections_open / coterie_connections_limit > 0.7
         for: 5m

@@ -32,7 +32,7 @@ const NEW_HINTS: string[] = [
   'envelope d? kind ask probationMs?: integer 0..70368744177663',
   'envelope d? kind delay stalledMs?: integer 0..70368744177663',
   'envelope d? kind slow forMs?: integer 0..70368744177663',
-  'envelope d? kind ask store?: text 1..64',
+  'envelope d? kind ask store?: text 0..128',
   'envelope d? kind slow onProbation?: true',
   'replica kind chunk writers?: bytes 0..',
   'request kind view slow?: list 0..1024 of text 0..4096',

@@ -4,6 +4,7 @@ import { BACKUP_MUTANTS } from './backup.ts'
 import { BLOCK_MUTANTS } from './blocks.ts'
 import { CLIENT_MUTANTS } from './client.ts'
 import { DISTANCE_MUTANTS } from './distance.ts'
+import { FITNESS_MUTANTS } from './fitness.ts'
 import { JOIN_MUTANTS } from './join.ts'
 import { LINK_MUTANTS } from './links.ts'
 import { MEMBERSHIP_MUTANTS } from './membership.ts'
@@ -35,6 +36,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...BLOCK_MUTANTS,
   ...CLIENT_MUTANTS,
   ...DISTANCE_MUTANTS,
+  ...FITNESS_MUTANTS,
   ...JOIN_MUTANTS,
   ...LINK_MUTANTS,
   ...MEMBERSHIP_MUTANTS,

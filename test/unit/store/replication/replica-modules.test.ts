@@ -94,6 +94,18 @@ describe('an election', () => {
     expect(host.asked).toEqual(['lead with 1/1'])
   })
 
+  test('stretches its wait only while the process is overloaded', () => {
+    const { host, election } = create('C', 'BC')
+    const slowdown = { factor: 8 }
+    Object.assign(host.state, { slowdown })
+    election.viewChanged(0)
+    election.tick(3 * OPTIONS.retryMs)
+    expect(host.sent()).toEqual([])
+    slowdown.factor = 1
+    election.tick(3 * OPTIONS.retryMs)
+    expect(host.sent()).toMatchObject([{ to: 'B', message: { kind: 'transferLeader' } }])
+  })
+
   test('does not start without a majority', () => {
     const { host, election } = create('A', 'A')
     election.lead(0, true)

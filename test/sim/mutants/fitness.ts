@@ -1,0 +1,88 @@
+/** Mutants of progress under lasting faults: who is fit to lead, early failover, and detours. */
+import { type Mutant, mutantsOf } from './mutant.ts'
+
+const mutant = mutantsOf('lasting faults')
+const at =
+  (rule: string, test: string) =>
+  (file: string): Pick<Mutant, 'rule' | 'file' | 'test'> => ({ rule, test, file: `${file}.ts` })
+const liveness = at('S26', 'test/sim/store/liveness.test.ts')
+const fitness = at('S27', 'test/sim/store/fitness.test.ts')
+const failover = at('S28', 'test/sim/store/failover.test.ts')
+
+export const FITNESS_MUTANTS: readonly Mutant[] = [
+  mutant(
+    'repeated stalls are ignored',
+    liveness('store/partitions/fitness/comparison'),
+    'isStalled ? stalls : undefined',
+    'undefined'
+  ),
+  mutant(
+    'links are never tested',
+    liveness('store/partitions/slow-node-detector'),
+    'probesMissed() > this.#probesMissed',
+    'false'
+  ),
+  mutant('reads are never tested', liveness('store/partitions/fitness/sampler'), 'now < this.#until.read', 'false'),
+  mutant(
+    'a detour ends without a response',
+    at('S26', 'test/unit/store/node/detours.test.ts')('store/node/detours'),
+    'delayMs < PROBE_MS',
+    'delayMs >= 0'
+  ),
+  mutant(
+    'a hung observer blocks joins',
+    { ...fitness('membership/member/member'), rule: 'M6' },
+    'this.#monitor.stuck()',
+    '[]'
+  ),
+  mutant(
+    'the stalls of peers are ignored',
+    fitness('store/partitions/fitness/comparison'),
+    ' && stalls.repeatedMs >= ratio * peersStalledMs',
+    ''
+  ),
+  mutant(
+    'one stall makes a node slow',
+    fitness('store/partitions/fitness/delay-meter'),
+    '(slots.length - worst)',
+    'slots.length'
+  ),
+  mutant('distance counts as delay', fitness('store/peers/contacts'), ' - 2 * contact.roundTripMs', ''),
+  mutant(
+    'removals do not add up',
+    fitness('store/partitions/fitness/removals'),
+    'strikes + STRIKES[ending]',
+    'Math.max(strikes, STRIKES[ending])'
+  ),
+  mutant(
+    'nobody relieves a slow leader',
+    fitness('store/replication/election'),
+    'if (rank < 0) return',
+    'if (rank < Infinity) return'
+  ),
+  mutant(
+    'a leader hands over although an election needs its disk',
+    fitness('store/replication/transfer/handover'),
+    'this.#state.slow.hasSlowDisk === true',
+    'false'
+  ),
+  mutant(
+    'a hung node deposes joiners',
+    fitness('store/replication/election'),
+    'highestBallot.epoch > view!.epoch',
+    'false'
+  ),
+  mutant('clients try slow nodes first', fitness('store/client/routing/router'), 'this.#slowStores = slow', ''),
+  mutant(
+    'a vanished leader waits for the view change',
+    failover('store/partitions/host'),
+    "this.#failover !== 'timed'",
+    'false'
+  ),
+  mutant(
+    'a node that hears nobody deposes leaders',
+    failover('store/peers/contacts'),
+    'isSilent && hasWitness',
+    'isSilent'
+  )
+]

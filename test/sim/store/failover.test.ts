@@ -1,0 +1,58 @@
+/** When a silent leader is replaced before the view change (rule S28), and when it is not. All times are virtual. */
+import { describe, expect, test } from 'vitest'
+import { seedsToRun } from '../../effort.ts'
+import { ObservedCluster } from './observed-cluster.ts'
+
+const put = (run: ObservedCluster): Promise<number> => run.slowestMs(key => run.client.put(key, 'v'))
+
+const transact = (run: ObservedCluster): Promise<number> =>
+  run.slowestMs(key => run.client.batch([key, `other ${key}`].map(one => ({ type: 'put', key: one, value: 'v' }))))
+
+describe.each(seedsToRun(2))('seed %i', seed => {
+  test.each([
+    ['puts', 2000, put],
+    ['transactions', 3000, transact]
+  ])('when a machine vanishes, %s wait less than %i ms', async (_name, limitMs, operation) => {
+    const run = await ObservedCluster.start({ seed, size: seed % 2 === 0 ? 5 : 3 }, 0)
+    run.cluster.crash(0, true)
+    expect(await operation(run)).toBeLessThan(limitMs)
+  })
+
+  test('two leaders that cannot reach each other wait only once, and stay in office', async () => {
+    const run = await ObservedCluster.start({ seed }, 0)
+    run.cluster.simulation.network.faults.partition([run.node(0).address], [run.node(1).address])
+    await transact(run)
+    expect(run.elections.size).toBe(0)
+    for (let round = 0; round < 4; round++) {
+      await run.runFor(7000)
+      expect(await transact(run)).toBeLessThan(1000)
+    }
+  })
+})
+
+test('a leader that only a client cannot reach stays in office', async () => {
+  const run = await ObservedCluster.start()
+  run.cluster.simulation.network.faults.partition([run.node(0).address], run.cluster.clientHosts)
+  await run.runFor(15_000)
+  expect([run.elections.size, run.errors]).toEqual([0, []])
+})
+
+test('nobody is deposed if no node can reach another', async () => {
+  const run = await ObservedCluster.start({}, 0)
+  const { network, clock } = run.cluster.simulation
+  network.faults.partition(...[0, 1, 2].map(index => [run.node(index).address]))
+  clock.setTimer(3000, () => network.faults.heal())
+  await put(run)
+  expect(run.elections.size).toBe(0)
+})
+
+test.each([
+  ['it is short', 1200, {}],
+  ['takeoverMs allows it', 2500, { replication: { takeoverMs: 10_000 } }],
+  ['no majority is left without the node', 2500, { replicas: 2 }]
+])('a pause causes no election if %s', async (_name, ms, options) => {
+  const run = await ObservedCluster.start(options, 0)
+  run.pause(0, ms)
+  await put(run)
+  expect(run.elections.size).toBe(0)
+})
