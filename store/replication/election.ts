@@ -369,7 +369,8 @@ export class Election {
       return
     }
     this.#host.observeBallot(now, seen)
-    this.lead(now, true)
+    // With this store's own ballot, the message is only a poll.
+    if (!this.#declines) this.lead(now, true)
   }
 
   /** Handles a store's announcement that it leads with `ballot`. */

@@ -194,6 +194,8 @@ export interface Peers {
   admit(now: number, to: StoreId, backlog: Backlog): boolean
   /** When the store last acknowledged a message of any transfer, or -Infinity. */
   transferAckAt(store: StoreId): number
+  /** When a part of a large message or of a backlog last moved to or from the store, or -Infinity. */
+  movedAt(store: StoreId): number
   /** For how long one of the open prepares of an attempt has made no progress. */
   prepareIdleMs(attempt: string): number
   /** Counts payload that the same process has been sent before. */
@@ -248,6 +250,7 @@ const UNSHARED: Peers = Object.freeze({
   admit: () => true,
   prepareIdleMs: () => 0,
   transferAckAt: () => -Infinity,
+  movedAt: () => -Infinity,
   resent() {}
 })
 const NONE_SLOW: SlowStores = Object.freeze({ stores: NO_STORES })

@@ -44,6 +44,8 @@ const DELTA_CHUNKS_MAX = 16
  * overloaded.
  */
 const SILENT_MS = 3000
+/** The same while data still moves on the link. On a thin one, even a small request waits seconds in the socket. */
+const QUEUED_MS = 10_000
 
 /**
  * How often a deferred transfer asks again, in case the receiver's notice was lost or the receiver hangs. It is also
@@ -234,7 +236,8 @@ export class TransferSender implements ScheduledTransfer {
     if (this.#silentSince === undefined) return false
     const { peers, slowdown } = this.#state
     // With a transport that lets nothing overtake, the request waits behind the chunks of other transfers.
-    return now - Math.max(this.#silentSince, peers.transferAckAt(this.target)) >= SILENT_MS * slowdown.factor
+    const silentMs = (now - Math.max(this.#silentSince, peers.transferAckAt(this.target))) / slowdown.factor
+    return silentMs >= QUEUED_MS || (silentMs >= SILENT_MS && now - peers.movedAt(this.target) >= SILENT_MS)
   }
 
   /** The index up to which the receiver durably has a complete replica, or -1. */

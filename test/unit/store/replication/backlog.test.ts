@@ -19,6 +19,7 @@ function leader() {
     admit: (now, to, backlog) => windows.admit(now, 0, to, backlog),
     prepareIdleMs: () => 0,
     transferAckAt: () => -Infinity,
+    movedAt: () => -Infinity,
     resent: bytes => resent.push(bytes)
   }
   Object.assign(host.state, { peers })
