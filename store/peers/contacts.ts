@@ -41,6 +41,8 @@ interface Probe {
 interface Contact {
   readonly incarnation: number
   heardAt: number
+  /** When a check last found the store silent. */
+  silentAt?: number
   /** The shortest round trip of a probe. */
   roundTripMs: number | undefined
   /** Oldest first. Invariant: length <= PROBES_MAX. */
@@ -127,8 +129,13 @@ export class Contacts {
     if (!isChecking) this.#runCheck(store, contact, since)
   }
 
+  /** When a check last found the store's current process silent, or -Infinity. */
+  silentAt(store: StoreId): number {
+    return this.#contacts.get(store)?.silentAt ?? -Infinity
+  }
+
   #runCheck(store: StoreId, contact: Contact, since: number): void {
-    const { slowdown } = this.#components
+    const { clock, slowdown } = this.#components
     const others = [...this.#contacts].filter(([other]) => other !== store)
     let hasWitness = false
     for (const [witness] of others.sort(([, a], [, b]) => b.heardAt - a.heardAt).slice(0, WITNESSES))
@@ -143,7 +150,9 @@ export class Contacts {
       const callbacks = [...contact.onSilent]
       contact.onSilent.clear()
       // The store may share a saturated machine with this node.
-      if (isSilent && hasWitness && !slowdown.isSaturated) for (const callback of callbacks) callback(store)
+      if (!(isSilent && hasWitness) || slowdown.isSaturated) return
+      contact.silentAt = clock.now()
+      for (const callback of callbacks) callback(store)
     }
     step(0)
   }

@@ -20,8 +20,9 @@ export const DelayMessage = wire.union({
     delayMs: wire.natural(NUMBER_MAX),
     /** The number of client requests that the sender served per second. */
     perSecond: wire.natural(NUMBER_MAX),
-    /** A hint: for how long the sender was stalled in the last minute. */
-    stalledMs: wire.optional(wire.natural(NUMBER_MAX))
+    /** Hints: for how long the sender was stalled in the last minute, and in the last 15 s. */
+    stalledMs: wire.optional(wire.natural(NUMBER_MAX)),
+    recentStalledMs: wire.optional(wire.natural(NUMBER_MAX))
   }),
   /** The sender is too slow to lead. */
   slow: wire.object({

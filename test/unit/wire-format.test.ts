@@ -34,6 +34,7 @@ const NEW_HINTS: string[] = [
   'envelope d? kind slow forMs?: integer 0..70368744177663',
   'envelope d? kind ask store?: text 0..128',
   'envelope d? kind slow onProbation?: true',
+  'envelope d? kind delay recentStalledMs?: integer 0..70368744177663',
   'replica kind chunk writers?: bytes 0..',
   'request kind view slow?: list 0..1024 of text 0..4096',
   'response kind view view slow?: list 0..1048576 of text 0..4096'

@@ -20,6 +20,8 @@ const LIMITS = Object.freeze({ fit: { repeatedMs: 1500, ratio: 4 }, unfit: { rep
 const WORST_REPORTED_MS = 2000
 /** A disk that is less than four times as slow as these is already late, or stalled, under load (sampler.ts). */
 const IDLE_WRITE_MS = Object.freeze({ late: 25, stalled: 125 })
+/** Stalls are also compared within this shorter period, so that the peers' earlier load does not hide a new fault. */
+const SHORT_HISTORY_MS = 15_000
 /** Stalls count as over after this long. */
 const RECENT_MS = 5000
 /**
@@ -29,6 +31,7 @@ const RECENT_MS = 5000
 export const BUSY_PER_SECOND = 1000
 /** The pause between two comparisons and the most peers asked: normally, and after the peers were about as slow. */
 const PACES = Object.freeze({ usual: { pauseMs: 2000, peers: Infinity }, equal: { pauseMs: 10_000, peers: 2 } })
+const EQUAL_RATIO = 1.25
 const RESEND_MS = 1000
 /** Releases before 0.6 measure for 3 s before they respond. */
 const RESPONSE_MS_MAX = 4000
@@ -58,6 +61,8 @@ interface Round {
   readonly reports: DelayReport[]
 }
 
+const weightOf = ({ repeatedMs, worstMs }: Stalls): number => repeatedMs + Math.min(worstMs, WORST_REPORTED_MS)
+
 export class Comparison {
   readonly #components: ComparisonComponents
   #round: Round | undefined
@@ -74,11 +79,18 @@ export class Comparison {
    */
   report(now: number, idleWriteMs: number): DelayReport {
     const { meter } = this.#components
-    const { repeatedMs, loadMs, worstMs } = meter.stalls(now)
-    const stalledMs =
-      idleWriteMs >= IDLE_WRITE_MS.stalled ? HISTORY_MS : repeatedMs + loadMs + Math.min(worstMs, WORST_REPORTED_MS)
+    const within = (ms: number): number => {
+      const stalls = meter.stalls(now, ms)
+      return idleWriteMs >= IDLE_WRITE_MS.stalled ? ms : weightOf(stalls) + stalls.loadMs
+    }
     const delayMs = Math.max(meter.delayMs, idleWriteMs >= IDLE_WRITE_MS.late ? Math.round(idleWriteMs) : 0)
-    return { kind: 'delay', delayMs, perSecond: meter.perSecond, stalledMs }
+    return {
+      kind: 'delay',
+      delayMs,
+      perSecond: meter.perSecond,
+      stalledMs: within(HISTORY_MS),
+      recentStalledMs: within(SHORT_HISTORY_MS)
+    }
   }
 
   receive(from: StoreId, report: DelayReport): void {
@@ -98,12 +110,19 @@ export class Comparison {
     const reports = this.#collect(now, this.#round)
     if (reports.length === 0) return undefined
     const peersDelayMs = median(reports.map(({ delayMs }) => delayMs))
-    const peersStalledMs = median(reports.map(({ stalledMs = Infinity }) => stalledMs))
+    const ratioOf = (own: Stalls, field: 'stalledMs' | 'recentStalledMs'): number =>
+      keepsStalling && own.repeatedMs >= repeatedMs
+        ? weightOf(own) / median(reports.map(report => report[field] ?? Infinity))
+        : 0
+    const stallRatio = Math.max(
+      ratioOf(stalls, 'stalledMs'),
+      ratioOf(meter.stalls(now, SHORT_HISTORY_MS), 'recentStalledMs')
+    )
     const isDelayed = steady !== undefined && steady.delayMs >= ratio * peersDelayMs && !this.#isBusy(reports)
-    const isStalled = keepsStalling && stalls.repeatedMs >= ratio * peersStalledMs
+    const isStalled = stallRatio >= ratio
     const found: Pick<SteadyDelay, 'cause'> | undefined = isDelayed ? steady : isStalled ? stalls : undefined
     this.#endedAt = now
-    this.#pace = found !== undefined || (keepsStalling && stalls.repeatedMs > 2 * peersStalledMs) ? 'usual' : 'equal'
+    this.#pace = found !== undefined || stallRatio > EQUAL_RATIO ? 'usual' : 'equal'
     const stalledMs = stalls.worstMs + stalls.repeatedMs
     return found && { cause: found.cause, delayMs: meter.delayMs, peersDelayMs, stalledMs }
   }

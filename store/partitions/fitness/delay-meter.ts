@@ -45,7 +45,7 @@ export interface Stall {
   readonly peer?: StoreId
 }
 
-/** The stalls of the last `HISTORY_MS`. The three times do not overlap. */
+/** The stalls of a period. The three times do not overlap. */
 export interface Stalls {
   readonly worstMs: number
   readonly repeatedMs: number
@@ -142,12 +142,12 @@ export class DelayMeter {
   }
 
   /** Counts this node's own stalls, and those of the worst link that it needs for a majority. Forgets old stalls. */
-  stalls(now: number): Stalls {
+  stalls(now: number, withinMs = HISTORY_MS): Stalls {
     const links = [...this.#links.values()]
     for (const timeline of [this.#own, ...links])
       for (const slot of timeline.keys()) if (slot <= slotOf(now - HISTORY_MS)) timeline.delete(slot)
     const link = links.sort((a, b) => a.size - b.size)[(links.length - 1) >> 1] ?? []
-    return summarize(new Map([...link, ...this.#own]))
+    return summarize(new Map([...link, ...this.#own].filter(([slot]) => slot > slotOf(now - withinMs))))
   }
 }
 

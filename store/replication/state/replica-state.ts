@@ -196,6 +196,8 @@ export interface Peers {
   transferAckAt(store: StoreId): number
   /** When a part of a large message or of a backlog last moved to or from the store, or -Infinity. */
   movedAt(store: StoreId): number
+  /** When the store's current process was last found silent (rule S28), or -Infinity. */
+  silentAt(store: StoreId): number
   /** For how long one of the open prepares of an attempt has made no progress. */
   prepareIdleMs(attempt: string): number
   /** Counts payload that the same process has been sent before. */
@@ -251,6 +253,7 @@ const UNSHARED: Peers = Object.freeze({
   prepareIdleMs: () => 0,
   transferAckAt: () => -Infinity,
   movedAt: () => -Infinity,
+  silentAt: () => -Infinity,
   resent() {}
 })
 const NONE_SLOW: SlowStores = Object.freeze({ stores: NO_STORES })

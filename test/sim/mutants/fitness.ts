@@ -38,8 +38,8 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant(
     'the stalls of peers are ignored',
     fitness('store/partitions/fitness/comparison'),
-    ' && stalls.repeatedMs >= ratio * peersStalledMs',
-    ''
+    'stallRatio >= ratio',
+    'stallRatio > 0'
   ),
   mutant(
     'one stall makes a node slow',

@@ -30,6 +30,16 @@ describe.each(seedsToRun(2))('seed %i', seed => {
   })
 })
 
+test('a leader that was replaced during a pause gets its partitions back, but not at once', async () => {
+  const run = await ObservedCluster.start({}, 0)
+  const usual = run.leading(0)
+  run.pause(0, 2500)
+  await put(run)
+  await run.runFor(5000)
+  expect(run.leading(0)).toBe(0)
+  await run.until(() => run.leading(0) === usual, 5000)
+})
+
 test('a leader that only a client cannot reach stays in office', async () => {
   const run = await ObservedCluster.start()
   run.cluster.simulation.network.faults.partition([run.node(0).address], run.cluster.clientHosts)

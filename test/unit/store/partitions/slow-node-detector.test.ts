@@ -122,6 +122,12 @@ test('repeated pauses of any length and period make one store slow, but none if 
   }
 })
 
+test('earlier pauses of all stores do not hide a store that keeps pausing', () => {
+  const stores = new Stores(3, (store, dueMs) => (store === 0 || dueMs < 60_000 ? pausing(dueMs, 2500, 5000) : 1))
+  expect(stores.run(60_000).demotions).toEqual([])
+  expect(stores.run(22_000).demotions).toMatchObject([{ store: 0 }])
+})
+
 test.each([0.3, 0.5, 0.9])('no store is slow if all are late at random, %f of the time', share => {
   const random = new SeededRandom(1)
   const stores = new Stores(20, () => (random.chance(share) ? -60 * Math.log(1 - random.next()) : 1)).run(300_000)

@@ -20,6 +20,7 @@ function leader() {
     prepareIdleMs: () => 0,
     transferAckAt: () => -Infinity,
     movedAt: () => -Infinity,
+    silentAt: () => -Infinity,
     resent: bytes => resent.push(bytes)
   }
   Object.assign(host.state, { peers })
