@@ -87,7 +87,7 @@ export class SlowNodeDetector implements SlowStores {
     const meter = this.#meter
     const peers = (): StoreId[] => this.#referencePeers()
     const isRebalancing = (): boolean => clock.now() - this.#viewAt < VIEW_CHANGE_MS || isCopying()
-    const isBusy = (): boolean => meter.perSecond > BUSY_PER_SECOND || isRebalancing()
+    const isBusy = (): boolean => meter.perSecond > BUSY_PER_SECOND || meter.late?.cause === 'cpu' || isRebalancing()
     this.#components = components
     this.#comparison = new Comparison({ meter, peers, isRebalancing, ask: peer => send(peer, { kind: 'ask' }) })
     this.sampler = new Sampler({ ...components, clock, meter, peers, isBusy, sampled: now => this.#sampled(now) })

@@ -16,6 +16,9 @@ const QUIET_MS = 900
 const CHECK_PROBES = 3
 /** The wait after each of them, in addition to a round trip. */
 const CHECK_STEP_MS = 170
+/** After this process was saturated, it checks nothing for this long. Its peers may share its machine or its load. */
+const CALM_MS = 10_000
+/** Longer than a round trip between any two members. */
 const UNRESPONSIVE_MS = 2500
 /** The number of other stores that a check probes, to show that the fault is not this node's own. */
 const WITNESSES = 2
@@ -25,7 +28,7 @@ const PROBES_MAX = 512
 export interface ContactsComponents {
   readonly clock: Clock
   /** How overloaded this process is. */
-  readonly slowdown: { readonly factor: number; readonly isSaturated: boolean }
+  readonly slowdown: { readonly factor: number }
   /** Returns the probe's request number. Numbers increase. */
   readonly sendProbe: (to: StoreId) => number
   /** When a part of a large message or of a backlog last moved between this node and a store. */
@@ -56,6 +59,7 @@ export class Contacts {
   readonly #timers: TimerSet
   /** Invariant: the keys are the other stores of the configuration. */
   readonly #contacts = new Map<StoreId, Contact>()
+  #saturatedAt = -Infinity
 
   constructor(components: ContactsComponents) {
     this.#components = components
@@ -75,6 +79,15 @@ export class Contacts {
   stop(): void {
     this.#contacts.clear()
     this.#timers.cancelAll()
+  }
+
+  /** Records that the ticks of this process keep running late. */
+  saturated(now: number): void {
+    this.#saturatedAt = now
+  }
+
+  get #isCalm(): boolean {
+    return this.#components.clock.now() - this.#saturatedAt >= CALM_MS
   }
 
   /** Records that any message has arrived from a store. */
@@ -121,7 +134,7 @@ export class Contacts {
    */
   check(store: StoreId, onSilent: (store: StoreId) => void): void {
     const contact = this.#contacts.get(store)
-    if (contact === undefined) return
+    if (contact === undefined || !this.#isCalm) return
     const isChecking = contact.onSilent.size > 0
     const since = this.#components.clock.now() - QUIET_MS
     if (!isChecking && this.#isHeardSince(store, since)) return
@@ -149,8 +162,7 @@ export class Contacts {
       }
       const callbacks = [...contact.onSilent]
       contact.onSilent.clear()
-      // The store may share a saturated machine with this node.
-      if (!(isSilent && hasWitness) || slowdown.isSaturated) return
+      if (!(isSilent && hasWitness) || !this.#isCalm) return
       contact.silentAt = clock.now()
       for (const callback of callbacks) callback(store)
     }

@@ -31,6 +31,9 @@ const RECENT_MS = 5000
 export const BUSY_PER_SECOND = 1000
 /** The pause between two comparisons and the most peers asked: normally, and after the peers were about as slow. */
 const PACES = Object.freeze({ usual: { pauseMs: 2000, peers: Infinity }, equal: { pauseMs: 10_000, peers: 2 } })
+/** A delay must outlast a rebalance by this long, because nodes do not all finish theirs at once. */
+const EXCUSED_MS = 6000
+/** Up to this ratio of stalls, the peers are about as slow. */
 const EQUAL_RATIO = 1.25
 const RESEND_MS = 1000
 /** Releases before 0.6 measure for 3 s before they respond. */
@@ -67,6 +70,7 @@ export class Comparison {
   readonly #components: ComparisonComponents
   #round: Round | undefined
   #endedAt = -Infinity
+  #excusedAt = -Infinity
   #pace: keyof typeof PACES = 'usual'
 
   constructor(components: ComparisonComponents) {
@@ -103,7 +107,8 @@ export class Comparison {
     const pace = PACES[this.#pace]
     if (now - this.#endedAt < pace.pauseMs) return undefined
     const { repeatedMs, ratio } = LIMITS[standing]
-    const steady = standing === 'unfit' ? meter.late : meter.steady && !isRebalancing() ? meter.steady : undefined
+    if (meter.steady !== undefined && isRebalancing()) this.#excusedAt = now
+    const steady = standing === 'unfit' ? meter.late : now - this.#excusedAt < EXCUSED_MS ? undefined : meter.steady
     const keepsStalling = stalls.repeatedMs >= repeatedMs && (this.#round?.startedAt ?? now) - stalls.lastAt < RECENT_MS
     if (steady === undefined && !keepsStalling) return (this.#round = undefined)
     this.#round ??= { startedAt: now, sentAt: -Infinity, awaited: new Set(peers().slice(0, pace.peers)), reports: [] }
@@ -118,13 +123,15 @@ export class Comparison {
       ratioOf(stalls, 'stalledMs'),
       ratioOf(meter.stalls(now, SHORT_HISTORY_MS), 'recentStalledMs')
     )
-    const isDelayed = steady !== undefined && steady.delayMs >= ratio * peersDelayMs && !this.#isBusy(reports)
+    // The peers report their current delay, which may have just dropped on all nodes.
+    const delayMs = Math.min(steady?.delayMs ?? Infinity, meter.delayMs)
+    const isDelayed = steady !== undefined && delayMs >= ratio * peersDelayMs && !this.#isBusy(reports)
     const isStalled = stallRatio >= ratio
     const found: Pick<SteadyDelay, 'cause'> | undefined = isDelayed ? steady : isStalled ? stalls : undefined
     this.#endedAt = now
     this.#pace = found !== undefined || stallRatio > EQUAL_RATIO ? 'usual' : 'equal'
     const stalledMs = stalls.worstMs + stalls.repeatedMs
-    return found && { cause: found.cause, delayMs: meter.delayMs, peersDelayMs, stalledMs }
+    return found && { cause: found.cause, delayMs, peersDelayMs, stalledMs }
   }
 
   /** Asks the peers that have not responded. Returns no reports until the round is over. */

@@ -123,7 +123,10 @@ export class DelayMeter {
     const isLate = median(samples.map(delayOf)) >= LATE_MS
     // A late event loop also delays the results of the disk.
     const cause = median(samples.map(({ loopMs }) => loopMs)) >= LATE_MS ? 'cpu' : 'disk'
-    const window: SteadyDelay = { delayMs: meanDelayOf(samples), cause }
+    const window: SteadyDelay = {
+      delayMs: meanDelayOf(cause === 'cpu' ? samples.map(one => ({ ...one, diskMs: 0 })) : samples),
+      cause
+    }
     this.#late = isLate ? [...this.#late, window].slice(-LATE_WINDOWS) : []
     this.#window = isLate ? { startedAt: sample.at, samples: [] } : undefined
   }

@@ -45,7 +45,7 @@ const DELTA_CHUNKS_MAX = 16
  */
 const SILENT_MS = 3000
 /** The same while data still moves on the link. On a thin one, even a small request waits seconds in the socket. */
-const QUEUED_MS = 10_000
+const QUEUED_MS = 2 * SILENT_MS
 
 /**
  * How often a deferred transfer asks again, in case the receiver's notice was lost or the receiver hangs. It is also

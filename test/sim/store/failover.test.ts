@@ -47,6 +47,18 @@ test('a leader that only a client cannot reach stays in office', async () => {
   expect([run.elections.size, run.errors]).toEqual([0, []])
 })
 
+test('nodes that have just been saturated depose nobody', async () => {
+  const run = await ObservedCluster.start({}, 0)
+  for (let round = 0; round < 3; round++) {
+    for (const index of [0, 1, 2]) run.pause(index, 1200)
+    await run.runFor(1210)
+  }
+  await run.runFor(4000)
+  run.pause(0, 2500)
+  await put(run)
+  expect(run.elections.size).toBe(0)
+})
+
 test('nobody is deposed if no node can reach another', async () => {
   const run = await ObservedCluster.start({}, 0)
   const { network, clock } = run.cluster.simulation
