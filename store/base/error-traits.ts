@@ -22,6 +22,8 @@ interface Traits {
   readonly timeout?: true
   /** If the request was addressed to one node, the error says nothing about the other nodes. */
   readonly oneNode?: true
+  /** Any other node would return it too, so a call that gets it from a node is not sent elsewhere. */
+  readonly final?: true
   /** The nodes do not accept this client or its request, and waiting does not change that. */
   readonly refusal?: true
   /** A refusal that another token may overcome. */
@@ -31,14 +33,14 @@ interface Traits {
 }
 
 export const ERROR_TRAITS = Object.freeze<Record<StoreErrorCode, Traits>>({
-  STORE_DISK_FULL: { fault: 'cluster', transient: true },
+  STORE_DISK_FULL: { fault: 'cluster', transient: true, final: true },
   STORE_RESTORING: { fault: 'cluster', transient: true, timeout: true },
   STORE_FAILED: { fault: 'cluster', oneNode: true },
   PARTITION_UNAVAILABLE: { fault: 'cluster', transient: true, timeout: true },
   OPERATION_EXPIRED: { fault: 'cluster', transient: true },
   // A caller can leak snapshots, or keep using one that is lost.
-  SNAPSHOT_FAILED: { fault: 'either' },
-  SNAPSHOT_LOST: { fault: 'either', oneNode: true },
+  SNAPSHOT_FAILED: { fault: 'either', final: true },
+  SNAPSHOT_LOST: { fault: 'either', oneNode: true, final: true },
   STORE_DEADLINE_EXCEEDED: { fault: 'unproven', transient: true, timeout: true, oneNode: true },
   STORE_OVERLOADED: { fault: 'unproven', transient: true, oneNode: true },
   STORE_NO_SEED: { fault: 'unproven', transient: true },
@@ -50,31 +52,31 @@ export const ERROR_TRAITS = Object.freeze<Record<StoreErrorCode, Traits>>({
   TRANSACTION_CONFLICT: { fault: 'cause' },
   COMMAND_FAILED: { fault: 'cause' },
   SERVICE_CALL_FAILED: { fault: 'cause' },
-  STORE_UNAUTHENTICATED: { fault: 'caller', refusal: true, token: true, timeout: true },
-  STORE_FORBIDDEN: { fault: 'caller', refusal: true, token: true },
+  STORE_UNAUTHENTICATED: { fault: 'caller', refusal: true, token: true, timeout: true, final: true },
+  STORE_FORBIDDEN: { fault: 'caller', refusal: true, token: true, final: true },
   STORE_WRONG_CLUSTER: { fault: 'caller', refusal: true, timeout: true, oneNode: true },
-  STORE_NOT_SUPPORTED: { fault: 'caller', refusal: true, timeout: true },
-  STORE_INVALID_OPTIONS: { fault: 'caller', invalid: true },
-  STORE_INVALID_KEY: { fault: 'caller', invalid: true },
-  STORE_INVALID_VALUE: { fault: 'caller', invalid: true },
+  STORE_NOT_SUPPORTED: { fault: 'caller', refusal: true, timeout: true, final: true },
+  STORE_INVALID_OPTIONS: { fault: 'caller', invalid: true, final: true },
+  STORE_INVALID_KEY: { fault: 'caller', invalid: true, final: true },
+  STORE_INVALID_VALUE: { fault: 'caller', invalid: true, final: true },
   STORE_INVALID_INPUT: { fault: 'caller', invalid: true },
   TRANSACTION_TOO_LARGE: { fault: 'caller', invalid: true },
-  STORE_INVALID_MESSAGE: { fault: 'caller' },
+  STORE_INVALID_MESSAGE: { fault: 'caller', final: true },
   STORE_CLOSED: { fault: 'caller' },
   STORE_DIRECTORY_LOCKED: { fault: 'caller' },
   STORE_DIRECTORY_INVALID: { fault: 'caller' },
   STORE_DIRECTORY_DAMAGED: { fault: 'caller' },
   STORE_ENGINE_MISSING: { fault: 'caller' },
   STORE_ROLLED_BACK: { fault: 'caller' },
-  STORE_TOO_FEW_STORES: { fault: 'caller' },
-  STORE_FORCE_REFUSED: { fault: 'caller' },
-  STORE_CHANGE_REFUSED: { fault: 'caller' },
-  STORE_UPGRADE_REQUIRED: { fault: 'caller' },
+  STORE_TOO_FEW_STORES: { fault: 'caller', final: true },
+  STORE_FORCE_REFUSED: { fault: 'caller', final: true },
+  STORE_CHANGE_REFUSED: { fault: 'caller', final: true },
+  STORE_UPGRADE_REQUIRED: { fault: 'caller', final: true },
   CONDITION_FAILED: { fault: 'caller' },
   TRANSACTION_CLOSED: { fault: 'caller' },
   // The worker knows whether it has lost the lease, and then excuses the job.
   JOB_LOST: { fault: 'caller' },
-  COMMAND_UNKNOWN: { fault: 'caller' },
+  COMMAND_UNKNOWN: { fault: 'caller', final: true },
   WATCH_TOO_OLD: { fault: 'caller' },
   STORE_NOT_EMPTY: { fault: 'caller' },
   BACKUP_NOT_FOUND: { fault: 'caller' },

@@ -24,6 +24,8 @@ import {
 } from '../../../membership/environment/index.ts'
 import { ORDERED_STREAM } from '../../protocol/bundles.ts'
 import { type ClientRequest, REQUEST_LEVELS } from '../../protocol/client-messages.ts'
+import { splitTransaction } from '../../protocol/transaction-parts.ts'
+import { traitsOf } from '../../base/error-traits.ts'
 import { StoreError } from '../../base/errors.ts'
 import { type Attempt, type Call, type ErrorResponse, isChange, type SuccessResponse } from './call.ts'
 import type { Distances } from '../routing/distances.ts'
@@ -481,6 +483,15 @@ export class Attempts {
     if (seq > (seenIndexes.get(partition) ?? 0)) seenIndexes.set(partition, seq)
   }
 
+  /**
+   * Called when a write has failed with an unknown outcome. It may be in the log after the base, and once it has been
+   * compacted, the leader could not tell the client's next write from a retry of it (rule S9).
+   */
+  forgetBases({ partition, payload }: Call): void {
+    const parts = payload.kind === 'transaction' ? splitTransaction(payload.steps, this.#router.partitions) : []
+    for (const part of [{ partition }, ...parts]) this.#baseIndexes.delete(part.partition)
+  }
+
   #onError(now: number, call: Call, attempt: Attempt, response: ErrorResponse): void {
     const { to } = attempt
     if (response.code !== 'NOT_READY' && response.code !== 'STORE_OVERLOADED') call.backoffsAtNode = 0
@@ -488,6 +499,10 @@ export class Attempts {
       // The node has an older view or release than this client expects.
       this.#loadsPausedUntil = now + LOAD_PAUSE_MS
       return this.#send(now, call, to)
+    }
+    if (traitsOf(response.code).final === true) {
+      call.attempt = undefined
+      return this.#host.fail(now, call, call.error(response.code, response.message))
     }
     switch (response.code) {
       case 'BASE_REQUIRED':
@@ -538,24 +553,6 @@ export class Attempts {
         }
         this.#host.suggestRefresh(now)
         return this.#next(now, call)
-      case 'STORE_INVALID_MESSAGE':
-      case 'STORE_INVALID_OPTIONS':
-      case 'STORE_INVALID_KEY':
-      case 'STORE_INVALID_VALUE':
-      case 'STORE_NOT_SUPPORTED':
-      case 'STORE_UPGRADE_REQUIRED':
-      case 'STORE_CHANGE_REFUSED':
-      case 'STORE_TOO_FEW_STORES':
-      case 'STORE_FORCE_REFUSED':
-      case 'STORE_DISK_FULL':
-      case 'STORE_UNAUTHENTICATED':
-      case 'STORE_FORBIDDEN':
-      case 'COMMAND_UNKNOWN':
-      case 'SNAPSHOT_FAILED':
-      case 'SNAPSHOT_LOST':
-        // Any other node would return the same error.
-        call.attempt = undefined
-        return this.#host.fail(now, call, call.error(response.code, response.message))
       case 'PARTITION_UNAVAILABLE':
         this.#forgetServer(call.partition, to)
         call.hints = this.#departed(now, call.partition, response.waitingFor ?? [])

@@ -543,6 +543,7 @@ export class Session {
   }
 
   #fail(call: Call, error: StoreError): void {
+    if (call.hasOperationId && !error.definite) this.#attempts.forgetBases(call)
     this.#end(call, false)
     this.#effects.push({ kind: 'failed', call, error })
   }

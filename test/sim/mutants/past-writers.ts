@@ -30,5 +30,11 @@ export const PAST_WRITER_MUTANTS: readonly Mutant[] = [
     '0'
   ),
   mutant('the table on disk is stale', simulated('storage/wal/journal'), 'a.writers === b.writers &&', ''),
+  mutant(
+    'a base outlives a write with an unknown outcome',
+    simulated('client/calls/session'),
+    'call.hasOperationId && !error.definite',
+    'false'
+  ),
   mutant('a transfer drops the table', simulated('replication/transfer/receiver'), 'message.writers', 'undefined')
 ]

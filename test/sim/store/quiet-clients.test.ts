@@ -128,6 +128,26 @@ describe.each(['direct', 'embedded', 'relayed'])('a quiet %s client', route => {
   })
 })
 
+test.each<[string, (db: Client, deadlineMs: number) => Promise<unknown>]>([
+  ['put', (db, deadlineMs) => db.put('puta', '', { deadlineMs })],
+  ['batch', (db, deadlineMs) => db.batch(puts('put'), { deadlineMs })]
+])('a %s with an unknown outcome does not cost later writes their retries', async (_, write) => {
+  const world = createTestWorld(1)
+  await world.run(async () => {
+    const { quiet, busy, flood } = await sceneOf(world, ['a'], 4)
+    await writeAll(quiet)
+    await busy.del('puta')
+    world.disturb({ lossProbability: 1 }, undefined, 'client-1')
+    await expect(write(quiet, 300)).rejects.toMatchObject({ definite: false })
+    expect(await busy.has('puta')).toBe(true)
+    await flood()
+    world.heal()
+    world.disturb({ lossProbability: 1 }, 'client-1')
+    await Promise.all([writeAll(quiet), world.sleep(500).then(() => world.heal())])
+    expect(await busy.getMany([KEY, 'count'])).toEqual(['xx', 'xx'])
+  })
+})
+
 test.each([false, true])('a put is one request, and the first to a partition two (busy: %s)', async isBusy => {
   const world = createTestWorld(1)
   await world.run(async () => {
