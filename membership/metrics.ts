@@ -112,6 +112,8 @@ const HELP: Readonly<Record<keyof MembershipCounters | keyof MembershipGauges, s
   probesSent: 'Number of probes that this process sent to the members that it observes.',
   probesAnswered: 'Number of probes that were answered before the next one to the same member.',
   probesMissed: 'Number of probes that were not answered before the next one to the same member.',
+  probesLate:
+    'Number of answered probes that took 150 ms more than twice as long as the previous one to the same member.',
   edgesFailed: 'Number of times that a failure detector of this process declared a member faulty.',
   catchUps: 'Number of times that this process learned of a newer configuration and fetched it.',
   messagesStale: 'Number of ignored messages that belonged to another configuration.',

@@ -44,6 +44,9 @@ const OVERDUE_INTERVALS = 1.5
 /** Probe intervals added to the grace period, because the two directions of a connection recover at different times. */
 const GRACE_INTERVALS = 2
 
+/** A response is late if it takes this much more than twice the previous one. TCP retransmits after 200 ms. */
+const LATE_RESPONSE_MS = 150
+
 /** Maximum number of joiners remembered as reached. */
 const REACHED_MAX = 4096
 
@@ -64,6 +67,8 @@ interface Edge {
   wasOpen: boolean
   /** The detector is not polled before this time, unless there is a connection event. */
   heldUntilMs: number
+  /** The round trip of the latest probe that was answered in time. */
+  roundTripMs?: number
   /** Set while the subject responds from an earlier configuration: its epoch, and its first and latest such response. */
   behind?: { readonly epoch: number; readonly firstMs: number; readonly lastMs: number } | undefined
 }
@@ -89,8 +94,8 @@ export class Monitor {
   #edges = new Map<MemberId, Edge>()
   readonly #contact: MajorityContact
   readonly #reachability: Reachability
-  /** The sequence number of each subject's last unanswered probe. Invariant: the keys are subjects. */
-  readonly #unanswered = new Map<MemberId, number>()
+  /** Each subject's last unanswered probe. Invariant: the keys are subjects. */
+  readonly #unanswered = new Map<MemberId, { readonly sequence: number; readonly sentMs: number }>()
   /** Joiners that responded over a connection in this configuration. Invariant: size <= REACHED_MAX. */
   readonly #reached = new Set<MemberId>()
   /**
@@ -236,7 +241,7 @@ export class Monitor {
       if (sequence === undefined) continue
       counters.probesSent++
       if (this.#unanswered.has(subject.id)) counters.probesMissed++
-      this.#unanswered.set(subject.id, sequence)
+      this.#unanswered.set(subject.id, { sequence, sentMs: now })
       this.#probe(subject, sequence)
     }
     this.#wakeAtMs = this.#unanswered.size > 0 ? now + WAKE_INTERVAL_MAX_MS : Infinity
@@ -299,9 +304,14 @@ export class Monitor {
       return
     }
     this.#isDirty = true
-    if (this.#unanswered.get(reply.to) === reply.sequence) {
+    const probe = this.#unanswered.get(reply.to)
+    if (probe?.sequence === reply.sequence) {
+      const { counters } = this.#out
+      const tookMs = now - probe.sentMs
       this.#unanswered.delete(reply.to)
-      this.#out.counters.probesAnswered++
+      counters.probesAnswered++
+      if (tookMs >= 2 * (edge.roundTripMs ?? Infinity) + LATE_RESPONSE_MS) counters.probesLate++
+      edge.roundTripMs = tookMs
     }
     if (reply.member.id === reply.to) {
       if (sameCluster) edge.detector.replied(now, reply.sequence)

@@ -142,6 +142,8 @@ export class Counters {
    * process no longer observes.
    */
   probesMissed = 0
+  /** Answered probes that took 150 ms more than twice as long as the previous one to the same member. */
+  probesLate = 0
   /** How often a failure detector declared a member faulty. */
   edgesFailed = 0
 

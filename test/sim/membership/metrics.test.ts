@@ -73,6 +73,7 @@ function untimed(rise: Rise | undefined): Rise {
     'probesSent',
     'probesAnswered',
     'probesMissed',
+    'probesLate',
     'messagesSent',
     'messagesReceived',
     'messagesStale',
@@ -197,6 +198,16 @@ describe('without message loss', () => {
       ])
       expect(rest).toEqual({})
     }
+  })
+
+  test('a probe is late if it takes much longer than the previous one, so distance counts only once', async () => {
+    const cluster = await formed(1, 3)
+    await cluster.simulation.runFor(3000)
+    const rise = await increases(cluster, async () => {
+      cluster.simulation.network.faults.setEverywhere({ latencyMs: 200 })
+      await cluster.simulation.runFor(10 * LAN.probeIntervalMs)
+    })
+    expect([...rise.values()].map(({ probesLate }) => probesLate)).toEqual([2, 2, 2])
   })
 
   test('a duplicate counts only as a message', async () => {
