@@ -19,7 +19,7 @@ import { whenAborted } from './base/when-aborted.ts'
 import { leaveTimeout } from './leaving/departure.ts'
 import { Lifecycle } from './lifecycle.ts'
 import { MachineRunner, type ReportedEffect } from './machine-runner.ts'
-import { frozenMetrics, type MembershipMetrics } from './metrics.ts'
+import { frozenMetrics, type MembershipCounters, type MembershipMetrics } from './metrics.ts'
 import {
   type Configuration,
   type Cut,
@@ -307,11 +307,11 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
   }
 
   /**
-   * The same as in `metrics`, without the cost of collecting the others.
+   * The live counters, without the cost of the copy that `metrics` makes.
    * @internal
    */
-  get probesMissed(): number {
-    return this.#runner.counters.probesMissed
+  get counters(): MembershipCounters {
+    return this.#runner.counters
   }
 
   /**

@@ -173,7 +173,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    * @internal
    */
   checkDisk(): void {
-    this.#running?.host.slow.sampler.checkDisk(this.#environment.clock.now())
+    this.#running?.host.checkDisk()
   }
 
   /**

@@ -152,7 +152,7 @@ export class RunningNode {
         needsEpoch: after => {
           MemberTags.of(node!.membership).setLater(EPOCH_TAG, String(after))
         },
-        probesMissed: () => node!.membership.probesMissed,
+        probes: () => node!.membership.counters,
         slowStoresChanged: stores => clients?.slowStoresChanged(stores),
         failed: owner.fail
       },
@@ -387,7 +387,10 @@ export class RunningNode {
   #createClientHandler(): ClientHandler {
     const { environment, plugins, services, owner } = this.#components
     const admin: AdminActions = {
-      status: () => ({ ...owner.status(), inventory: summarizeReplicas(this.host.replicas) }),
+      status: () => {
+        this.host.checkDisk()
+        return { ...owner.status(), inventory: summarizeReplicas(this.host.replicas) }
+      },
       explain: epoch => nodeExplanation(this.membership, this.placement.formerMembers, environment.clock.now(), epoch),
       scrub: job => this.scrubber.poll(job),
       survey: () => this.forcing.survey(),

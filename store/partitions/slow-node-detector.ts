@@ -18,6 +18,7 @@
  * Owns the sampler.
  */
 import type { Environment } from '../../membership/environment/index.ts'
+import type { MembershipCounters } from '../../membership/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { DelayMessage } from '../peers/delay-messages.ts'
 import type { SlowStores } from '../replication/state/replica-state.ts'
@@ -40,6 +41,9 @@ const VALID_MS = 12_000
 /** A node counts as `slow` for this long after it was last found so, because stalls come and go. */
 const SLOW_MS = 10_000
 
+/** The membership's probes so far that had no response in time, and those that had a late one. */
+export type ProbeCounts = Pick<MembershipCounters, 'probesMissed' | 'probesLate'>
+
 export interface SlowNodeDetectorComponents extends Pick<SamplerComponents, 'disk' | 'contacts' | 'answered'> {
   readonly environment: Pick<Environment, 'clock' | 'log'>
   readonly self: StoreId
@@ -47,8 +51,7 @@ export interface SlowNodeDetectorComponents extends Pick<SamplerComponents, 'dis
   readonly peers: () => readonly StoreId[]
   /** True while this node is sending or receiving a transfer, which explains a delay. */
   readonly isCopying: () => boolean
-  /** Number of membership probes so far that had no response in time. */
-  readonly probesMissed: () => number
+  readonly probes: () => ProbeCounts
   readonly send: (to: StoreId, message: DelayMessage) => void
   /** Called when `stores` has changed, except by `changeView`. */
   readonly changed: () => void
@@ -74,11 +77,11 @@ export class SlowNodeDetector implements SlowStores {
   /** The incarnation of each store in the configuration. */
   #live: ReadonlyMap<StoreId, number> = new Map()
   readonly #slowPeers = new Map<StoreId, SlowPeer>()
-  /** Why and when this node was last found slow. Undefined in the normal state. */
-  #own: { readonly finding: Finding; readonly at: number } | undefined
+  /** Why and when this node was last found slow, and the causes in its log so far. Undefined in the normal state. */
+  #own: { readonly finding: Finding; readonly at: number; readonly logged: Set<Finding['cause']> } | undefined
   #viewAt = -Infinity
   #announcedAt = -Infinity
-  #probesMissed = 0
+  #probes: ProbeCounts = { probesMissed: 0, probesLate: 0 }
   #stopped = false
 
   constructor(components: SlowNodeDetectorComponents) {
@@ -200,9 +203,12 @@ export class SlowNodeDetector implements SlowStores {
 
   /** Returns the cause that must stay under test. */
   #sampled(now: number): DelayCause | undefined {
-    const { probesMissed, changed } = this.#components
-    if (probesMissed() > this.#probesMissed) this.sampler.test(now, 'network')
-    this.#probesMissed = probesMissed()
+    const { probes, changed } = this.#components
+    const { probesMissed, probesLate } = probes()
+    if (probesMissed > this.#probes.probesMissed) this.sampler.test(now, 'network')
+    // TCP turns moderate loss into delays that miss no probe. A busy peer causes them too, so this test is short.
+    if (probesLate > this.#probes.probesLate) this.sampler.test(now, 'network', WINDOW_MS)
+    this.#probes = { probesMissed, probesLate }
     const stalls = this.#meter.stalls(now)
     const verdict = this.#comparison.advance(now, stalls, this.#own === undefined ? 'fit' : 'unfit')
     if (this.#own !== undefined && now >= this.#probation.endsAt) this.#recover()
@@ -226,9 +232,10 @@ export class SlowNodeDetector implements SlowStores {
   }
 
   #found(now: number, finding: Finding): void {
-    const isNew = this.#own === undefined
-    this.#own = { finding, at: now }
-    if (!isNew) return
+    const logged = this.#own?.logged ?? new Set()
+    this.#own = { finding, at: now, logged }
+    if (logged.has(finding.cause)) return
+    logged.add(finding.cause)
     const { symptom, advice } = SLOW_CAUSES[finding.cause]
     this.#components.environment.log.warn(
       { ...finding, next: advice },

@@ -20,6 +20,17 @@ const CHECK_STEP_MS = 170
 const CALM_MS = 10_000
 /** Longer than a round trip between any two members. */
 const UNRESPONSIVE_MS = 2500
+/**
+ * Data that moves on a link explains at most this much of a probe's delay. Heavy packet loss also leaves TCP with a
+ * backlog that barely moves, and clients suffer just as much from a link that is merely too thin.
+ */
+const QUEUED_MS_MAX = 2000
+/** Distance explains jitter of up to one round trip, but no more than this. */
+const JITTER_MS_MAX = 100
+/** The distance is the shortest of this many round trips, so that a longer route looks like one short stall at most. */
+const ROUND_TRIPS_MAX = 20
+/** A longer round trip is due to a backlog, not to distance. */
+const DISTANCE_MS_MAX = 1500
 /** The number of other stores that a check probes, to show that the fault is not this node's own. */
 const WITNESSES = 2
 /** Maximum number of probes per store that await a response. The oldest is forgotten first. */
@@ -46,13 +57,16 @@ interface Contact {
   heardAt: number
   /** When a check last found the store silent. */
   silentAt?: number
-  /** The shortest round trip of a probe. */
-  roundTripMs: number | undefined
+  /** The round trips of the latest probes, oldest first. Invariant: length <= ROUND_TRIPS_MAX. */
+  readonly roundTrips: number[]
   /** Oldest first. Invariant: length <= PROBES_MAX. */
   readonly probes: Probe[]
   /** The callbacks of the check in progress. Empty if there is none. */
   readonly onSilent: Set<(store: StoreId) => void>
 }
+
+const distanceOf = ({ roundTrips }: Contact): number =>
+  roundTrips.length === 0 ? 0 : Math.min(...roundTrips, DISTANCE_MS_MAX)
 
 export class Contacts {
   readonly #components: ContactsComponents
@@ -72,7 +86,7 @@ export class Contacts {
       if (live.get(store) !== incarnation) this.#contacts.delete(store)
     for (const [store, incarnation] of live) {
       if (store === self || this.#contacts.has(store)) continue
-      this.#contacts.set(store, { incarnation, heardAt, roundTripMs: undefined, probes: [], onSilent: new Set() })
+      this.#contacts.set(store, { incarnation, heardAt, roundTrips: [], probes: [], onSilent: new Set() })
     }
   }
 
@@ -123,9 +137,12 @@ export class Contacts {
     for (const lost of contact.probes.splice(0, index)) lost.then(Infinity)
     const { sentAt, then } = contact.probes.shift()!
     const tookMs = clock.now() - sentAt
-    contact.roundTripMs = Math.min(contact.roundTripMs ?? Infinity, tookMs)
-    // Long paths have more jitter.
-    then(movedAt(store) >= sentAt ? 0 : Math.max(0, tookMs - 2 * contact.roundTripMs))
+    // The first response may have waited for the end of a stall, which must not be remembered as distance.
+    if (contact.roundTrips.length === 0) this.probe(store)
+    if (contact.roundTrips.push(tookMs) > ROUND_TRIPS_MAX) contact.roundTrips.shift()
+    const distanceMs = distanceOf(contact)
+    const delayMs = Math.max(0, tookMs - distanceMs - Math.min(distanceMs, JITTER_MS_MAX))
+    then(delayMs <= QUEUED_MS_MAX && movedAt(store) >= sentAt ? 0 : delayMs)
   }
 
   /**
@@ -157,7 +174,7 @@ export class Contacts {
       const isSilent = this.#contacts.get(store) === contact && !this.#isHeardSince(store, since)
       if (isSilent && probes < Math.floor(CHECK_PROBES * slowdown.factor)) {
         this.probe(store)
-        this.#timers.set(CHECK_STEP_MS + (contact.roundTripMs ?? 0), () => step(probes + 1))
+        this.#timers.set(CHECK_STEP_MS + distanceOf(contact), () => step(probes + 1))
         return
       }
       const callbacks = [...contact.onSilent]

@@ -22,7 +22,11 @@ export const DelayMessage = wire.union({
     perSecond: wire.natural(NUMBER_MAX),
     /** Hints: for how long the sender was stalled in the last minute, and in the last 15 s. */
     stalledMs: wire.optional(wire.natural(NUMBER_MAX)),
-    recentStalledMs: wire.optional(wire.natural(NUMBER_MAX))
+    recentStalledMs: wire.optional(wire.natural(NUMBER_MAX)),
+    /** A hint: for how long it was stalled per minute in the last five, apart from stalls that its load explains. */
+    usualStalledMs: wire.optional(wire.natural(NUMBER_MAX)),
+    /** A hint: for how long in the last minute short pauses of the sender may have delayed its responses. */
+    hiccupMs: wire.optional(wire.natural(NUMBER_MAX))
   }),
   /** The sender is too slow to lead. */
   slow: wire.object({

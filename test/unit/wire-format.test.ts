@@ -35,6 +35,8 @@ const NEW_HINTS: string[] = [
   'envelope d? kind ask store?: text 0..128',
   'envelope d? kind slow onProbation?: true',
   'envelope d? kind delay recentStalledMs?: integer 0..70368744177663',
+  'envelope d? kind delay usualStalledMs?: integer 0..70368744177663',
+  'envelope d? kind delay hiccupMs?: integer 0..70368744177663',
   'replica kind chunk writers?: bytes 0..',
   'request kind view slow?: list 0..1024 of text 0..4096',
   'response kind view view slow?: list 0..1048576 of text 0..4096'

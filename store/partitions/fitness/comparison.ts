@@ -9,7 +9,16 @@
  */
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { DelayMessage } from '../../peers/delay-messages.ts'
-import { type DelayCause, type DelayMeter, HISTORY_MS, median, type Stalls, type SteadyDelay } from './delay-meter.ts'
+import {
+  type DelayCause,
+  type DelayMeter,
+  HISTORY_MS,
+  LONG_HISTORY_MS,
+  median,
+  ONE_STALL_MS,
+  type Stalls,
+  type SteadyDelay
+} from './delay-meter.ts'
 
 /** The least repeated stalls and the least ratio to the peers at which a node becomes slow, and at which it stays so. */
 const LIMITS = Object.freeze({ fit: { repeatedMs: 1500, ratio: 4 }, unfit: { repeatedMs: 500, ratio: 2 } })
@@ -22,6 +31,16 @@ const WORST_REPORTED_MS = 2000
 const IDLE_WRITE_MS = Object.freeze({ late: 25, stalled: 125 })
 /** Stalls are also compared within this shorter period, so that the peers' earlier load does not hide a new fault. */
 const SHORT_HISTORY_MS = 15_000
+/**
+ * Where all nodes stall now and then, one of them has several stalls in a quiet minute of the others by chance. So the
+ * peers' usual stalls raise the least repeated stalls, by up to this much.
+ */
+const BY_CHANCE_MS_MAX = 10_000
+/**
+ * The hiccups of peers explain this many times as much time of late probes, because both are only sampled. They do not
+ * explain probes that are all late for `ONE_STALL_MS`.
+ */
+const HICCUP_FACTOR = 2
 /** Stalls count as over after this long. */
 const RECENT_MS = 5000
 /**
@@ -93,7 +112,9 @@ export class Comparison {
       delayMs,
       perSecond: meter.perSecond,
       stalledMs: within(HISTORY_MS),
-      recentStalledMs: within(SHORT_HISTORY_MS)
+      recentStalledMs: within(SHORT_HISTORY_MS),
+      usualStalledMs: Math.round((weightOf(meter.stalls(now, LONG_HISTORY_MS)) * HISTORY_MS) / LONG_HISTORY_MS),
+      hiccupMs: meter.hiccupMs(now)
     }
   }
 
@@ -115,14 +136,7 @@ export class Comparison {
     const reports = this.#collect(now, this.#round)
     if (reports.length === 0) return undefined
     const peersDelayMs = median(reports.map(({ delayMs }) => delayMs))
-    const ratioOf = (own: Stalls, field: 'stalledMs' | 'recentStalledMs'): number =>
-      keepsStalling && own.repeatedMs >= repeatedMs
-        ? weightOf(own) / median(reports.map(report => report[field] ?? Infinity))
-        : 0
-    const stallRatio = Math.max(
-      ratioOf(stalls, 'stalledMs'),
-      ratioOf(meter.stalls(now, SHORT_HISTORY_MS), 'recentStalledMs')
-    )
+    const stallRatio = keepsStalling ? this.#stallRatio(now, stalls, reports, standing) : 0
     // The peers report their current delay, which may have just dropped on all nodes.
     const delayMs = Math.min(steady?.delayMs ?? Infinity, meter.delayMs)
     const isDelayed = steady !== undefined && delayMs >= ratio * peersDelayMs && !this.#isBusy(reports)
@@ -134,9 +148,26 @@ export class Comparison {
     return found && { cause: found.cause, delayMs, peersDelayMs, stalledMs }
   }
 
+  /** How many times as long as its peers this node was stalled, or 0 if chance or the peers themselves explain it. */
+  #stallRatio(now: number, stalls: Stalls, reports: readonly DelayReport[], standing: keyof typeof LIMITS): number {
+    const { repeatedMs, ratio } = LIMITS[standing]
+    const peersMs = (field: Extract<keyof DelayReport, `${string}Ms`>): number =>
+      median(reports.map(report => report[field] ?? Infinity))
+    if (stalls.repeatedMs < repeatedMs + Math.min(ratio * peersMs('usualStalledMs'), BY_CHANCE_MS_MAX)) return 0
+    const ratioOf = (own: Stalls, ms: number): number => {
+      const explainedMs =
+        own.cause === 'network' && own.worstMs < ONE_STALL_MS ? HICCUP_FACTOR * peersMs('hiccupMs') : 0
+      return own.repeatedMs - explainedMs < repeatedMs ? 0 : (weightOf(own) - explainedMs) / ms
+    }
+    const recent = this.#components.meter.stalls(now, SHORT_HISTORY_MS)
+    return Math.max(ratioOf(stalls, peersMs('stalledMs')), ratioOf(recent, peersMs('recentStalledMs')))
+  }
+
   /** Asks the peers that have not responded. Returns no reports until the round is over. */
   #collect(now: number, round: Round): readonly DelayReport[] {
-    if (round.awaited.size === 0 || now - round.startedAt >= RESPONSE_MS_MAX) {
+    // On a sick link, the first response may take much longer.
+    const limitMs = round.reports.length > 0 ? RESPONSE_MS_MAX : HISTORY_MS
+    if (round.awaited.size === 0 || now - round.startedAt >= limitMs) {
       this.#round = undefined
       return round.reports
     }

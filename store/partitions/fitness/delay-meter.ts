@@ -20,10 +20,12 @@ const LATE_WINDOWS = 3
 /** Samples are capped at this value. */
 const DELAY_MS_MAX = 250
 export const HISTORY_MS = 60_000
+/** Stalls are kept for this long, to show how many are usual. */
+export const LONG_HISTORY_MS = 5 * HISTORY_MS
 /** The resolution of the history. */
 const SLOT_MS = 100
 /** Everything within this time counts as one stall. */
-const ONE_STALL_MS = 5000
+export const ONE_STALL_MS = 5000
 
 /** What a leader's work waits for. */
 export type DelayCause = 'cpu' | 'pauses' | 'disk' | 'network'
@@ -52,7 +54,7 @@ export interface Stalls {
   readonly loadMs: number
   /** The cause of the most stalled time. */
   readonly cause: DelayCause
-  /** When the latest stall ended, or -Infinity. */
+  /** When the latest stall became known, or -Infinity. */
   readonly lastAt: number
 }
 
@@ -61,8 +63,12 @@ export interface SteadyDelay {
   readonly cause: DelayCause
 }
 
-/** The stalled slots. */
-type Timeline = Map<number, Stall['cause']>
+interface StalledSlot {
+  readonly cause: Stall['cause']
+  readonly knownAt: number
+}
+
+type Timeline = Map<number, StalledSlot>
 
 /** The upper median. */
 export const median = (values: readonly number[]): number => values.toSorted((a, b) => a - b)[values.length >> 1]!
@@ -81,6 +87,7 @@ export class DelayMeter {
   #late: SteadyDelay[] = []
   readonly #own: Timeline = new Map()
   #links: ReadonlyMap<StoreId, Timeline> = new Map()
+  readonly #hiccups: Timeline = new Map()
 
   /** True while the meter needs frequent samples. */
   get isInWindow(): boolean {
@@ -133,36 +140,64 @@ export class DelayMeter {
 
   /** Sets the peers whose links count. */
   setPeers(peers: readonly StoreId[]): void {
-    this.#links = new Map(peers.map(peer => [peer, this.#links.get(peer) ?? new Map<number, Stall['cause']>()]))
+    this.#links = new Map(peers.map(peer => [peer, this.#links.get(peer) ?? new Map<number, StalledSlot>()]))
   }
 
-  /** Stalls may overlap. A pause explains whatever else was late during it. */
-  stalled({ from, to, cause, peer }: Stall): void {
-    const timeline = peer === undefined ? this.#own : this.#links.get(peer)
-    if (timeline === undefined) return
-    for (let slot = slotOf(Math.max(from, to - HISTORY_MS)) + 1; slot <= slotOf(to); slot++)
-      if (cause === 'pauses' || (timeline.get(slot) ?? 'load') === 'load') timeline.set(slot, cause)
+  stalled(now: number, stall: Stall): void {
+    const timeline = stall.peer === undefined ? this.#own : this.#links.get(stall.peer)
+    if (timeline !== undefined) record(timeline, now, stall)
   }
 
-  /** Counts this node's own stalls, and those of the worst link that it needs for a majority. Forgets old stalls. */
+  /** Records a *hiccup*: a pause that is too short to be a stall here, but that a peer takes for one of its link. */
+  hiccuped(now: number, from: number): void {
+    record(this.#hiccups, now, { from, to: now, cause: 'pauses' })
+  }
+
+  /** The total time of the hiccups in the history. */
+  hiccupMs(now: number): number {
+    return latest(this.#hiccups, now, HISTORY_MS).size * SLOT_MS
+  }
+
+  /** Counts this node's own stalls, and those of the worst link that it needs for a majority. */
   stalls(now: number, withinMs = HISTORY_MS): Stalls {
-    const links = [...this.#links.values()]
-    for (const timeline of [this.#own, ...links])
-      for (const slot of timeline.keys()) if (slot <= slotOf(now - HISTORY_MS)) timeline.delete(slot)
-    const link = links.sort((a, b) => a.size - b.size)[(links.length - 1) >> 1] ?? []
-    return summarize(new Map([...link, ...this.#own].filter(([slot]) => slot > slotOf(now - withinMs))))
+    const links = [...this.#links.values()].map(timeline => latest(timeline, now, withinMs))
+    const link = links.sort((a, b) => a.size - b.size)[(links.length - 1) >> 1]
+    return summarize(latest(this.#own, now, withinMs, link))
   }
+}
+
+/** Stalls may overlap. A pause explains whatever else was late during it. */
+function record(timeline: Timeline, knownAt: number, { from, to, cause }: Stall): void {
+  // Slots are added nearly in order, so the few that this misses go with a later call.
+  for (const slot of timeline.keys()) {
+    if (slot > slotOf(knownAt - LONG_HISTORY_MS)) break
+    timeline.delete(slot)
+  }
+  for (let slot = slotOf(Math.max(from, to - HISTORY_MS)) + 1; slot <= slotOf(to); slot++)
+    if (cause === 'pauses' || (timeline.get(slot)?.cause ?? 'load') === 'load') timeline.set(slot, { cause, knownAt })
+}
+
+/** Adds the slots of the last `withinMs` to `found`, and returns it. */
+function latest(timeline: Timeline, now: number, withinMs: number, found: Timeline = new Map()): Timeline {
+  const first = slotOf(now - withinMs) + 1
+  timeline.forEach((stalled, slot) => {
+    if (slot >= first) found.set(slot, stalled)
+  })
+  return found
 }
 
 function summarize(timeline: Timeline): Stalls {
   const counts = { pauses: 0, disk: 0, network: 0, load: 0 }
-  for (const cause of timeline.values()) counts[cause]++
-  const slots = [...timeline.keys()].filter(slot => timeline.get(slot) !== 'load').sort((a, b) => a - b)
-  // A pause or an outage is one stall however long it was, because it is over once it is known. A disk may hang forever.
-  const continues = (slot: number): boolean => timeline.has(slot - 1) && timeline.get(slot) !== 'disk'
+  for (const { cause } of timeline.values()) counts[cause]++
+  const slots = [...timeline.keys()].filter(slot => timeline.get(slot)!.cause !== 'load').sort((a, b) => a - b)
+  const knownAt = (slot: number): number => timeline.get(slot)!.knownAt
+  // A pause or an outage is one stall however long it was, because all of it becomes known when it is over. A hung disk
+  // or a link that stays behind is not over.
+  const isSameStall = (first: number, slot: number): boolean =>
+    slot - first < ONE_STALL_MS / SLOT_MS || (timeline.has(slot - 1) && knownAt(slot) - knownAt(first) < ONE_STALL_MS)
   let worst = 0
   for (let first = 0, end = 0; first < slots.length; first++) {
-    while (end < slots.length && (slots[end]! - slots[first]! < ONE_STALL_MS / SLOT_MS || continues(slots[end]!))) end++
+    while (end < slots.length && isSameStall(slots[first]!, slots[end]!)) end++
     worst = Math.max(worst, end - first)
   }
   return {
@@ -170,6 +205,6 @@ function summarize(timeline: Timeline): Stalls {
     repeatedMs: (slots.length - worst) * SLOT_MS,
     loadMs: counts.load * SLOT_MS,
     cause: (['pauses', 'disk', 'network'] as const).reduce((most, next) => (counts[next] > counts[most] ? next : most)),
-    lastAt: (slots.at(-1) ?? -Infinity) * SLOT_MS
+    lastAt: Math.max(...slots.map(knownAt))
   }
 }

@@ -11,7 +11,7 @@ import type { CancelTimer, Clock } from '../../../membership/environment/index.t
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { Contacts } from '../../peers/contacts.ts'
 import type { HungDisk } from '../../protocol/slow-status.ts'
-import { type DelayCause, type DelayMeter, type Stall, WINDOW_MS } from './delay-meter.ts'
+import { type DelayCause, type DelayMeter, HISTORY_MS, type Stall, WINDOW_MS } from './delay-meter.ts'
 
 /** Mean milliseconds between samples: normally, and after a sign of trouble. */
 const IDLE_SAMPLE_MS = 2000
@@ -126,6 +126,8 @@ export class Sampler {
   ticked(now: number, lateMs: number): void {
     const { disk } = this.#components
     if (lateMs >= STALL_MS.pauses) this.#awakeSince = now
+    // Rare samples would miss most hiccups, although the probes of a peer do not.
+    else if (lateMs >= STALL_MS.network) this.#watch(now, HISTORY_MS)
     this.#waited({ cause: 'pauses', from: now - lateMs, to: now })
     if (now - disk.writingSince() >= DISK_TOLERANCE_MS) this.#watch(now, WINDOW_MS)
     // A read may only be large, or queued behind many others.
@@ -172,6 +174,7 @@ export class Sampler {
     const { meter, disk, answered, sampled } = this.#components
     const loopMs = now - this.#dueAt
     this.ticked(now, loopMs)
+    if (loopMs >= STALL_MS.network && loopMs < STALL_MS.pauses) meter.hiccuped(now, now - loopMs - waitMs)
     this.#diskWaited(now, Math.min(disk.writingSince(), this.#testReadSince))
     // The cache may serve the test read, although the reads of clients stall.
     this.#waited({ cause: 'disk', from: now - this.#observePending(waitMs).read, to: now })
@@ -210,7 +213,13 @@ export class Sampler {
     // Either end of a single link could be at fault.
     if (peers.length < 2) return
     meter.setPeers(peers)
-    for (const peer of peers) contacts.probe(peer, ms => this.#waited({ cause: 'network', from, to, peer }, ms))
+    for (const peer of peers) {
+      contacts.probe(peer, ms => {
+        // The probes behind a very late one are late too. If the backlog grows, their responses would say so too late.
+        const behindMs = ms === Infinity ? 0 : Math.max(0, ms - LONG_STALL_MS)
+        this.#waited({ cause: 'network', from, to: to + behindMs, peer }, ms)
+      })
+    }
   }
 
   #diskWaited(now: number, since: number): void {
@@ -222,7 +231,8 @@ export class Sampler {
   }
 
   #waited(stall: Stall & { readonly cause: keyof typeof STALL_MS }, ms = stall.to - stall.from): void {
-    const { meter, isBusy } = this.#components
-    if (ms >= STALL_MS[stall.cause]) meter.stalled(ms < LONG_STALL_MS && isBusy() ? { ...stall, cause: 'load' } : stall)
+    const { clock, meter, isBusy } = this.#components
+    if (ms < STALL_MS[stall.cause]) return
+    meter.stalled(clock.now(), ms < LONG_STALL_MS && isBusy() ? { ...stall, cause: 'load' } : stall)
   }
 }

@@ -7,6 +7,8 @@ const at =
   (file: string): Pick<Mutant, 'rule' | 'file' | 'test'> => ({ rule, test, file: `${file}.ts` })
 const liveness = at('S26', 'test/sim/store/liveness.test.ts')
 const fitness = at('S27', 'test/sim/store/fitness.test.ts')
+const detector = at('S27', 'test/unit/store/partitions/slow-node-detector.test.ts')
+const contacts = at('S27', 'test/unit/store/peers/contacts.test.ts')
 const failover = at('S28', 'test/sim/store/failover.test.ts')
 
 export const FITNESS_MUTANTS: readonly Mutant[] = [
@@ -19,7 +21,7 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant(
     'links are never tested',
     liveness('store/partitions/slow-node-detector'),
-    'probesMissed() > this.#probesMissed',
+    'probesMissed > this.#probes.probesMissed',
     'false'
   ),
   mutant('reads are never tested', liveness('store/partitions/fitness/sampler'), 'now < this.#until.read', 'false'),
@@ -47,7 +49,45 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
     '(slots.length - worst)',
     'slots.length'
   ),
-  mutant('distance counts as delay', fitness('store/peers/contacts'), ' - 2 * contact.roundTripMs', ''),
+  mutant('distance counts as delay', fitness('store/peers/contacts'), 'tookMs - distanceMs', 'tookMs'),
+  mutant(
+    'distance never grows',
+    fitness('store/peers/contacts'),
+    'contact.roundTrips.shift()',
+    'contact.roundTrips.pop()'
+  ),
+  mutant(
+    'a backlog counts as distance',
+    contacts('store/peers/contacts'),
+    '...roundTrips, DISTANCE_MS_MAX',
+    '...roundTrips'
+  ),
+  mutant('a stall counts as distance', contacts('store/peers/contacts'), 'contact.roundTrips.length === 0', 'false'),
+  mutant('moving data explains any delay', contacts('store/peers/contacts'), 'delayMs <= QUEUED_MS_MAX && ', ''),
+  mutant(
+    'a late probe starts no test',
+    fitness('store/partitions/slow-node-detector'),
+    'probesLate > this.#probes.probesLate',
+    'false'
+  ),
+  mutant(
+    'the hiccups of peers count against a node',
+    fitness('store/partitions/fitness/comparison'),
+    "HICCUP_FACTOR * peersMs('hiccupMs')",
+    '0'
+  ),
+  mutant(
+    'the usual stalls of peers are ignored',
+    detector('store/partitions/fitness/comparison'),
+    "ratio * peersMs('usualStalledMs')",
+    '0'
+  ),
+  mutant(
+    'a link that stays behind is one stall',
+    detector('store/partitions/fitness/delay-meter'),
+    ' && knownAt(slot) - knownAt(first) < ONE_STALL_MS',
+    ''
+  ),
   mutant(
     'removals do not add up',
     fitness('store/partitions/fitness/removals'),

@@ -77,6 +77,31 @@ describe.each(seedsToRun(1))('seed %i', seed => {
     expect([run.elections.size, [...run.everSlow]]).toEqual([0, []])
   })
 
+  test('a node that becomes distant while it tests its links keeps leading', async () => {
+    const run = await ObservedCluster.start({ seed })
+    run.pause(1, 2200)
+    await run.runFor(6000)
+    run.cluster.simulation.network.faults.setEgress(run.node(0).address, { latencyMs: 300, jitterMs: 50 })
+    await run.runFor(40_000)
+    expect([...run.everSlow]).toEqual([])
+  })
+
+  test('short pauses of its peers do not make the links of a node look bad, nor hide that they are', async () => {
+    const run = await ObservedCluster.start({ seed }, 0)
+    for (const index of [1, 2]) run.every(2000 + 310 * index, () => run.pause(index, 420))
+    await run.runFor(70_000)
+    expect([...run.everSlow]).toEqual([])
+    run.cluster.simulation.network.faults.setEgress(run.node(0).address, { jitterMs: 2000 })
+    await run.until(() => run.node(0).status().slow?.cause === 'network', 45_000)
+  })
+
+  test('a node is slow if its messages are often late, although it misses no probe of the membership', async () => {
+    const run = await ObservedCluster.start({ seed })
+    run.cluster.simulation.network.faults.setEgress(run.node(0).address, { jitterMs: 480 })
+    await run.until(() => run.leading(0) === 0, 60_000)
+    expect(run.node(0).membership.metrics().counters.probesMissed).toBe(0)
+  })
+
   test.each<[string, Fault]>([
     ['pause', run => run.pause(0, 3000)],
     ['pause with a removal', run => run.pause(0, 12_000)],
@@ -126,7 +151,27 @@ test.each([
   await run.until(() => run.leading(0) > 0, 35_000)
 })
 
+test('a crash counts as no more than that if the node is back before its removal', async () => {
+  const run = await ObservedCluster.start()
+  for (const leads of [true, true, false]) {
+    run.cluster.crash(0)
+    await run.join(0)
+    await run.runFor(3000)
+    expect(run.leading(0) > 0).toBe(leads)
+  }
+})
+
 describe('a node whose disk hangs', () => {
+  test('is found by requests for its status, even if it is idle', async () => {
+    const run = await ObservedCluster.start({}, 0)
+    const available = (): Promise<unknown> =>
+      run.cluster.simulation.settle(run.client.waitFor('available', { deadlineMs: 1000 }))
+    for (const index of [0, 1]) run.disk(index).slowness = HUNG
+    await available()
+    await run.runFor(8000)
+    await expect(available()).rejects.toThrow(/hangs.*No key can be read or written/)
+  })
+
   test('is not ready, even if it is idle or pauses; it is again once the disk responds', async () => {
     const run = await ObservedCluster.start({}, 0)
     const probe = new ReadinessProbe(

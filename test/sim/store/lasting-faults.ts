@@ -12,6 +12,8 @@ import { drawScale, HOSTS, type Range } from './sites.ts'
 
 /** A slowness at which no disk operation ends within a run. */
 const HUNG = 1e9
+/** Shorter than TCP's retransmission timeout, so that each retransmission has its own chance. */
+const TOSS_MS = 70
 const BLOCKED = { blocked: true }
 /** These include the hosts that start later. */
 const PEERS = Array.from({ length: HOSTS }, (_, index) => addressOf(index))
@@ -54,7 +56,11 @@ const FAULTS = {
   'one-way-to-peers': node => node.disturb(node.pickDirection('in', 'out'), BLOCKED, PEERS),
   'cut-from-clients': node => node.disturb(node.pickDirection('in', 'out', 'both'), BLOCKED, CLIENTS),
   'link-flaps': node => node.flap(node.pickDirection('in', 'out', 'both'), { lossProbability: 1 }, [3000, 12_000]),
-  'link-stalls': node => node.flap('both', { cut: true }, [500, 6000])
+  'link-stalls': node => node.flap('both', { cut: true }, [500, 6000]),
+  'link-jitters': node =>
+    node.disturb(node.pickDirection('in', 'out'), { jitterMs: node.draw('jitterMs', [400, 2500]) }),
+  'tcp-retransmits': node => node.retransmit(node.pickDirection('in', 'out', 'both'), [15, 50]),
+  'link-trickles': node => node.disturb('out', { bandwidthBytesPerMs: node.draw('bytesPerSecond', [300, 1000]) / 1000 })
 } satisfies Record<string, (node: SickNode) => unknown>
 
 export type LastingFault = keyof typeof FAULTS
@@ -162,6 +168,16 @@ class SickNode {
 
   lose(direction: Direction, percent: Range): void {
     this.disturb(direction, { lossProbability: this.draw('percent', percent) / 100 })
+  }
+
+  /** Loses packets below TCP, which delays everything behind them on their connection. */
+  retransmit(direction: Direction, percent: Range): void {
+    const probability = this.draw('percent', percent) / 100
+    const toss = (): void => {
+      this.disturb(direction, { cut: this.#random.chance(probability) })
+      this.#cluster.simulation.clock.setTimer(TOSS_MS, toss)
+    }
+    toss()
   }
 
   flap(direction: Direction, rule: Partial<LinkFaults>, phaseMs: Range): void {

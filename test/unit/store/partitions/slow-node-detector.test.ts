@@ -18,13 +18,22 @@ const throttled = (dueMs: number): number => (dueMs % 100 < 20 ? 0 : 100 - (dueM
 class Stores {
   nowMs = 0
   readonly watches: SlowNodeDetector[]
-  /** When each store became slow. */
-  readonly demotions: { store: number; atMs: number }[] = []
+  /** When each store became slow, or found another cause. */
+  readonly demotions: { store: number; atMs: number; cause: unknown }[] = []
   messages = 0
   isMute = false
-  readonly #timers = new Map<number, { atMs: number; fire: () => void }>()
+  readonly #timers = new Map<number | symbol, { atMs: number; fire: () => void }>()
 
-  constructor(size: number, lateness: Lateness, { perSecond = (_store: number): number => 0, isCopying = false } = {}) {
+  /** @param arrivalMs when the response to a probe arrives. If set, store 0 tests its links */
+  constructor(
+    size: number,
+    lateness: Lateness,
+    {
+      perSecond = (_store: number): number => 0,
+      isCopying = false,
+      arrivalMs = undefined as ((sentMs: number) => number) | undefined
+    } = {}
+  ) {
     const ids = Array.from({ length: size }, (_, store) => String(store) as StoreId)
     this.watches = ids.map(
       (self, store) =>
@@ -45,8 +54,8 @@ class Stores {
             },
             log: {
               ...silentLog,
-              warn: () => {
-                this.demotions.push({ store, atMs: this.nowMs })
+              warn: ({ cause }) => {
+                this.demotions.push({ store, atMs: this.nowMs, cause })
               }
             }
           },
@@ -54,8 +63,17 @@ class Stores {
           peers: () => [...ids.slice(store + 1), ...ids.slice(0, store)],
           answered: () => (perSecond(store) * this.nowMs) / 1000,
           isCopying: () => isCopying,
-          probesMissed: () => 0,
-          contacts: { probe: () => {} },
+          probes: () => ({ probesMissed: store === 0 && arrivalMs !== undefined ? this.nowMs : 0, probesLate: 0 }),
+          contacts: {
+            probe: (_peer, then) => {
+              const [sentMs, id] = [this.nowMs, Symbol()]
+              const fire = (): void => {
+                this.#timers.delete(id)
+                then!(this.nowMs - sentMs)
+              }
+              this.#timers.set(id, { atMs: arrivalMs!(sentMs), fire })
+            }
+          },
           disk: {
             writingSince: () => Infinity,
             readingSince: () => Infinity,
@@ -126,6 +144,35 @@ test('earlier pauses of all stores do not hide a store that keeps pausing', () =
   const stores = new Stores(3, (store, dueMs) => (store === 0 || dueMs < 60_000 ? pausing(dueMs, 2500, 5000) : 1))
   expect(stores.run(60_000).demotions).toEqual([])
   expect(stores.run(22_000).demotions).toMatchObject([{ store: 0 }])
+})
+
+test('no store is slow if all pause now and then, at random times', () => {
+  const random = new SeededRandom(1)
+  for (let round = 0; round < 10; round++) {
+    const gapMs = (): number => -30_000 * Math.log(1 - random.next())
+    // A first pause each, before which no store can know what is usual.
+    const pausesAt = [5000, 5000, 5000]
+    const stores = new Stores(3, (store, dueMs) => {
+      if (dueMs < pausesAt[store]!) return 1
+      pausesAt[store] = dueMs + 1600 + (dueMs < 120_000 ? 30_000 : gapMs())
+      return 1600
+    })
+    expect(stores.run(600_000).demotions).toEqual([])
+  }
+})
+
+test('links that fall further and further behind make a store slow within 20 s, but one long outage does not', () => {
+  const behind = new Stores(3, () => 1, { arrivalMs: sentMs => 4 * sentMs - 3000 })
+  expect(behind.run(20_000).demotions).toMatchObject([{ store: 0, cause: 'network' }])
+  const outage = new Stores(3, () => 1, { arrivalMs: sentMs => (sentMs > 5000 ? Math.max(sentMs, 30_000) : sentMs) })
+  expect(outage.run(60_000).demotions).toEqual([])
+})
+
+test('the log names each cause once', () => {
+  const stores = new Stores(3, (store, dueMs) =>
+    store > 0 ? 1 : dueMs % 200_000 < 100_000 ? throttled(dueMs) : pausing(dueMs, 2500, 10_000)
+  )
+  expect(stores.run(400_000).demotions.map(({ cause }) => cause)).toEqual(['cpu', 'pauses'])
 })
 
 test.each([0.3, 0.5, 0.9])('no store is slow if all are late at random, %f of the time', share => {
