@@ -177,8 +177,9 @@ export class CallExchange {
         continue
       }
       const respond = (response: ReplicaResponse): void => this.#blockFor(from).addResponse(number, response)
+      // With a hung disk this node never learns of a joiner, so the error must send the caller to another replica.
       if (cluster !== responder.cluster || !this.#members.has(from))
-        respond(responder.error('NOT_READY', 'this node does not know the caller as a member of its cluster'))
+        respond(responder.error('NOT_OWNER', 'this node does not know the caller as a member of its cluster'))
       else if (item.kind === 'invalid') respond(responder.error('STORE_INVALID_MESSAGE', item.problem))
       else this.#serve(number, from, item.call, respond)
     }

@@ -36,7 +36,7 @@ const VIEW_CHANGE_MS = 10_000
 /** The interval between announcements. It is shorter for a node that loses messages. */
 const ANNOUNCE_MS = 3000
 const LOSSY_ANNOUNCE_MS = 500
-/** How long an announcement of a release before 0.6 stays valid. */
+/** How long an announcement stays valid if it was forwarded, or is from a release before 0.6. */
 const VALID_MS = 12_000
 /** A node counts as `slow` for this long after it was last found so, because stalls come and go. */
 const SLOW_MS = 10_000
@@ -79,8 +79,13 @@ export class SlowNodeDetector implements SlowStores {
   readonly #slowPeers = new Map<StoreId, SlowPeer>()
   /** Why and when this node was last found slow, and the causes in its log so far. Undefined in the normal state. */
   #own: { readonly finding: Finding; readonly at: number; readonly logged: Set<Finding['cause']> } | undefined
+  /** When the latest view change that explains a delay happened. */
   #viewAt = -Infinity
+  /** The stores that were removed in the last minute. */
+  readonly #removedAt = new Map<StoreId, number>()
   #announcedAt = -Infinity
+  /** Counts the announcements, so that the peers forward them in turn. */
+  #announcements = 0
   #probes: ProbeCounts = { probesMissed: 0, probesLate: 0 }
   #stopped = false
 
@@ -132,8 +137,13 @@ export class SlowNodeDetector implements SlowStores {
     const [now, before] = [environment.clock.now(), this.#live]
     // A node that was removed itself has not seen how the others ended.
     const wasPresent = live.get(self) === before.get(self)
+    const changed = [...before.keys(), ...live.keys()].filter(store => live.get(store) !== before.get(store))
+    // A store that keeps coming and going must not excuse every delay of this one.
+    for (const [store, at] of this.#removedAt) if (now - at >= HISTORY_MS) this.#removedAt.delete(store)
+    if (changed.length === 0 || changed.some(store => !this.#removedAt.has(store))) this.#viewAt = now
     for (const [store, incarnation] of before) {
       if (live.get(store) === incarnation) continue
+      this.#removedAt.set(store, now)
       this.#slowPeers.delete(store)
       this.sampler.endNetworkTest()
       if (wasPresent) this.#removals.removed(now, store, endingOf(store))
@@ -145,7 +155,6 @@ export class SlowNodeDetector implements SlowStores {
       if (probationMs > 0) this.#slowPeers.set(store, { until: now + probationMs, state: 'unaware' })
     }
     this.#live = live
-    this.#viewAt = now
     this.#announce(now)
     // A peer that does not have this view yet may drop the announcement, so the next sample repeats it.
     this.#announcedAt = -Infinity
@@ -160,13 +169,16 @@ export class SlowNodeDetector implements SlowStores {
       case 'ask':
         if (message.probationMs === undefined) this.#respond(now, from)
         else if (message.store === undefined) this.#onRemovedOften(now, message.probationMs)
-        else if (!this.#slowPeers.has(message.store)) this.#addPeer(now, message.store, 'slow', message.probationMs)
+        else this.#onNamed(now, message.store, message.probationMs)
         break
       case 'delay':
         this.#comparison.receive(from, message)
         break
       case 'slow':
         this.#addPeer(now, from, message.onProbation === true ? 'probation' : 'slow', message.forMs ?? VALID_MS)
+        // A late copy must not keep the store's next process from leading for long.
+        if (message.forward === true)
+          this.#sendToAll({ kind: 'ask', store: from, probationMs: Math.min(message.forMs ?? 0, VALID_MS) })
         break
       case 'recovered':
         this.#slowPeers.delete(from)
@@ -186,6 +198,12 @@ export class SlowNodeDetector implements SlowStores {
   #addPeer(now: number, store: StoreId, state: SlowPeer['state'], forMs: number): void {
     if (store !== this.#components.self && this.#live.has(store))
       this.#slowPeers.set(store, { state, until: now + Math.min(forMs, PROBATION_MS_MAX) })
+  }
+
+  /** Handles what one member says about another. That never shortens what this node knows. */
+  #onNamed(now: number, store: StoreId, forMs: number): void {
+    const { state = 'slow', until = now } = this.#slowPeers.get(store) ?? {}
+    if (now + forMs > until) this.#addPeer(now, store, state, forMs)
   }
 
   /** Names the slow peers to a store that has joined. Their faults may keep them from learning of it. */
@@ -253,7 +271,13 @@ export class SlowNodeDetector implements SlowStores {
   #announce(now: number): void {
     this.#announcedAt = now
     const { state: own, probationLeftMs: forMs = 0 } = this.status ?? {}
-    if (own !== undefined) this.#sendToAll({ kind: 'slow', forMs, ...(own === 'probation' && { onProbation: true }) })
+    if (own !== undefined) {
+      const message = { kind: 'slow', forMs, ...(own === 'probation' && { onProbation: true as const }) } as const
+      const others = this.#others()
+      const forwarder = others[this.#announcements++ % others.length]
+      for (const store of others)
+        this.#components.send(store, store === forwarder ? { ...message, forward: true } : message)
+    }
     for (const [store, { until, state }] of this.#slowPeers)
       if (state === 'unaware' && until > now)
         this.#components.send(store, { kind: 'ask', probationMs: Math.round(until - now) })
@@ -261,8 +285,11 @@ export class SlowNodeDetector implements SlowStores {
 
   /** Every member routes calls and informs clients, so all of them need to know. */
   #sendToAll(message: DelayMessage): void {
-    const { self, send } = this.#components
-    for (const store of this.#live.keys()) if (store !== self) send(store, message)
+    for (const store of this.#others()) this.#components.send(store, message)
+  }
+
+  #others(): StoreId[] {
+    return [...this.#live.keys()].filter(store => store !== this.#components.self)
   }
 
   /** Returns true if either set has changed. */

@@ -33,7 +33,9 @@ export const DelayMessage = wire.union({
     /** A hint: the rest of the sender's probation. */
     forMs: wire.optional(wire.natural(NUMBER_MAX)),
     /** A hint: the sender has recovered, and only waits for the end of its probation. */
-    onProbation: wire.flag
+    onProbation: wire.flag,
+    /** A hint: the receiver should tell all members. The sender may not reach all, or not know the latest joiners. */
+    forward: wire.flag
   }),
   /** The sender can lead again. */
   recovered: wire.object({})

@@ -34,6 +34,7 @@ const NEW_HINTS: string[] = [
   'envelope d? kind slow forMs?: integer 0..70368744177663',
   'envelope d? kind ask store?: text 0..128',
   'envelope d? kind slow onProbation?: true',
+  'envelope d? kind slow forward?: true',
   'envelope d? kind delay recentStalledMs?: integer 0..70368744177663',
   'envelope d? kind delay usualStalledMs?: integer 0..70368744177663',
   'envelope d? kind delay hiccupMs?: integer 0..70368744177663',

@@ -85,6 +85,16 @@ interface Round {
 
 const weightOf = ({ repeatedMs, worstMs }: Stalls): number => repeatedMs + Math.min(worstMs, WORST_REPORTED_MS)
 
+/** A figure that an earlier release does not report counts as infinite, so it makes no node slow. */
+const medianOf = (reports: readonly DelayReport[], field: Exclude<keyof DelayReport, 'kind'>): number =>
+  median(reports.map(report => report[field] ?? Infinity))
+
+/** The repeated stalls that the peers' hiccups do not explain. */
+function ownRepeatedMs({ cause, worstMs, repeatedMs }: Stalls, reports: readonly DelayReport[]): number {
+  const mayBeHiccups = cause === 'network' && worstMs < ONE_STALL_MS
+  return repeatedMs - (mayBeHiccups ? HICCUP_FACTOR * medianOf(reports, 'hiccupMs') : 0)
+}
+
 export class Comparison {
   readonly #components: ComparisonComponents
   #round: Round | undefined
@@ -135,12 +145,13 @@ export class Comparison {
     this.#round ??= { startedAt: now, sentAt: -Infinity, awaited: new Set(peers().slice(0, pace.peers)), reports: [] }
     const reports = this.#collect(now, this.#round)
     if (reports.length === 0) return undefined
-    const peersDelayMs = median(reports.map(({ delayMs }) => delayMs))
-    const stallRatio = keepsStalling ? this.#stallRatio(now, stalls, reports, standing) : 0
+    const peersDelayMs = medianOf(reports, 'delayMs')
+    const stallRatio = keepsStalling ? this.#stallRatio(now, stalls, reports) : 0
+    const byChanceMs = Math.min(ratio * medianOf(reports, 'usualStalledMs'), BY_CHANCE_MS_MAX)
     // The peers report their current delay, which may have just dropped on all nodes.
     const delayMs = Math.min(steady?.delayMs ?? Infinity, meter.delayMs)
     const isDelayed = steady !== undefined && delayMs >= ratio * peersDelayMs && !this.#isBusy(reports)
-    const isStalled = stallRatio >= ratio
+    const isStalled = stallRatio >= ratio && ownRepeatedMs(stalls, reports) >= repeatedMs + byChanceMs
     const found: Pick<SteadyDelay, 'cause'> | undefined = isDelayed ? steady : isStalled ? stalls : undefined
     this.#endedAt = now
     this.#pace = found !== undefined || stallRatio > EQUAL_RATIO ? 'usual' : 'equal'
@@ -148,19 +159,14 @@ export class Comparison {
     return found && { cause: found.cause, delayMs, peersDelayMs, stalledMs }
   }
 
-  /** How many times as long as its peers this node was stalled, or 0 if chance or the peers themselves explain it. */
-  #stallRatio(now: number, stalls: Stalls, reports: readonly DelayReport[], standing: keyof typeof LIMITS): number {
-    const { repeatedMs, ratio } = LIMITS[standing]
-    const peersMs = (field: Extract<keyof DelayReport, `${string}Ms`>): number =>
-      median(reports.map(report => report[field] ?? Infinity))
-    if (stalls.repeatedMs < repeatedMs + Math.min(ratio * peersMs('usualStalledMs'), BY_CHANCE_MS_MAX)) return 0
-    const ratioOf = (own: Stalls, ms: number): number => {
-      const explainedMs =
-        own.cause === 'network' && own.worstMs < ONE_STALL_MS ? HICCUP_FACTOR * peersMs('hiccupMs') : 0
-      return own.repeatedMs - explainedMs < repeatedMs ? 0 : (weightOf(own) - explainedMs) / ms
+  /** How many times as long as its peers this node was stalled, in the period in which that ratio is higher. */
+  #stallRatio(now: number, stalls: Stalls, reports: readonly DelayReport[]): number {
+    const ratioOf = (own: Stalls, field: 'stalledMs' | 'recentStalledMs'): number => {
+      const repeatedMs = ownRepeatedMs(own, reports)
+      return repeatedMs < LIMITS.unfit.repeatedMs ? 0 : weightOf({ ...own, repeatedMs }) / medianOf(reports, field)
     }
     const recent = this.#components.meter.stalls(now, SHORT_HISTORY_MS)
-    return Math.max(ratioOf(stalls, peersMs('stalledMs')), ratioOf(recent, peersMs('recentStalledMs')))
+    return Math.max(ratioOf(stalls, 'stalledMs'), ratioOf(recent, 'recentStalledMs'))
   }
 
   /** Asks the peers that have not responded. Returns no reports until the round is over. */
@@ -178,7 +184,6 @@ export class Comparison {
   }
 
   #isBusy(reports: readonly DelayReport[]): boolean {
-    const peersPerSecond = median(reports.map(({ perSecond }) => perSecond))
-    return this.#components.meter.perSecond > Math.max(BUSY_PER_SECOND, 2 * peersPerSecond)
+    return this.#components.meter.perSecond > Math.max(BUSY_PER_SECOND, 2 * medianOf(reports, 'perSecond'))
   }
 }

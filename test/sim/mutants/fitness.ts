@@ -73,13 +73,13 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant(
     'the hiccups of peers count against a node',
     fitness('store/partitions/fitness/comparison'),
-    "HICCUP_FACTOR * peersMs('hiccupMs')",
+    "HICCUP_FACTOR * medianOf(reports, 'hiccupMs')",
     '0'
   ),
   mutant(
     'the usual stalls of peers are ignored',
     detector('store/partitions/fitness/comparison'),
-    "ratio * peersMs('usualStalledMs')",
+    "ratio * medianOf(reports, 'usualStalledMs')",
     '0'
   ),
   mutant(
@@ -87,6 +87,18 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
     detector('store/partitions/fitness/delay-meter'),
     ' && knownAt(slot) - knownAt(first) < ONE_STALL_MS',
     ''
+  ),
+  mutant(
+    'a flapping store excuses every delay',
+    detector('store/partitions/slow-node-detector'),
+    '!this.#removedAt.has(store)',
+    'store !== undefined'
+  ),
+  mutant(
+    'announcements are not forwarded',
+    fitness('store/partitions/slow-node-detector'),
+    'message.forward === true',
+    'false'
   ),
   mutant(
     'removals do not add up',

@@ -242,6 +242,18 @@ describe('a node whose disk hangs', () => {
     expect(await run.slowestMs(key => run.client.put(key, 'v'))).toBeLessThan(100)
   })
 
+  test('stays known as slow to a node that joined before it was', async () => {
+    const run = await ObservedCluster.start({ size: 5, partitions: 16 })
+    run.disk(0).slowness = HUNG
+    await run.join(5)
+    await run.runFor(60_000)
+    const replicas = [...run.node(5).replicas.values()]
+    expect([...replicas[0]!.state.slow.stores]).toEqual([run.node(0).storeId])
+    const batch = (key: string): Promise<void> =>
+      run.client.batch([key, `other ${key}`].map(one => ({ type: 'put', key: one, value: 'v' })))
+    expect(await run.slowestMs(batch)).toBeLessThan(1000)
+  })
+
   test('is relieved if only its reads hang during a transfer', async () => {
     const run = await ObservedCluster.start()
     run.disk(0).readSlowness = HUNG

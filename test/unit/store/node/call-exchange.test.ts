@@ -155,7 +155,7 @@ test('a response to an earlier process ends no call of the next', async () => {
 })
 
 test.each([
-  ['a node that is not a member', 'x:1', 7, 'NOT_READY'],
+  ['a node that is not a member', 'x:1', 7, 'NOT_OWNER'],
   ['a member of another cluster', 'a:1', 8, 'NOT_LEADER!']
 ])('the calls of %s are not served', async (_, from, cluster, end) => {
   const [a, b] = [new Peer(1, cluster), new Peer(2)]

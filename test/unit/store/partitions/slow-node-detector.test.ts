@@ -83,7 +83,7 @@ class Stores {
           },
           send: (to, message) => {
             this.messages++
-            if (!this.isMute) this.watches[Number(to)]!.receive(self, message)
+            if (!this.isMute) this.watches[Number(to)]?.receive(self, message)
           },
           changed: () => {}
         })
@@ -192,6 +192,19 @@ test('a store is not slow if it has far more requests than its peers, or runs tr
   expect(new Stores(3, first, { perSecond: store => (store === 0 ? 20_000 : 100) }).run(60_000).demotions).toEqual([])
   expect(new Stores(3, first, { isCopying: true }).run(60_000).demotions).toEqual([])
   expect(new Stores(3, first, { perSecond: () => 20_000 }).run(60_000).demotions).toHaveLength(1)
+})
+
+test.each([
+  ['new stores keep joining', false, (round: number) => [`new ${round}`]],
+  ['one store keeps coming and going', true, (round: number) => (round % 2 === 0 ? ['flapping'] : [])]
+])('while %s, a throttled store becomes slow: %s', (_, isSlow, extraIn) => {
+  const stores = new Stores(3, first)
+  for (let round = 0; round < 6; round++) {
+    const live = new Map(['0', '1', '2', ...extraIn(round)].map(id => [id as StoreId, 1]))
+    stores.watches[0]!.changeView(live, () => 'closed')
+    stores.run(8000)
+  }
+  expect(stores.demotions.length > 0).toBe(isSlow)
 })
 
 test('a store that is slow only while it leads gets ever longer probations', () => {
