@@ -47,7 +47,7 @@ export type ProbeCounts = Pick<MembershipCounters, 'probesMissed' | 'probesLate'
 export interface SlowNodeDetectorComponents extends Pick<SamplerComponents, 'disk' | 'contacts' | 'answered'> {
   readonly environment: Pick<Environment, 'clock' | 'log'>
   readonly self: StoreId
-  /** The other stores in the configuration that share a partition with this store. */
+  /** The other stores in the configuration that share a partition with this store, or are about to. */
   readonly peers: () => readonly StoreId[]
   /** True while this node is sending or receiving a transfer, which explains a delay. */
   readonly isCopying: () => boolean
@@ -175,16 +175,23 @@ export class SlowNodeDetector implements SlowStores {
         this.#comparison.receive(from, message)
         break
       case 'slow':
-        this.#addPeer(now, from, message.onProbation === true ? 'probation' : 'slow', message.forMs ?? VALID_MS)
+        if (!this.#isUnaware(from, now + (message.forMs ?? VALID_MS)))
+          this.#addPeer(now, from, message.onProbation === true ? 'probation' : 'slow', message.forMs ?? VALID_MS)
         // A late copy must not keep the store's next process from leading for long.
         if (message.forward === true)
           this.#sendToAll({ kind: 'ask', store: from, probationMs: Math.min(message.forMs ?? 0, VALID_MS) })
         break
       case 'recovered':
-        this.#slowPeers.delete(from)
+        if (!this.#isUnaware(from, now)) this.#slowPeers.delete(from)
         break
     }
     if (this.#updateStores()) changed()
+  }
+
+  /** True if a store that expects to lead again at `endsAt` has missed that its removals have extended its probation. */
+  #isUnaware(store: StoreId, endsAt: number): boolean {
+    const known = this.#slowPeers.get(store)
+    return known?.state === 'unaware' && endsAt < known.until - ANNOUNCE_MS
   }
 
   #respond(now: number, to: StoreId): void {

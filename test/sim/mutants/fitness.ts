@@ -101,6 +101,12 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
     'false'
   ),
   mutant(
+    'a store ends a probation that it has not heard of',
+    detector('store/partitions/slow-node-detector'),
+    "known?.state === 'unaware' && endsAt",
+    'known !== undefined && Infinity'
+  ),
+  mutant(
     'removals do not add up',
     fitness('store/partitions/fitness/removals'),
     'strikes + STRIKES[ending]',

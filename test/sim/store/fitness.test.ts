@@ -128,6 +128,20 @@ test('a node with a slow disk is elected if only it has the latest entries', asy
   await run.cluster.simulation.settle(Promise.all(puts))
 })
 
+test('a node with a bad link is found slow while it waits for its first replicas', async () => {
+  const run = await ObservedCluster.start({ size: 8, partitions: 2 }, 0)
+  const hasSlot = (index: number): boolean =>
+    [...run.node(index).replicas.values()].some(({ view, self }) => view!.slots.includes(self))
+  const indexes = [...run.cluster.nodes.keys()]
+  const spares = indexes.filter(index => !hasSlot(index))
+  run.cluster.crash(indexes.find(hasSlot)!)
+  await run.until(() => spares.some(hasSlot), 10_000)
+  const heir = spares.find(hasSlot)!
+  lossy(run, heir)
+  await run.until(() => run.node(heir).status().slow?.cause === 'network', 45_000)
+  expect([...run.node(heir).replicas.values()].some(({ isMember }) => isMember)).toBe(false)
+})
+
 test('equal disks are not slow merely because only some of them have work', async () => {
   const run = await ObservedCluster.start({ size: 7 }, 0)
   for (const index of run.cluster.nodes.keys()) run.disk(index).slowness = 200

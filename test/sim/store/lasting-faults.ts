@@ -66,6 +66,8 @@ const FAULTS = {
 export type LastingFault = keyof typeof FAULTS
 export const LASTING_FAULTS = Object.keys(FAULTS) as readonly LastingFault[]
 
+export const isDiskFault = (fault: LastingFault): boolean => /^(disk|syncs|reads)-/.test(fault)
+
 interface SickNodeOptions {
   readonly index: number
   readonly fault: LastingFault

@@ -11,7 +11,7 @@ import { checkHistory } from '../../../store/testing/verify/checker.ts'
 import { runWorkload, type WorkloadResult } from '../../../store/testing/verify/workload.ts'
 import { StoreCluster } from './cluster.ts'
 import { StoreFaults } from './faults.ts'
-import { inflict, LASTING_FAULTS, type LastingFault } from './lasting-faults.ts'
+import { inflict, isDiskFault, LASTING_FAULTS, type LastingFault } from './lasting-faults.ts'
 import { Core } from './liveness-core.ts'
 import { isSlow, LivenessProbes, type Probe } from './liveness-probes.ts'
 import { LivenessReport } from './liveness-report.ts'
@@ -47,7 +47,10 @@ export interface LivenessResult {
 const SHAPES = [{ size: 3 }, { size: 5, zones: 4 }, { size: 12, zones: 4 }, { size: 3 }, { size: 5, replicas: 5 }]
 
 const SETTLE_MS = 45_000
-/** A node that starts with its fault may join late. Only then can the cluster begin to notice the fault. */
+/**
+ * A node that starts with its fault may join late, and a disk may have no work until it gets its first replica. Only
+ * then can the cluster begin to notice the fault.
+ */
 const LATE_SETTLE_MS = 30_000
 const SLOW_SHARE_MAX = 0.01
 const JOIN_MS_MAX = 45_000
@@ -90,8 +93,10 @@ class LivenessScenario {
   readonly #core: Core
   readonly #pace: typeof FULL
   #sickness: readonly string[] = []
-  /** When the sick nodes that were down have first joined. */
+  /** When the sick nodes that were down have first joined, and when sick disks without a replica have got one. */
   readonly #lateJoinsMs: number[] = []
+  /** The partitions in which the joiner had a slot when it became a member. */
+  #joinerSlots: ReadonlySet<number> | undefined
   #pauseMs: number
   #isStopped = false
 
@@ -223,6 +228,15 @@ class LivenessScenario {
         if (joined.some(({ address }) => address === node.address) && late.delete(node))
           this.#lateJoinsMs.push(simulation.nowMs)
     })
+    const holdsReplica = (index: number): boolean =>
+      [...(nodes.get(index)?.replicas.values() ?? [])].some(({ isMember }) => isMember)
+    for (const { index } of plan.filter(({ fault }) => isDiskFault(fault))) {
+      let isUsed = holdsReplica(index)
+      simulation.addInvariant(() => {
+        if (!isUsed && holdsReplica(index)) this.#lateJoinsMs.push(simulation.nowMs)
+        isUsed = holdsReplica(index)
+      }, 100)
+    }
   }
 
   async #checkProgress(
@@ -269,15 +283,17 @@ class LivenessScenario {
     throw new Error(lines.join('\n  '))
   }
 
-  /** Undefined once a node is a member, and has the data of every partition that the placement gives it. */
+  /**
+   * Undefined once a node is a member, and has the data of every partition that its join gave it. A slot that it takes
+   * over from a node that is removed later waits for the grace period.
+   */
   #joinProblem(index: number): string | undefined {
     const node = this.#cluster.nodes.get(index)!
     if (this.#faults.victims.busy.has(index) || !node.followsCluster) return 'was not a member'
-    const lacking = [...node.replicas]
-      .filter(
-        ([, { view, isMember, data }]) =>
-          view?.slots.includes(node.storeId) === true && !(isMember && data?.readable === true)
-      )
+    const slots = [...node.replicas].filter(([, { view }]) => view?.slots.includes(node.storeId) === true)
+    const given = (this.#joinerSlots ??= new Set(slots.map(([partition]) => partition)))
+    const lacking = slots
+      .filter(([partition, { isMember, data }]) => given.has(partition) && !(isMember && data?.readable === true))
       .map(([partition]) => `p${partition}`)
     return lacking.length > 0 ? `lacked ${lacking.join(', ')}` : undefined
   }

@@ -224,6 +224,19 @@ test('peers forget a slow store that has restarted, or has been silent for its w
   expect(stores.run(15_000).watches[2]!.stores.size).toBe(0)
 })
 
+test('a store that has not heard of the probation for its removals cannot end it', () => {
+  const stores = new Stores(3, () => 1)
+  const [watch, flapping] = [stores.watches[1]!, '0' as StoreId]
+  stores.isMute = true
+  for (const incarnation of [2, 3]) {
+    const live = new Map([flapping, '1' as StoreId].map(id => [id, id === flapping ? incarnation : 1]))
+    watch.changeView(live, () => 'vanished')
+  }
+  watch.receive(flapping, { kind: 'slow', forMs: 1000, onProbation: true })
+  watch.receive(flapping, { kind: 'recovered' })
+  expect([20_000, 15_000].map(ms => stores.run(ms).watches[1]!.stores.size)).toEqual([1, 0])
+})
+
 test('the announcement of an earlier release expires', () => {
   const stores = new Stores(3, () => 1)
   stores.watches[1]!.receive('0' as StoreId, { kind: 'slow' })
