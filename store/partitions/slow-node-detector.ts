@@ -20,11 +20,12 @@
 import type { Environment } from '../../membership/environment/index.ts'
 import type { MembershipCounters } from '../../membership/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
+import type { Contacts } from '../peers/contacts.ts'
 import type { DelayMessage } from '../peers/delay-messages.ts'
 import type { SlowStores } from '../replication/state/replica-state.ts'
 import { BUSY_PER_SECOND, Comparison } from './fitness/comparison.ts'
 import { type DelayCause, DelayMeter, HISTORY_MS, WINDOW_MS } from './fitness/delay-meter.ts'
-import { Probation, PROBATION_MS_MAX } from './fitness/probation.ts'
+import { Probation, PROBATION_MS, PROBATION_MS_MAX } from './fitness/probation.ts'
 import { type Ending, Removals } from './fitness/removals.ts'
 import { Sampler, type SamplerComponents } from './fitness/sampler.ts'
 import { SLOW_CAUSES, type SlowStatus } from '../protocol/slow-status.ts'
@@ -44,7 +45,8 @@ const SLOW_MS = 10_000
 /** The membership's probes so far that had no response in time, and those that had a late one. */
 export type ProbeCounts = Pick<MembershipCounters, 'probesMissed' | 'probesLate'>
 
-export interface SlowNodeDetectorComponents extends Pick<SamplerComponents, 'disk' | 'contacts' | 'answered'> {
+export interface SlowNodeDetectorComponents extends Pick<SamplerComponents, 'disk' | 'answered'> {
+  readonly contacts: Pick<Contacts, 'probe' | 'startTrial'>
   readonly environment: Pick<Environment, 'clock' | 'log'>
   readonly self: StoreId
   /** The other stores in the configuration that share a partition with this store, or are about to. */
@@ -153,6 +155,8 @@ export class SlowNodeDetector implements SlowStores {
       this.#introduce(now, store)
       const probationMs = this.#removals.returned(now, store)
       if (probationMs > 0) this.#slowPeers.set(store, { until: now + probationMs, state: 'unaware' })
+      else if (this.#removals.isSuspect(store))
+        this.#components.contacts.startTrial(store, () => this.#onFailedTrial(store))
     }
     this.#live = live
     this.#announce(now)
@@ -186,6 +190,14 @@ export class SlowNodeDetector implements SlowStores {
         break
     }
     if (this.#updateStores()) changed()
+  }
+
+  /** A lossy store would be handed its leaderships before its own announcement gets through. */
+  #onFailedTrial(store: StoreId): void {
+    const now = this.#components.environment.clock.now()
+    if (!this.#slowPeers.has(store)) this.#addPeer(now, store, 'unaware', PROBATION_MS)
+    this.#announce(now)
+    if (this.#updateStores()) this.#components.changed()
   }
 
   /** True if a store that expects to lead again at `endsAt` has missed that its removals have extended its probation. */

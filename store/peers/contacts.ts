@@ -4,7 +4,7 @@
  * A probe is that of the lease protocol, to which every release responds at once and without its disk. Probes and their
  * responses stay in order, so a response shows that all earlier probes without one were lost.
  *
- * Owns the timers of the checks in progress.
+ * Owns the timers of the checks and trials in progress.
  */
 import { type Clock, TimerSet } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
@@ -31,6 +31,8 @@ const JITTER_MS_MAX = 100
 const ROUND_TRIPS_MAX = 20
 /** A longer round trip is due to a backlog, not to distance. */
 const DISTANCE_MS_MAX = 1500
+/** A trial sends this many probes per round. It ends with a round without a loss, or once as many have been lost. */
+const TRIAL = Object.freeze({ probes: 8, intervalMs: 200, roundsMax: 25 })
 /** The number of other stores that a check probes, to show that the fault is not this node's own. */
 const WITNESSES = 2
 /** Maximum number of probes per store that await a response. The oldest is forgotten first. */
@@ -157,6 +159,28 @@ export class Contacts {
     if (!isChecking && this.#isHeardSince(store, since)) return
     contact.onSilent.add(onSilent)
     if (!isChecking) this.#runCheck(store, contact, since)
+  }
+
+  /** Calls `onLossy` within a second or two if the link to a store loses many messages. */
+  startTrial(store: StoreId, onLossy: () => void): void {
+    const contact = this.#contacts.get(store)
+    let state: 'connecting' | 'counting' | 'over' = 'connecting'
+    let lost = 0
+    const round = (number: number): void => {
+      if (state === 'over' || number >= TRIAL.roundsMax || this.#contacts.get(store) !== contact) return
+      let responses = 0
+      const then = (delayMs: number): void => {
+        if (state === 'over') return
+        if (delayMs < Infinity) state = ++responses === TRIAL.probes ? 'over' : 'counting'
+        else if (state === 'counting' && ++lost === TRIAL.probes) {
+          state = 'over'
+          onLossy()
+        }
+      }
+      for (let probes = 0; probes < TRIAL.probes; probes++) this.probe(store, then)
+      this.#timers.set(TRIAL.intervalMs, () => round(number + 1))
+    }
+    round(0)
   }
 
   /** When a check last found the store's current process silent, or -Infinity. */

@@ -7,7 +7,7 @@
  * Pure: time is an argument.
  */
 
-const PROBATION_MS = 30_000
+export const PROBATION_MS = 30_000
 export const PROBATION_MS_MAX = 3_600_000
 /** Being found unfit within this time after a probation is a relapse. */
 const RELAPSE_MS = 600_000

@@ -45,6 +45,11 @@ export class Removals {
     return record.probation.leftMs(now)
   }
 
+  /** True if a store has vanished or crashed twice, and has not been forgotten since. */
+  isSuspect(store: StoreId): boolean {
+    return (this.#records.get(store)?.strikes ?? 0) >= STRIKES.vanished
+  }
+
   #forget(now: number): void {
     for (const [store, { changedAt, probation }] of this.#records)
       if (now - Math.max(changedAt, probation.endsAt) >= FORGET_MS) this.#records.delete(store)

@@ -106,6 +106,7 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
     "known?.state === 'unaware' && endsAt",
     'known !== undefined && Infinity'
   ),
+  mutant('a lossy store passes its trial', fitness('store/peers/contacts'), '++lost === TRIAL.probes', '++lost < 0'),
   mutant(
     'removals do not add up',
     fitness('store/partitions/fitness/removals'),

@@ -165,6 +165,16 @@ test.each([
   await run.until(() => run.leading(0) > 0, 35_000)
 })
 
+test('a node that returns with a lossy link after it has vanished is put on probation at once', async () => {
+  const run = await ObservedCluster.start({}, 0)
+  run.cluster.crash(0, true)
+  await run.runFor(8000)
+  run.cluster.simulation.network.faults.setEgress(run.cluster.addressOf(0), { lossProbability: 0.5 })
+  await run.join(0)
+  const { slow } = run.node(1).replicas.get(0)!.state
+  await run.until(() => slow.stores.has(run.node(0).storeId), 2000)
+})
+
 test('a crash counts as no more than that if the node is back before its removal', async () => {
   const run = await ObservedCluster.start()
   for (const leads of [true, true, false]) {

@@ -65,6 +65,7 @@ class Stores {
           isCopying: () => isCopying,
           probes: () => ({ probesMissed: store === 0 && arrivalMs !== undefined ? this.nowMs : 0, probesLate: 0 }),
           contacts: {
+            startTrial() {},
             probe: (_peer, then) => {
               const [sentMs, id] = [this.nowMs, Symbol()]
               const fire = (): void => {
