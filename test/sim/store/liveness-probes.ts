@@ -11,6 +11,8 @@ import type { StoreCluster } from './cluster.ts'
 export interface Probe {
   readonly kind: string
   readonly startMs: number
+  /** When it begins to run. A check for an expiry waits until then. */
+  readonly dueMs: number
   /** The partitions of its keys, as far as the test knows them. */
   readonly partitions: number[]
   /** Undefined while it runs. */
@@ -160,8 +162,8 @@ export class LivenessProbes {
   /** Runs and records an operation after `waitMs`, which does not count towards its duration. */
   #time(kind: string, operation: Operation, waitMs = 0, startMs = this.#cluster.simulation.nowMs): void {
     const { simulation, options } = this.#cluster
-    const probe: Probe = { kind, startMs, partitions: [] }
     const dueMs = simulation.nowMs + waitMs
+    const probe: Probe = { kind, startMs, dueMs, partitions: [] }
     const use: UseKey = (key = this.#randomKey()) => {
       probe.partitions.push(partitionOf(key, options.partitions))
       return key

@@ -248,8 +248,8 @@ class LivenessScenario {
     report.observe()
     await simulation.runFor(this.#options.settleMs ?? SETTLE_MS)
     const settledMs = simulation.nowMs
-    const meetsLateJoin = ({ startMs, tookMs = Infinity }: Probe): boolean =>
-      this.#lateJoinsMs.some(joinMs => startMs + tookMs >= joinMs && startMs < joinMs + LATE_SETTLE_MS)
+    const meetsLateJoin = ({ startMs, dueMs, tookMs = Infinity }: Probe): boolean =>
+      this.#lateJoinsMs.some(joinMs => dueMs + tookMs >= joinMs && startMs < joinMs + LATE_SETTLE_MS)
     const judged = (): Probe[] => probes.records.filter(probe => probe.startMs >= settledMs && !meetsLateJoin(probe))
     this.#pauseMs = this.#pace.judgedPauseMs
     probes.killOwner()
