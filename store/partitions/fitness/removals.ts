@@ -45,7 +45,7 @@ export class Removals {
     return record.probation.leftMs(now)
   }
 
-  /** True if a store has vanished or crashed twice, and has not been forgotten since. */
+  /** True if a store has vanished once or crashed twice, and has not been forgotten since. */
   isSuspect(store: StoreId): boolean {
     return (this.#records.get(store)?.strikes ?? 0) >= STRIKES.vanished
   }

@@ -47,7 +47,7 @@ test('a leader that only a client cannot reach stays in office', async () => {
   expect([run.elections.size, run.errors]).toEqual([0, []])
 })
 
-test('nodes that have just been saturated depose nobody', async () => {
+test('nodes that have just been saturated depose no leader', async () => {
   const run = await ObservedCluster.start({}, 0)
   for (let round = 0; round < 3; round++) {
     for (const index of [0, 1, 2]) run.pause(index, 1200)
@@ -59,7 +59,7 @@ test('nodes that have just been saturated depose nobody', async () => {
   expect(run.elections.size).toBe(0)
 })
 
-test('nobody is deposed if no node can reach another', async () => {
+test('no leader is deposed if no node can reach another', async () => {
   const run = await ObservedCluster.start({}, 0)
   const { network, clock } = run.cluster.simulation
   network.faults.partition(...[0, 1, 2].map(index => [run.node(index).address]))
