@@ -15,7 +15,14 @@ import type { JoinInput } from './joining/pending-member.ts'
 import { keptOf } from './joining/removal-notice.ts'
 import type { MachineRunner } from './machine-runner.ts'
 import type { MembershipMachine } from './member/machine.ts'
-import type { ClusterId, Member, MemberId, Metadata, StoreId } from './model/configuration.ts'
+import {
+  type ClusterId,
+  type Member,
+  type MemberId,
+  membersAndAbsent,
+  type Metadata,
+  type StoreId
+} from './model/configuration.ts'
 import type { Fold } from './model/fold.ts'
 import { fencedError, isFenced } from './model/recovery.ts'
 import type { ResolvedOptions } from './model/options.ts'
@@ -155,12 +162,17 @@ export class Lifecycle<State> {
     runner.apply({ kind: 'hold', clusterId: stored.configuration.clusterId })
   }
 
-  /** Rejoins after a backoff, with a new member ID and a higher incarnation. */
+  /**
+   * Rejoins after a backoff, with a new member ID and a higher incarnation. The others may need the vote of an absent
+   * voter (rule M19), so it resumes voting after the shortest backoff.
+   */
   rejoinLater(): void {
     const { clock, random } = this.#components.environment
-    const pauseMs = this.#rejoinBackoff.next(clock.now())
-    this.#cancelRejoin = clock.setTimer(pauseMs * jitter(random.next(), 0.5), () => {
-      this.#rejoin().catch((error: unknown) => {
+    const pauseMs = this.#rejoinBackoff.next(clock.now()) * jitter(random.next(), 0.5)
+    const isAbsent = this.#host.last()?.configuration.absent?.some(({ storeId }) => storeId === this.#options.storeId)
+    const silentMs = isAbsent === true ? Math.min(pauseMs, this.#options.rejoinDelayMs) : pauseMs
+    this.#cancelRejoin = clock.setTimer(silentMs, () => {
+      this.#rejoin(pauseMs - silentMs).catch((error: unknown) => {
         this.#host.halt(error instanceof Error ? error : new Error(String(error)))
       })
     })
@@ -171,7 +183,7 @@ export class Lifecycle<State> {
     this.#cancelRejoin()
   }
 
-  async #rejoin(): Promise<void> {
+  async #rejoin(delayMs: number): Promise<void> {
     const { runner, nextIncarnation } = this.#components
     const last = this.#host.last()
     const { clusterId, members } = last?.configuration ?? { clusterId: this.#options.clusterId, members: [] }
@@ -182,7 +194,7 @@ export class Lifecycle<State> {
     if (runner.stopped) return
     this.#host.joining()
     const timeoutMs = this.#host.isFirst() ? this.#options.joinTimeoutMs : Infinity
-    this.#join(clusterId, { seeds: [...seeds] }, timeoutMs, stored, stored ?? (last && keptOf(last)))
+    this.#join(clusterId, { seeds: [...seeds], delayMs }, timeoutMs, stored, stored ?? (last && keptOf(last)))
   }
 
   /** @throws {MembershipError} MEMBERSHIP_STORAGE_FAILED; MEMBERSHIP_JOIN_REFUSED if this store is fenced (rule M17) */
@@ -256,15 +268,15 @@ export class Lifecycle<State> {
   }
 
   /**
-   * Joins a cluster. If the stored configuration has a member with this store ID, the process joins as that member's
-   * successor. The stored members serve as additional seeds.
+   * Joins a cluster. If the stored configuration has a member or an absent voter with this store ID, the process joins as
+   * its successor. The stored members serve as additional seeds.
    * @param from.given the user's seeds for this start. The start fails if all of them belong to other clusters. Omitted
    * for a rejoin.
    * @param left the last known configuration, which is passed on to members that missed it
    */
   #join(
     clusterId: ClusterId | undefined,
-    from: Pick<JoinInput, 'seeds' | 'given'>,
+    from: Pick<JoinInput, 'seeds' | 'given' | 'delayMs'>,
     timeoutMs: number,
     stored: StoredState<State> | undefined,
     left = stored
@@ -273,7 +285,7 @@ export class Lifecycle<State> {
       runner,
       environment: { transport }
     } = this.#components
-    const members = stored?.configuration.members ?? []
+    const members = stored === undefined ? [] : membersAndAbsent(stored.configuration)
     const remembered = [...this.#options.peers, ...members.map(({ address }) => address)]
     const known = [...new Set([...from.seeds, ...remembered])].filter(address => address !== transport.address)
     const returns = members.some(

@@ -2,20 +2,22 @@
 import { type ConsensusBallot, compareBallots, type ConsensusPromise } from '../protocol/consensus-messages.ts'
 import { createBitmap, setBit, type Bitmap } from '../model/bitmap.ts'
 import type { CutDigest } from '../model/configuration.ts'
-import { fastQuorum, majorityOf } from '../model/voters.ts'
+import type { Electorate } from '../model/voters.ts'
+
+type Quorums = Pick<Electorate, 'size' | 'absent' | 'fastQuorum' | 'classicQuorum'>
 
 export class CoordinatedBallot {
   readonly ballot: ConsensusBallot
-  readonly #voterCount: number
+  readonly #electorate: Quorums
   /** Keyed by index in the electorate. */
   readonly #promises = new Map<number, Pick<ConsensusPromise, 'vote' | 'accepted'>>()
   /** Cached vote counts from the promises, most votes first. Cleared by each new promise. */
   #ranked: readonly (readonly [CutDigest, number])[] | undefined
   #value: CutDigest | undefined
 
-  constructor(ballot: ConsensusBallot, voterCount: number) {
+  constructor(ballot: ConsensusBallot, electorate: Quorums) {
     this.ballot = ballot
-    this.#voterCount = voterCount
+    this.#electorate = electorate
   }
 
   /** The ballot's cut, once picked. Invariant: it never changes. */
@@ -33,7 +35,7 @@ export class CoordinatedBallot {
   }
 
   get hasQuorum(): boolean {
-    return this.#promises.size >= majorityOf(this.#voterCount)
+    return this.#promises.size >= this.#electorate.classicQuorum
   }
 
   /**
@@ -44,7 +46,7 @@ export class CoordinatedBallot {
    * The cut accepted in the highest ballot takes precedence. Otherwise, with Q promises, a cut can reach the fast
    * quorum f only if at least f - (N - Q) of the promises report a vote for it, and at most one cut can have that many.
    * Only votes reported in promises count, because a member that has promised can no longer vote, whereas other members
-   * still can.
+   * still can. An absent voter never votes, so it counts towards Q whether or not it has promised (rule M19).
    */
   possiblyChosen(): CutDigest | undefined {
     let highest: ConsensusPromise['accepted'] = null
@@ -53,7 +55,9 @@ export class CoordinatedBallot {
         highest = accepted
     }
     if (highest !== null) return highest.digest
-    const needed = fastQuorum(this.#voterCount) - (this.#voterCount - this.#promises.size)
+    const { absent, fastQuorum, size } = this.#electorate
+    const closed = this.#promises.size + absent.filter(voter => !this.#promises.has(voter)).length
+    const needed = fastQuorum - (size - closed)
     const [first, second] = this.#votes
     if (second !== undefined && second[1] >= needed)
       throw new Error('CoordinatedBallot: two cuts may have been chosen.')
@@ -76,7 +80,7 @@ export class CoordinatedBallot {
 
   /** The members whose promise shows that they voted for or accepted this cut, and therefore have it. */
   holdersOf(digest: CutDigest): Bitmap {
-    const holders = createBitmap(this.#voterCount)
+    const holders = createBitmap(this.#electorate.size)
     for (const [member, { accepted, vote }] of this.#promises) {
       if (vote === digest || accepted?.digest === digest) setBit(holders, member)
     }

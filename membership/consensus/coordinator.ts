@@ -121,7 +121,7 @@ export class ConsensusCoordinator {
     // While a disk write is in flight, a new ballot would only queue behind it.
     if (messages.isHolding) return
     this.#state.sawBallot(now, ballot)
-    this.#ballot = new CoordinatedBallot(ballot, electorate.size)
+    this.#ballot = new CoordinatedBallot(ballot, electorate)
     // Persist the promise before announcing the ballot, so that a restarted process never reuses the ballot number.
     acceptor.promise(ballot)
     this.#state.isUnsaved = true

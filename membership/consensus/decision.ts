@@ -17,6 +17,7 @@ import {
   type CutDigest,
   type MemberId
 } from '../model/configuration.ts'
+import { absentVotersError } from '../model/absent-voters.ts'
 import { Electorate } from '../model/voters.ts'
 import { MembershipError } from '../base/errors.ts'
 
@@ -45,7 +46,7 @@ export function checkDecision(configuration: Configuration, decision: Decision):
     )
   }
   const { ballot, cut, digest, fast, voters } = decision
-  const electorate = Electorate.of(configuration)
+  const electorate = Electorate.withAbsent(configuration)
   if (digest !== cutDigest(cut)) refuse('the digest does not match the cut')
   if (fast !== isFast(ballot))
     refuse(
@@ -54,7 +55,8 @@ export function checkDecision(configuration: Configuration, decision: Decision):
   if (fast ? compareBallots(ballot, FAST_BALLOT) !== 0 : ballot.member >= electorate.size)
     refuse('its ballot belongs to no voter')
   if (new Set(voters).size !== voters.length) refuse('a voter is listed twice')
-  for (const voter of voters) if (electorate.indexOf(voter) < 0) refuse(`${voter} is listed as a voter but has no vote`)
+  const entitled = fast ? Electorate.of(configuration) : electorate
+  for (const voter of voters) if (entitled.indexOf(voter) < 0) refuse(`${voter} is listed as a voter but has no vote`)
   const quorum = fast ? electorate.fastQuorum : electorate.classicQuorum
   if (voters.length < quorum)
     refuse(`${plainCount(voters.length, 'voter is', 'voters are')} fewer than the quorum of ${quorum}`)
@@ -86,7 +88,7 @@ export function cutError(configuration: Configuration, cut: Cut): string | undef
       return `it updates ${member} to version ${version}, but that member has version ${record.metadataVersion}`
     updated.add(member)
   }
-  const ids = new Set<string>()
+  const ids = new Set<string>(configuration.absent?.map(({ id }) => id))
   const addresses = new Set<string>()
   const stores = new Set<string>()
   for (const member of configuration.members) {
@@ -103,5 +105,5 @@ export function cutError(configuration: Configuration, cut: Cut): string | undef
     addresses.add(address)
     stores.add(storeId)
   }
-  return undefined
+  return absentVotersError(configuration, cut)
 }

@@ -56,7 +56,7 @@ export class ConsensusRunner {
     const { recoveryTimeoutMs, recoveryRankDelayMs: rankDelayMs } = tuning
     const components = { configuration, self, isFormer, ...(durable === undefined ? {} : { durable }) }
     this.#consensus = new Consensus(components, { recoveryTimeoutMs, rankDelayMs })
-    this.#self = Electorate.of(configuration).indexOf(self)
+    this.#self = Electorate.withAbsent(configuration).indexOf(self)
     this.#out = out
     this.#host = host
   }

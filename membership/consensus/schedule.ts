@@ -112,7 +112,7 @@ export class ConsensusSchedule {
 
   constructor(configuration: Configuration, self: number, options: Required<ConsensusOptions>) {
     this.#configuration = configuration
-    this.#electorate = Electorate.of(configuration)
+    this.#electorate = Electorate.withAbsent(configuration)
     this.#self = self
     this.#options = options
   }

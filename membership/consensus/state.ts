@@ -45,7 +45,7 @@ export class ConsensusState {
   readonly messages: HeldMessages
   /** True if the acceptor has changed since the last `persist` effect. */
   isUnsaved = false
-  #likelyFailed: ReadonlySet<number> = new Set()
+  #likelyFailed: ReadonlySet<number>
   #highestBallot: ConsensusBallot
 
   /**
@@ -58,7 +58,7 @@ export class ConsensusState {
   ) {
     this.configuration = configuration
     this.isFormer = isFormer
-    this.electorate = Electorate.of(configuration)
+    this.electorate = Electorate.withAbsent(configuration)
     this.self = this.electorate.indexOf(self)
     if (this.self < 0) {
       const what = memberIndex(configuration, self) < 0 ? 'not a member' : 'not a voter'
@@ -77,6 +77,7 @@ export class ConsensusState {
     this.cuts = new KnownCuts(configuration)
     this.messages = new HeldMessages(this.self, HELD_PER_VOTER_MAX * size)
     this.#highestBallot = this.acceptor.promised
+    this.#likelyFailed = new Set(this.electorate.absent)
     this.#countOwn()
   }
 
@@ -93,7 +94,7 @@ export class ConsensusState {
     }
   }
 
-  /** The electorate indexes of the voters that have probably failed, in ascending order. */
+  /** The electorate indexes of the voters that have probably failed or are absent (rule M19), in ascending order. */
   get likelyFailed(): ReadonlySet<number> {
     return this.#likelyFailed
   }
@@ -101,7 +102,7 @@ export class ConsensusState {
   /** Replaces the set of members that have probably failed. Agents are ignored. */
   setLikelyFailed(members: ReadonlySet<MemberId>): void {
     const indexes = [...members].map(id => this.electorate.indexOf(id)).filter(index => index >= 0)
-    this.#likelyFailed = new Set(indexes.sort((a, b) => a - b))
+    this.#likelyFailed = new Set([...indexes, ...this.electorate.absent].sort((a, b) => a - b))
   }
 
   /** The highest ballot seen so far. */

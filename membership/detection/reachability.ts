@@ -19,6 +19,7 @@ import type { Member, MemberId } from '../model/configuration.ts'
 import { hash32, hashFraction } from '../model/hash.ts'
 import type { MembershipTuning } from '../model/options.ts'
 import type { View } from '../model/view.ts'
+import { Electorate } from '../model/voters.ts'
 
 /** Maximum number of voters probed per round. The rest are probed in later rounds. */
 const ASKED_MAX = 11
@@ -158,7 +159,7 @@ export class Reachability {
   }
 
   #updateIsolation(now: number, failing: number): void {
-    if (this.#estimate(failing) >= this.#view.majority) {
+    if (this.#estimate(failing) >= Electorate.withAbsent(this.#view.configuration).classicQuorum) {
       this.#shortSinceMs = undefined
       this.#isolated = false
       return

@@ -104,13 +104,9 @@ export class JoinHandler {
     const { counters } = this.#out
     counters.joinRequests++
     const refusal = this.admission.refusal(ask, believed)
-    if (refusal !== undefined) {
-      this.#out.reply(peer, refusal)
-    } else if (this.#gate === undefined) {
+    if (refusal !== undefined) return this.#out.reply(peer, refusal)
+    if (this.#gate === undefined) {
       this.admission.answer(now, peer, ask, believed)
-      // The joiner may have crashed before persisting this configuration, and the next decision may need its vote (rule
-      // M4).
-      if (isolated && this.#successors.formerOf(ask.member) !== undefined) this.#out.reply(peer, this.#host.snapshot())
     } else {
       const held = ask.founding || this.#gate.hold(now, ask.member)
       const { clusterId } = this.#view.position
@@ -127,6 +123,9 @@ export class JoinHandler {
         })
       }
     }
+    // The joiner may have crashed before persisting this configuration, and the next decision may need its vote (rule
+    // M4).
+    if (isolated && this.#successors.formerOf(ask.member) !== undefined) this.#out.reply(peer, this.#host.snapshot())
   }
 
   /** Handles a probe response from a non-member. */
@@ -176,7 +175,9 @@ export class JoinHandler {
       const back = this.#successors.returnedSince(-Infinity)
       // If a voter has returned as an agent, leave the cut to the restarted processes, which know which voters remain
       // (`restart/restart.ts`).
-      const keepsVotes = [...back].every(([former, member]) => isVoter(member) || !isVoter(view.member(former)!))
+      const keepsVotes = [...back.values()].every(
+        member => isVoter(member) || !isVoter(this.#successors.formerOf(member)!)
+      )
       const cut = keepsVotes ? this.#successors.replacement(back, () => false) : undefined
       if (cut !== undefined) this.#host.offer(cut)
     }

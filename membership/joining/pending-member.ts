@@ -10,7 +10,13 @@
  * Pure: time is an argument, and effects go to the effect queue.
  */
 import { withRemedy } from '../base/refusal-phrases.ts'
-import { type ClusterId, foundingConfiguration, type Configuration, settingsMismatch } from '../model/configuration.ts'
+import {
+  type ClusterId,
+  foundingConfiguration,
+  type Configuration,
+  membersAndAbsent,
+  settingsMismatch
+} from '../model/configuration.ts'
 import type { ProcessIdentity } from '../model/process-identity.ts'
 import type { StoredState, MembershipEffectQueue, Peer } from '../protocol/effects.ts'
 import type { SeedGroup } from '../environment/address.ts'
@@ -156,8 +162,8 @@ export class PendingMember<State> {
     this.#vote.seeds(seeds, groups)
   }
 
-  #startJoin(now: number, { clusterId, seeds, timeoutMs, left, kept }: Omit<JoinInput, 'kind'>): void {
-    this.#join(now, clusterId, seeds, timeoutMs)
+  #startJoin(now: number, { clusterId, seeds, timeoutMs, delayMs = 0, left, kept }: Omit<JoinInput, 'kind'>): void {
+    this.#join(now + delayMs, clusterId, seeds, timeoutMs)
     if (left !== undefined) this.#startRemovalNotice(left as StoredState<State>)
     if (kept !== undefined) this.#startRestart(seeds).resume(now, kept as StoredState<State>)
   }
@@ -421,7 +427,7 @@ export class PendingMember<State> {
       return
     if (this.#restart === undefined) {
       if (isFenced(configuration, self.storeId)) return this.#fail(fencedError(configuration, self.storeId))
-      const holder = configuration.members.find(({ storeId }) => storeId === self.storeId)
+      const holder = membersAndAbsent(configuration).find(({ storeId }) => storeId === self.storeId)
       if (holder === undefined || holder.incarnation >= self.incarnation) return
       if (this.#vote !== undefined) this.#endVote(now)
       this.#startRestart(this.#seeds)
@@ -560,6 +566,11 @@ export interface JoinInput {
   readonly clusterId: ClusterId | undefined
   readonly seeds: readonly Address[]
   readonly timeoutMs: number
+  /**
+   * How long to wait before asking to join. An absent voter votes meanwhile (rule M19).
+   * @default 0
+   */
+  readonly delayMs?: number
   /**
    * The seeds that the user gave for this start. If this process already belongs to a cluster, at least one of them
    * must belong to it too.

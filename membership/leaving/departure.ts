@@ -53,6 +53,8 @@ export class Departure<State> {
   /** Set once this member asked to leave. */
   #leaving: LeaveProtocol | undefined
   #stage: DepartureStage = 'staying'
+  /** The other members that have asked to leave. Invariant: all are members of the current configuration. */
+  readonly #leavers = new Set<MemberId>()
   /** Set while this member is alone: the previous configuration, and until when its members may wait for a response. */
   #predecessor: { readonly view: View | undefined; readonly untilMs: number } | undefined
 
@@ -86,6 +88,7 @@ export class Departure<State> {
 
   /** Enters a configuration that still contains this member, and repeats any request to leave. */
   enter(now: number, before: View | undefined, view: View): void {
+    for (const id of this.#leavers) if (view.member(id) === undefined) this.#leavers.delete(id)
     this.#predecessor = view.size === 1 ? { view: before, untilMs: now + this.#tuning.probeIntervalMs } : undefined
     if (this.#leaving === undefined) return
     if (view.size === 1) this.#finishAsLast(now, view)
@@ -111,9 +114,15 @@ export class Departure<State> {
     this.#out.push({ kind: 'halt', error })
   }
 
-  /** Records that another member is also leaving. */
+  /** Records that another member is leaving. */
   alsoLeaves(id: MemberId): void {
+    this.#leavers.add(id)
     this.#leaving?.alsoLeaves(id)
+  }
+
+  /** Whether another member has asked to leave. */
+  isLeaving(id: MemberId): boolean {
+    return this.#leavers.has(id)
   }
 
   /** Records another member's position. */

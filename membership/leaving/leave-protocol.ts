@@ -104,6 +104,9 @@ export class LeaveProtocol {
     const asked = new Set(overlay.observersOf(self.id))
     // The last voter must learn of every leaving voter, even if it is not an observer.
     if (!this.#isLast()) asked.add(this.#last)
+    // A few voters among many agents must know it too, or they would let this voter keep its vote (rule M19).
+    if (this.#view.votes && electorate.size <= this.#tuning.ringCount + 1)
+      for (const { id } of electorate.voters) if (id !== self.id) asked.add(id)
     for (const id of asked) this.#out.send(this.#view.member(id)!.address, { kind: 'leave', sender, position })
   }
 

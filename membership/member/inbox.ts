@@ -235,7 +235,9 @@ export class Inbox<State> {
       if (isBehind) out.reply(peer, history.decisions(position))
       return
     }
-    if (position.epoch > this.#view.epoch || this.#view.member(sender.id) === undefined) {
+    const isAbsentVoter = this.#view.configuration.absent?.some(({ id }) => id === sender.id) === true
+    const mayTakePart = isAbsentVoter ? message.kind === 'consensus' : this.#view.member(sender.id) !== undefined
+    if (position.epoch > this.#view.epoch || !mayTakePart) {
       out.counters.messagesStale++
       return
     }
@@ -247,7 +249,7 @@ export class Inbox<State> {
         break
       }
       case 'consensus':
-        this.#relay(peer, message)
+        if (!isAbsentVoter) this.#relay(peer, message)
         this.#perConfiguration?.consensus?.receive(this.#now, sender.id, message.message)
         break
       case 'confirm': {

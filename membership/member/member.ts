@@ -19,7 +19,8 @@ import { agentsToNotify } from '../dissemination/voters-only.ts'
 import type { Address, LinkEvent } from '../environment/environment.ts'
 import { JoinHandler } from '../joining/join-handler.ts'
 import { Departure } from '../leaving/departure.ts'
-import type { Configuration, Metadata } from '../model/configuration.ts'
+import { withAbsentVoters } from '../model/absent-voters.ts'
+import type { Configuration, Cut, Metadata } from '../model/configuration.ts'
 import type { ProcessIdentity } from '../model/process-identity.ts'
 import { View } from '../model/view.ts'
 import type { MembershipStatus, MembershipEffectQueue, Peer } from '../protocol/effects.ts'
@@ -76,7 +77,8 @@ export class ActiveMember<State> {
     this.#catchUp = new CatchUp(options, out)
     this.#history = new ConfigurationHistory(components.fold, out)
     this.#alerting = new Alerting(options, out.counters, {
-      propose: cut => {
+      propose: changes => {
+        const cut = this.#withAbsentVoters(changes)
         this.#out.push({ kind: 'proposal', cut })
         this.#consensus!.apply(this.#now, { kind: 'propose', cut })
       },
@@ -119,7 +121,7 @@ export class ActiveMember<State> {
         this.#monitor.replied(this.#now, reply)
       },
       offer: cut => {
-        this.#consensus?.apply(this.#now, { kind: 'offer', cut })
+        this.#consensus?.apply(this.#now, { kind: 'offer', cut: this.#withAbsentVoters(cut) })
       }
     })
     this.#departure = new Departure(options, out, this.#history)
@@ -273,6 +275,8 @@ export class ActiveMember<State> {
         },
         broadcast: message => {
           this.#broadcaster.originate(this.#now, this.#envelope(message))
+          for (const { id } of configuration.absent ?? [])
+            this.#out.send(this.#joinHandler.successors.addressOf(id), this.#envelope(message))
         },
         decided: decision => {
           this.#broadcaster.flush()
@@ -280,6 +284,15 @@ export class ActiveMember<State> {
         }
       }
     )
+  }
+
+  /** Lets the voters that have failed keep their votes, but not those that have asked to leave (rule M19). */
+  #withAbsentVoters(cut: Cut): Cut {
+    const { configuration, self } = this.#view
+    return withAbsentVoters(configuration, cut, voter => {
+      const isLeaving = voter.id === self.id ? this.#departure.isRequested : this.#departure.isLeaving(voter.id)
+      return !isLeaving && this.#history.keepsVote(voter)
+    })
   }
 
   #envelope(message: ConsensusEnvelope['message']): ConsensusEnvelope {

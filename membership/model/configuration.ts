@@ -131,6 +131,11 @@ export interface Configuration {
   /** The members, sorted by ID. At least one is a voter. */
   readonly members: readonly Member[]
   /**
+   * Removed voters whose stores keep their vote while fewer than three voters are members, sorted by ID. They are not
+   * members. Present only if the fold has {@link Fold.keepsVote}.
+   */
+  readonly absent?: readonly Member[]
+  /**
    * Present if an operator has ever forced the cluster to continue without a quorum: the epoch of the latest such
    * recovery, and the members that were lost.
    */
@@ -145,7 +150,13 @@ export interface Cut {
   readonly removals: readonly MemberId[]
   /** Updates of remaining members, at most one each, sorted by member ID. */
   readonly updates: readonly Update[]
+  /** The IDs of the next configuration's {@link Configuration.absent} voters, sorted, if it has any. */
+  readonly absent?: readonly MemberId[]
 }
+
+/** The members, followed by the absent voters. A restarted process acts for the one that has its store ID. */
+export const membersAndAbsent = ({ members, absent }: Configuration): readonly Member[] =>
+  absent === undefined ? members : [...members, ...absent]
 
 export const compareMembers = (a: Member, b: Member): number => compareText(a.id, b.id)
 
@@ -249,7 +260,8 @@ export function cutDigest(cut: Cut): CutDigest {
     list(updates, 'cut.updates', Infinity, update =>
       record(record(update, 'an update')['metadata'], 'the metadata of an update')
     )
-    known = digest([cut.joins.map(canonicalMember), cut.removals, cut.updates.map(canonicalUpdate)]) as CutDigest
+    const changes = [cut.joins.map(canonicalMember), cut.removals, cut.updates.map(canonicalUpdate)]
+    known = digest(cut.absent === undefined ? changes : [...changes, cut.absent]) as CutDigest
     digests.set(cut, known)
   }
   return known
@@ -327,8 +339,14 @@ function follow(configuration: Configuration, cut: Cut): Configuration {
     })
   const members = [...staying, ...cut.joins].sort(compareMembers)
   const id = digest([configuration.id, cutDigest(cut)]) as ConfigurationId
-  return { ...configuration, epoch: configuration.epoch + 1, id, members }
+  const next = { ...withoutAbsent(configuration), epoch: configuration.epoch + 1, id, members }
+  const { absent } = cut
+  if (absent === undefined) return next
+  const voters = membersAndAbsent(configuration).filter(member => absent.includes(member.id))
+  return { ...next, absent: voters.sort(compareMembers) }
 }
+
+export const withoutAbsent = ({ absent: _absent, ...configuration }: Configuration): Configuration => configuration
 
 /** Returns the index of a member in `configuration.members`, or -1. */
 export function memberIndex({ members }: Pick<Configuration, 'members'>, id: MemberId): number {

@@ -25,4 +25,10 @@ export interface Fold<State> {
    * Without this method, every joiner is allowed.
    */
   objection?(state: State, joiner: Member): string | undefined
+  /**
+   * Whether a failed voter keeps its vote if its removal leaves fewer than three voters. Any two of the three can then
+   * continue the cluster. Return true only if every process has storage and runs release 0.6.0 or later. Without this
+   * method, a removed voter loses its vote.
+   */
+  keepsVote?(state: State, voter: Member): boolean
 }

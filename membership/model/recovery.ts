@@ -19,7 +19,8 @@ import {
   type FencedStore,
   isVoter,
   type Member,
-  type StoreId
+  type StoreId,
+  withoutAbsent
 } from './configuration.ts'
 
 /** Maximum number of fenced stores that a configuration lists. The stores of the latest recoveries are kept. */
@@ -34,6 +35,8 @@ export interface RecoveryOrder {
   readonly epoch: number
   /** The surviving processes. */
   readonly members: readonly Member[]
+  /** The stores that the operator has given up on. Only the absent voters among them make a difference (rule M19). */
+  readonly abandoned?: readonly StoreId[]
   /** Everything else that the fold's state depends on. It becomes part of the configuration ID. */
   readonly context: string
 }
@@ -47,17 +50,21 @@ export function withVoters(survivors: readonly Member[]): Member[] {
   return members.map(({ role, ...member }, index) => (index < promoted ? member : { ...member, role: role! }))
 }
 
-/** Builds the recovered configuration. Every member of `base` whose store has no survivor is fenced. */
-export function recoveredConfiguration(base: Configuration, { epoch, members, context }: RecoveryOrder): Configuration {
+/**
+ * Builds the recovered configuration. Every member of `base` whose store has no survivor is fenced, and so is every
+ * abandoned absent voter. Any other absent voter loses its vote, and may join again.
+ */
+export function recoveredConfiguration(base: Configuration, order: RecoveryOrder): Configuration {
+  const { epoch, members, context, abandoned = [] } = order
   const surviving = new Set(members.map(({ storeId }) => storeId))
-  const lost = base.members
+  const lost = [...base.members, ...(base.absent ?? []).filter(({ storeId }) => abandoned.includes(storeId))]
     .filter(({ storeId }) => !surviving.has(storeId))
     .map(({ storeId, address }): FencedStore => ({ storeId, address }))
   const fenced = [...(base.recovery?.fenced ?? []), ...lost].slice(-FENCED_MAX)
   const sorted = withVoters(members)
   const hash = createHash('sha256').update(JSON.stringify([base.id, epoch, sorted, context]))
   const id = hash.digest('hex').slice(0, 32) as ConfigurationId
-  return { ...base, epoch, id, members: sorted, recovery: { epoch, fenced } }
+  return { ...withoutAbsent(base), epoch, id, members: sorted, recovery: { epoch, fenced } }
 }
 
 export const isFenced = ({ recovery }: Configuration, store: StoreId): boolean =>

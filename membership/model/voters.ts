@@ -40,18 +40,23 @@ export function fastQuorum(count: number): number {
 
 /** One per configuration, shared by all members in this process. */
 const electorates = new WeakMap<Configuration, Electorate>()
+const electoratesWithAbsent = new WeakMap<Configuration, Electorate>()
 
 export class Electorate {
-  /** Sorted by member id. A voter's index in this list is its bit in the bitmaps of consensus. */
+  /** Sorted by member id, with absent voters last. A voter's index in this list is its bit in the bitmaps of consensus. */
   readonly voters: readonly Member[]
   /** True if the configuration contains agents. */
   readonly isPartial: boolean
+  /** The voters that are members. */
+  readonly #members: readonly Member[]
 
-  private constructor({ members }: Configuration) {
+  private constructor({ members }: Configuration, absent?: readonly Member[]) {
     this.isPartial = !members.every(isVoter)
-    this.voters = this.isPartial ? members.filter(isVoter) : members
+    this.#members = this.isPartial ? members.filter(isVoter) : members
+    this.voters = absent === undefined ? this.#members : [...this.#members, ...absent]
   }
 
+  /** The voters among the members. */
   static of(configuration: Configuration): Electorate {
     let electorate = electorates.get(configuration)
     if (electorate === undefined) {
@@ -62,13 +67,33 @@ export class Electorate {
     return electorate
   }
 
+  /** The voters that take part in consensus, which include the absent voters (rule M19). */
+  static withAbsent(configuration: Configuration): Electorate {
+    const ofMembers = Electorate.of(configuration)
+    if (configuration.absent === undefined) return ofMembers
+    let electorate = electoratesWithAbsent.get(configuration)
+    if (electorate === undefined) {
+      electorate = new Electorate(configuration, configuration.absent)
+      electoratesWithAbsent.set(configuration, electorate)
+    }
+    return electorate
+  }
+
   get size(): number {
     return this.voters.length
   }
 
-  /** f: the number of identical fast votes needed to decide. */
+  /** The indexes of the absent voters. They cast no fast votes. */
+  get absent(): number[] {
+    return Array.from({ length: this.size - this.#members.length }, (_, i) => this.#members.length + i)
+  }
+
+  /**
+   * f: the number of identical fast votes needed to decide. Two members with an absent voter are the only fast quorum,
+   * and every classic quorum contains one of them. A sole member with two absent voters cannot reach f.
+   */
   get fastQuorum(): number {
-    return fastQuorum(this.size)
+    return Math.max(fastQuorum(this.#members.length), this.classicQuorum)
   }
 
   /** c: the number of acceptances in one classic ballot needed to decide. */
@@ -78,7 +103,9 @@ export class Electorate {
 
   /** The index of a voter, or -1. */
   indexOf(id: MemberId): number {
-    return memberIndex({ members: this.voters }, id)
+    const index = memberIndex({ members: this.#members }, id)
+    if (index >= 0 || this.voters === this.#members) return index
+    return this.voters.findIndex(voter => voter.id === id)
   }
 
   /** Whether a majority of the voters is among these members. */

@@ -102,12 +102,15 @@ const sorted = <Item>(item: wire.Schema<Item>, compare: (a: Item, b: Item) => nu
     'a list must be strictly ascending'
   )
 
+const memberIds = sorted(memberId, (a, b) => (a < b ? -1 : 1))
+
 /** A cut in the form that `normalizeCut` returns. */
 export const cut: wire.Schema<Cut> = refine(
   object({
     joins: sorted(member, compareMembers),
-    removals: sorted(memberId, (a, b) => (a < b ? -1 : 1)),
-    updates: sorted(update, compareUpdates)
+    removals: memberIds,
+    updates: sorted(update, compareUpdates),
+    absent: wire.optional(memberIds)
   }),
   ({ joins, removals, updates }) => joins.length + removals.length + updates.length > 0,
   'a cut is empty'
@@ -120,6 +123,7 @@ export const configuration: wire.Schema<Configuration> = object({
   epoch: integer(1),
   id: configurationId,
   members: refine(sorted(member, compareMembers), members => members.some(isVoter), 'a configuration has no voters'),
+  absent: wire.optional(sorted(member, compareMembers)),
   recovery: wire.optional(
     object({ epoch: integer(1), fenced: list(object({ storeId: id<StoreId>(), address }), FENCED_MAX) })
   )

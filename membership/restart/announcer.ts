@@ -8,7 +8,7 @@
  */
 import type { Returned } from '../protocol/messages.ts'
 import type { Sender } from '../model/position.ts'
-import type { Member } from '../model/configuration.ts'
+import { type Member, membersAndAbsent } from '../model/configuration.ts'
 import type { Mailbox } from '../protocol/effects.ts'
 import { backoff, jitter } from '../base/backoff.ts'
 import type { Address } from '../environment/environment.ts'
@@ -67,11 +67,11 @@ export class RestartAnnouncer {
       backoff(turn, joinRetryMs, joinRetryMaxMs, jitter(hashFraction(`${this.#sender.id} ${this.#turns}`, 4n), 0.75))
   }
 
-  /** The addresses of the other members or their successors, and the seeds. */
+  /** The addresses of the other members and absent voters or of their successors, and the seeds. */
   get addresses(): Address[] {
     const { configuration, former, successors } = this.#quorum ?? {}
-    const members =
-      configuration?.members.filter(({ id }) => id !== former).map(({ id }) => successors!.addressOf(id)) ?? []
+    const known = configuration === undefined ? [] : membersAndAbsent(configuration)
+    const members = known.filter(({ id }) => id !== former).map(({ id }) => successors!.addressOf(id))
     return [...new Set([...members, ...this.#seeds])].filter(address => address !== this.#self.address)
   }
 

@@ -1,6 +1,6 @@
 /**
  * Takes part in consensus as the member that this process was before it restarted, until a decision removes that
- * member.
+ * member, or for as long as it is an absent voter (rule M19).
  *
  * Rule M4; see `restart.ts`. The acceptor resumes from its persisted record, so it forgets nothing that others may have
  * counted. A former member casts no fast vote, and starts ballots only once the restarted processes can form a quorum.
@@ -47,7 +47,7 @@ export class FormerMember {
     this.#out = out
     this.#quorum = quorum
     const { configuration, former } = quorum
-    const { voters } = Electorate.of(configuration)
+    const { voters } = Electorate.withAbsent(configuration)
     if (!voters.some(({ id }) => id === former)) return
     this.#consensus = new ConsensusRunner(
       { configuration, self: former, isFormer: true, durable: record, tuning, out },

@@ -11,6 +11,7 @@ import {
   type Member,
   type MemberId
 } from '../model/configuration.ts'
+import { withAbsentVoters } from '../model/absent-voters.ts'
 import { Electorate } from '../model/voters.ts'
 import { type Position, positionOf } from '../model/position.ts'
 import type { MembershipTuning } from '../model/options.ts'
@@ -39,6 +40,7 @@ export class RestartQuorum {
   readonly successors: Successors
   readonly #self: Member
   readonly #tuning: MembershipTuning
+  readonly #keepsVote: (voter: Member) => boolean
   /** Since when there has been a majority only together with the successors. */
   #enoughSinceMs: number | undefined
   /** The last cut that `due` returned. */
@@ -49,8 +51,10 @@ export class RestartQuorum {
     tuning: MembershipTuning,
     configuration: Configuration,
     former: MemberId,
-    successors: Successors
+    successors: Successors,
+    keepsVote: (voter: Member) => boolean
   ) {
+    this.#keepsVote = keepsVote
     this.#self = self
     this.#tuning = tuning
     this.configuration = configuration
@@ -78,14 +82,23 @@ export class RestartQuorum {
     return this.configuration.members.filter(({ id }) => !living.has(id) && !returned.has(id))
   }
 
+  /** The voters that are not present, and how many of them a quorum needs. */
+  needed(now: number): { readonly count: number; readonly among: readonly Member[] } {
+    const { classicQuorum, size, voters } = Electorate.withAbsent(this.configuration)
+    const { living, returned } = this.present(now)
+    const among = voters.filter(({ id }) => !living.has(id) && !returned.has(id))
+    return { count: Math.max(0, classicQuorum - (size - among.length)), among }
+  }
+
   /** Describes what is still needed for a quorum, as a clause. */
   progress(now: number): string {
-    const { classicQuorum, isPartial, size, voters } = Electorate.of(this.configuration)
+    const { classicQuorum, size, voters } = Electorate.withAbsent(this.configuration)
+    const areMembers = voters === this.configuration.members
     const { living, returned } = this.present(now)
     const [alive, back] = [living, returned].map(present => voters.filter(({ id }) => present.has(id)).length)
     const lacksVoter = alive! + back! >= classicQuorum && alive === 0 && ![...returned.values()].some(isVoter)
     return (
-      `of the ${size} ${isPartial ? 'voters' : 'members'} of epoch ${this.configuration.epoch}, ${alive} are alive and ${back} have restarted ` +
+      `of the ${size} ${areMembers ? 'members' : 'voters'} of epoch ${this.configuration.epoch}, ${alive} are alive and ${back} have restarted ` +
       `from disk; the quorum is ${classicQuorum}${lacksVoter ? ', and at least one process must remain a voter: all restarted processes are agents' : ''}`
     )
   }
@@ -93,7 +106,7 @@ export class RestartQuorum {
   /** Returns the cut to start ballots for, once they are due. The same cut is not returned twice in a row. */
   due(now: number): DueRestart | undefined {
     const { members } = this.configuration
-    const { classicQuorum, voters } = Electorate.of(this.configuration)
+    const { classicQuorum, voters } = Electorate.withAbsent(this.configuration)
     const { living, returned } = this.present(now)
     const alive = voters.filter(({ id }) => living.has(id)).length
     const back = voters.filter(({ id }) => returned.has(id)).length
@@ -102,10 +115,11 @@ export class RestartQuorum {
       return undefined
     }
     this.#enoughSinceMs ??= now
-    if (living.size + returned.size < members.length && now < this.#enoughSinceMs + this.#tuning.restartDeadlineMs)
-      return undefined
-    const cut = this.successors.replacement(returned, id => !living.has(id))
-    if (cut === undefined || cutDigest(cut) === this.#offered) return undefined
+    if (this.missing(now).length > 0 && now < this.#enoughSinceMs + this.#tuning.restartDeadlineMs) return undefined
+    const replacement = this.successors.replacement(returned, id => !living.has(id))
+    if (replacement === undefined) return undefined
+    const cut = withAbsentVoters(this.configuration, replacement, this.#keepsVote)
+    if (cutDigest(cut) === this.#offered) return undefined
     this.#offered = cutDigest(cut)
     return { cut, others: new Set(members.map(({ id }) => id).filter(id => !returned.has(id))) }
   }

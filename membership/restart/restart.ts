@@ -18,6 +18,9 @@
  *    cut that replaces the former members with their successors. If that would leave no voter, the restart waits and
  *    reports why.
  *
+ * A voter that was removed as failed may be an *absent voter* of the later configuration (rule M19). Its process then
+ * takes the same steps, whether it has restarted or was only paused.
+ *
  * Messages may be lost, duplicated or reordered. Each is self-contained and retransmitted with backoff. A process that
  * crashes during the restart returns with a higher incarnation and replaces its predecessor.
  *
@@ -72,7 +75,7 @@ export interface RestartComponents<State> extends ProcessIdentity<State> {
 export interface RestartHost<State> {
   /** Called with a configuration that contains this process. It has not been persisted yet. */
   admitted(now: number, configuration: Configuration, state: State, origin: DecisionRecord | undefined): void
-  /** Called if the persisted configuration has no member with this store ID, so the process can only join. */
+  /** Called if the persisted configuration has no member or absent voter with this store ID, so the process can only join. */
   released(kept: StoredState<State>): void
   failed(error: MembershipError): void
 }
@@ -221,7 +224,12 @@ export class Restart<State> {
     } = this.#current
     const missing = quorum.missing(now)
     if (missing.length === 0) return undefined
-    return `waiting for ${missing.length} of ${plainCount(members.length, 'member')}: ${listAddresses(missing.map(({ address }) => address))}`
+    const addresses = (of: readonly Member[]): string => listAddresses(of.map(({ address }) => address))
+    const text = `waiting for ${missing.length} of ${plainCount(members.length, 'member')}: ${addresses(missing)}`
+    const { count, among } = quorum.needed(now)
+    if (count === 0) return text
+    const isSame = among.length === missing.length && among.every(voter => missing.includes(voter))
+    return `${text}; a quorum needs ${count} of ${isSame ? 'them' : `the voters ${addresses(among)}`}`
   }
 
   /** Describes what is still needed for a quorum, as a clause. */
@@ -354,18 +362,21 @@ export class Restart<State> {
 
   /** Starts acting for the former member in a persisted configuration. */
   #enter(now: number, kept: StoredState<State>): void {
-    const { self, options } = this.#components
-    const { acceptor, configuration } = kept
+    const { self, options, fold } = this.#components
+    const { acceptor, configuration, state } = kept
+    const keepsVote = (voter: Member): boolean => fold?.keepsVote?.(state, voter) === true
     const successors = new Successors(configuration)
     const formerId = successors.formerOf(self)?.id
+    // The state of this configuration may exclude an absent voter that the cut still names.
+    const isExcluded = configuration.absent?.some(voter => voter.id === formerId && !keepsVote(voter)) === true
     this.#pending = undefined
-    if (formerId === undefined) {
+    if (formerId === undefined || isExcluded) {
       this.#isOver = true
       this.#host.released(kept)
       return
     }
     successors.add(self)
-    const quorum = new RestartQuorum(self, options, configuration, formerId, successors)
+    const quorum = new RestartQuorum(self, options, configuration, formerId, successors, keepsVote)
     const former = new FormerMember(this.#components, quorum, acceptor, (decidedMs, record) => {
       if (this.#pending === undefined) this.#decided(decidedMs, record)
     })

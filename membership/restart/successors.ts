@@ -2,13 +2,15 @@
  * Tracks which process acts for each member while a cluster restarts.
  *
  * Rule M4; see `restart.ts`. A member is present either as itself, because its process never stopped, or through a
- * *successor*: a later process of the same store, with a new member ID.
+ * *successor*: a later process of the same store, with a new member ID. An absent voter (rule M19) is present only
+ * through a successor.
  *
  * Pure: time is an argument.
  */
 import {
   isVoter,
   memberIndex,
+  membersAndAbsent,
   normalizeCut,
   type Configuration,
   type Cut,
@@ -42,7 +44,7 @@ export class Successors {
 
   constructor(configuration: Configuration) {
     this.#configuration = configuration
-    for (const member of configuration.members) this.#byStore.set(member.storeId, member)
+    for (const member of membersAndAbsent(configuration)) this.#byStore.set(member.storeId, member)
   }
 
   /** The member that a process succeeds: the one with the same store and a lower incarnation. */
@@ -77,8 +79,9 @@ export class Successors {
 
   /** The address of a member, or of its successor. */
   addressOf(id: MemberId): Address {
-    return (this.#successors.get(id)?.member ?? this.#configuration.members[memberIndex(this.#configuration, id)]!)
-      .address
+    const { members, absent } = this.#configuration
+    const former = members[memberIndex(this.#configuration, id)] ?? absent!.find(voter => voter.id === id)!
+    return (this.#successors.get(id)?.member ?? former).address
   }
 
   /** The members whose original process has responded since `sinceMs`. */
@@ -100,14 +103,14 @@ export class Successors {
    * voter would remain.
    *
    * Voters may return as agents. If the voters that are present would then not be a majority, the cut also removes the
-   * absent voters, because the next configuration could otherwise never decide.
+   * missing voters, because the next configuration could otherwise never decide.
    * @param returned the successors, keyed by the former member's ID. A successor whose address belongs to a remaining
    * member is skipped.
-   * @param gone whether a member is absent. An absent member may be removed to free its address for a successor or to
+   * @param gone whether a member is missing. A missing member may be removed to free its address for a successor or to
    * preserve a majority.
    */
   replacement(returned: ReadonlyMap<MemberId, Member>, gone: (id: MemberId) => boolean): Cut | undefined {
-    const removals = new Set(returned.keys())
+    const removals = new Set([...returned.keys()].filter(id => memberIndex(this.#configuration, id) >= 0))
     const joins = new Map<Address, Member>()
     const holders = new Map(this.#configuration.members.map(member => [member.address, member.id]))
     for (const [former, member] of returned) {
@@ -121,9 +124,9 @@ export class Successors {
       joins.set(member.address, member)
     }
     const staying = Electorate.of(this.#configuration).voters.filter(({ id }) => !removals.has(id))
-    const absent = staying.filter(({ id }) => gone(id))
-    const present = staying.length - absent.length + [...joins.values()].filter(isVoter).length
-    if (present > 0 && present < majorityOf(present + absent.length)) for (const { id } of absent) removals.add(id)
+    const missing = staying.filter(({ id }) => gone(id))
+    const present = staying.length - missing.length + [...joins.values()].filter(isVoter).length
+    if (present > 0 && present < majorityOf(present + missing.length)) for (const { id } of missing) removals.add(id)
     const cut = normalizeCut(joins.values(), removals)
     return cutError(this.#configuration, cut) === undefined ? cut : undefined
   }

@@ -11,6 +11,7 @@
  */
 import { backoff } from '../base/backoff.ts'
 import type { MemberId } from '../model/configuration.ts'
+import { Electorate } from '../model/voters.ts'
 import type { View } from '../model/view.ts'
 import type { MembershipEffectQueue } from '../protocol/effects.ts'
 import type { Confirmed } from '../protocol/messages.ts'
@@ -73,7 +74,9 @@ export class Confirmation {
   }
 
   get #isConfirmed(): boolean {
-    const { electorate, self } = this.#view
+    const { configuration, self } = this.#view
+    // Absent voters never confirm, but two of them could decide without a sole member (rule M19).
+    const electorate = Electorate.withAbsent(configuration)
     return electorate.isMajority(this.#isOpen() ? new Set([...this.#confirmed, self.id]) : this.#confirmed)
   }
 

@@ -50,7 +50,9 @@ export class ConfigurationHistory<State> {
   enter(view: View, state: State, origin: DecisionRecord | undefined): void {
     const before = this.#view as View | undefined
     if (origin !== undefined)
-      this.#add(before?.position.configurationId === origin.previousId ? withQuorum(origin, before.electorate) : origin)
+      this.#add(
+        before?.position.configurationId === origin.previousId ? withQuorum(origin, before.configuration) : origin
+      )
     this.#view = view
     this.#state = state
     this.#snapshot = undefined
@@ -74,6 +76,11 @@ export class ConfigurationHistory<State> {
       return `the member ${joiner.id} was removed; a process needs a new ID to rejoin`
     }
     return this.#fold?.objection?.(this.#state, joiner)
+  }
+
+  /** Whether the fold lets a failed voter keep its vote (rule M19). */
+  keepsVote(voter: Member): boolean {
+    return this.#fold?.keepsVote?.(this.#state, voter) === true
   }
 
   /** Whether one of the decisions that are kept has admitted a member. */
@@ -141,7 +148,8 @@ export function recordOf(
 }
 
 /** Converts a record to its wire form, with the voters as a bitmap. */
-function withQuorum(record: DecisionRecord, electorate: Electorate): DecisionRecord {
+function withQuorum(record: DecisionRecord, decided: Configuration): DecisionRecord {
+  const electorate = Electorate.withAbsent(decided)
   const quorum = createBitmap(electorate.size)
   for (const voter of record.voters) setBit(quorum, electorate.indexOf(voter))
   return { ...record, voters: [], quorum }
@@ -154,7 +162,7 @@ function withQuorum(record: DecisionRecord, electorate: Electorate): DecisionRec
  */
 export function verifyRecord(configuration: Configuration, record: DecisionRecord): Decision {
   const { cut, ballot, quorum } = record
-  const electorate = Electorate.of(configuration)
+  const electorate = Electorate.withAbsent(configuration)
   if (quorum !== undefined && !isBitmapOf(quorum, electorate.size)) {
     throw new MembershipError(
       'MEMBERSHIP_INVALID_MESSAGE',

@@ -21,7 +21,7 @@ import { comparePositions, eraOf } from '../log/entries.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { fitsInTags, type ForceOrder, type Survivor, withOrder } from '../protocol/force-order.ts'
 import { isQuorum } from '../protocol/promise-quorum.ts'
-import { latestSurvey, planQuorumRecovery } from './recovery.ts'
+import { absentVotersWithoutData, latestSurvey, planQuorumRecovery } from './recovery.ts'
 import { compareGroups } from './replica-summary.ts'
 import { possibleHolders, type Survey, type SurveyRow } from './survey.ts'
 
@@ -100,6 +100,7 @@ function checkKnown(surveys: readonly Survey[], abandoned: readonly StoreId[]): 
   const known = new Set<string>()
   for (const survey of surveys) {
     for (const store of [...Object.keys(survey.members), ...survey.abandoned]) known.add(store)
+    for (const { storeId } of survey.awaitsQuorum?.absent ?? []) known.add(storeId)
     for (const { members, seats, former } of survey.rows)
       for (const store of [...members, ...seats, ...former]) known.add(store)
   }
@@ -111,7 +112,8 @@ function checkKnown(surveys: readonly Survey[], abandoned: readonly StoreId[]): 
  * to `node.force()`.
  * @param surveys the result of `survey()` from every member, all taken in the same configuration. If the cluster has
  * lost its quorum or was started on file-system snapshots: from every surviving node, whatever its configuration.
- * @param abandoned the store IDs of the lost nodes
+ * @param abandoned the store IDs of the lost nodes. If the cluster has lost its quorum, the order also gives up on a
+ * removed voter that has kept its vote, does not respond and holds no data.
  * @throws {StoreError} STORE_FORCE_REFUSED if a survey is missing or from another configuration, or if a store in
  * `abandoned` was surveyed or is unknown; STORE_INVALID_OPTIONS if an argument is malformed
  */
@@ -128,12 +130,13 @@ export function planForce(surveys: readonly Survey[], abandoned: readonly StoreI
   checkKnown(surveys, abandoned)
   const lacksQuorum = surveys.every(({ awaitsQuorum }) => awaitsQuorum !== undefined)
   if (!lacksQuorum) checkSurveys(surveys, abandoned)
-  const recovery = lacksQuorum ? planQuorumRecovery(surveys, abandoned) : undefined
+  const givenUp = [...new Set([...abandoned, ...absentVotersWithoutData(surveys)])].sort()
+  const recovery = lacksQuorum ? planQuorumRecovery(surveys, givenUp) : undefined
   const forcesAll = recovery?.skippedVersions !== undefined
   const newest = latestSurvey(surveys)
   const { epoch } = newest
   const live = new Set(surveys.map(({ storeId }) => storeId))
-  const lost = new Set([...abandoned, ...newest.abandoned])
+  const lost = new Set([...givenUp, ...newest.abandoned])
   const partitions: ForcedPartition[] = []
   const refused: { partition: number; reason: string }[] = []
   const survivors: Survivor[] = []
@@ -183,7 +186,7 @@ export function planForce(surveys: readonly Survey[], abandoned: readonly StoreI
   // Every partition of a file-system snapshot must get new versions before it serves again.
   if (forcesAll && refused.length > 0)
     refuse(`partition ${refused[0]!.partition} cannot be forced: ${refused[0]!.reason}`)
-  const order = { epoch, abandoned: [...abandoned].sort(), survivors, era, ...(recovery && { recovery }) }
+  const order = { epoch, abandoned: givenUp, survivors, era, ...(recovery && { recovery }) }
   const node = newest.awaitsQuorum?.self.address ?? newest.members[newest.storeId]!
   return { order, node, partitions, refused, more }
 }

@@ -77,7 +77,8 @@ export function classifyMembers(reports: readonly NodeReport[], { addresses }: K
     if (membership !== 'isolated') continue
     const voters = awaitsQuorum?.members.filter(({ votes }) => votes).map(({ storeId }) => storeId)
     const counted = voters ?? members.map(([member]) => member)
-    if (2 * counted.filter(voter => down.has(voter)).length < counted.length) cutOff.push(store)
+    const absent = awaitsQuorum?.absent?.length ?? 0
+    if (2 * (counted.filter(voter => down.has(voter)).length + absent) < counted.length + absent) cutOff.push(store)
   }
   for (const store of cutOff) working.delete(store)
   return states

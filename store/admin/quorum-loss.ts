@@ -5,6 +5,7 @@
  *
  * Pure.
  */
+import { list } from '../../membership/base/index.ts'
 import { type Configuration, isVoter, majorityOf, type StoreId } from '../../membership/model/index.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import type { Replica } from '../replication/replica.ts'
@@ -14,7 +15,7 @@ import { possibleHolders, surveyRows } from './survey.ts'
 
 /** Describes the latest configuration on a node's disk. */
 export function awaitedQuorum(
-  { clusterId, epoch, members }: Configuration,
+  { clusterId, epoch, members, absent }: Configuration,
   { placement, abandoned, forced }: AgreedState,
   replicas: ReadonlyMap<number, Replica>,
   isRestored: boolean
@@ -27,25 +28,32 @@ export function awaitedQuorum(
     clusterId,
     epoch,
     members: members.map(member => ({ storeId: member.storeId, address: member.address, votes: isVoter(member) })),
+    ...(absent && { absent: absent.map(({ storeId, address }) => ({ storeId, address })) }),
     departed: [...holders],
     abandoned,
     restored: isRestored
   }
 }
 
+/** The voters, including the absent voters (rule M19). */
+const votersOf = ({ members, absent = [] }: AwaitedQuorum): NonNullable<AwaitedQuorum['absent']> => [
+  ...members.filter(({ votes }) => votes),
+  ...absent
+]
+
 /**
  * True if a majority of the voters is among `stores`. Such nodes form a quorum without an operator.
  * @param stores the running nodes, except those that were started on file-system snapshots and therefore do not vote
  */
-export function hasQuorum({ members }: AwaitedQuorum, stores: ReadonlySet<string>): boolean {
-  const voters = members.filter(({ votes }) => votes)
+export function hasQuorum(quorum: AwaitedQuorum, stores: ReadonlySet<string>): boolean {
+  const voters = votersOf(quorum)
   return voters.filter(({ storeId }) => stores.has(storeId)).length >= majorityOf(voters.length)
 }
 
 export interface QuorumLoss {
   /** The nodes of the cluster that respond. None of them reaches a quorum. */
   readonly survivors: readonly StatusReport[]
-  /** The members that do not respond, and the former members that may still hold data. Sorted. */
+  /** The members and absent voters that do not respond, and the former members that may still hold data. Sorted. */
   readonly lost: readonly StoreId[]
   /** True if any survivor was started on a file-system snapshot. */
   readonly isRestored: boolean
@@ -62,7 +70,8 @@ export const isRunning = (report: NodeReport): report is StatusReport =>
  * refuses the caller. That member may be running.
  */
 export function findUnidentified(reports: readonly NodeReport[]): Exclude<NodeReport, StatusReport> | undefined {
-  const awaited = new Set(reports.filter(isRunning).flatMap(({ status }) => awaitedAddresses(status)))
+  const members = reports.filter(isRunning).flatMap(({ status }) => status.awaitsQuorum?.members ?? [])
+  const awaited = new Set(members.map(({ address }) => address))
   return reports
     .filter(report => 'error' in report)
     .find(({ node, error }) => awaited.has(node) && error.code !== 'STORE_DEADLINE_EXCEEDED')
@@ -70,7 +79,7 @@ export function findUnidentified(reports: readonly NodeReport[]): Exclude<NodeRe
 
 /** The addresses at which a node expects the other nodes of its cluster, if it has no quorum. */
 export const awaitedAddresses = ({ awaitsQuorum }: NodeStatus): string[] =>
-  awaitsQuorum?.members.map(({ address }) => address) ?? []
+  [...(awaitsQuorum?.members ?? []), ...(awaitsQuorum?.absent ?? [])].map(({ address }) => address)
 
 /**
  * Returns undefined if the nodes do not need an operator, or if the reports cannot show that they do: a node still
@@ -96,7 +105,7 @@ export function findQuorumLoss(reports: readonly NodeReport[]): QuorumLoss | und
   if (hasQuorum(latest, new Set(voting.map(({ status }) => status.storeId)))) return undefined
   const isRestored = voting.length < survivors.length
   const known = [
-    ...latest.members.map(({ storeId }) => storeId),
+    ...[...latest.members, ...(latest.absent ?? [])].map(({ storeId }) => storeId),
     ...survivors.flatMap(({ status }) => status.awaitsQuorum!.departed)
   ]
   const lost = [...new Set(known)].filter(store => !surviving.has(store) && !latest.abandoned.includes(store)).sort()
@@ -109,8 +118,18 @@ export function forceCommandLine(stores: readonly string[], nodes: readonly stri
   return ['coterie force', ...(isRestored ? ['--restored'] : []), ...words].join(' ')
 }
 
+/** Names the voters that would complete a quorum. */
+function neededVoters({ survivors, latest }: QuorumLoss): string {
+  const voters = votersOf(latest)
+  const gone = voters.filter(({ storeId }) => !survivors.some(({ status }) => status.storeId === storeId))
+  const count = majorityOf(voters.length) - (voters.length - gone.length)
+  const addresses = list(gone.map(({ address }) => address).sort())
+  return `a quorum needs ${count === gone.length ? addresses : `${count} of ${addresses}`}`
+}
+
 /** The next step for an operator whose cluster has lost its quorum. It ends with the command. */
-export function quorumLossAdvice({ survivors, lost, isRestored, latest }: QuorumLoss): string {
+export function quorumLossAdvice(loss: QuorumLoss): string {
+  const { survivors, lost, isRestored, latest } = loss
   // From a survivor with the latest configuration, `coterie force` finds all others that have kept their address.
   const listed = new Set(latest.members.map(({ address }) => address))
   const nodes = survivors.filter(({ status }) => status.awaitsQuorum === latest || !listed.has(status.address))
@@ -121,6 +140,7 @@ export function quorumLossAdvice({ survivors, lost, isRestored, latest }: Quorum
   )
   if (!isRestored) {
     return (
+      `${neededVoters(loss)}: ` +
       'restart the nodes that are gone, each with its data directory, or repair the network to them: behind a network ' +
       `partition they may still be serving clients. Only if they are stopped and permanently lost, preview a forced recovery: ${command}`
     )

@@ -82,6 +82,8 @@ export interface AwaitedQuorum {
   readonly epoch: number
   /** Its members. */
   readonly members: readonly { readonly storeId: StoreId; readonly address: string; readonly votes: boolean }[]
+  /** The removed voters that have kept their vote, if there are any. */
+  readonly absent?: readonly { readonly storeId: StoreId; readonly address: string }[]
   /** The stores that are not members, but may still hold data. */
   readonly departed: readonly StoreId[]
   /** The stores that forced recoveries have given up on. */

@@ -63,8 +63,8 @@ export class Forcing {
     const known = quorum === undefined ? placement.view : membership.stored
     if (known?.state.placement === undefined)
       throw new StoreError('NOT_READY', 'this node has not joined a cluster that has reached its expected size')
-    const { epoch, id, members, recovery } = known.configuration
-    const departed = [...(recovery?.fenced ?? []), ...placement.formerMembers.missing(clock.now())]
+    const { epoch, id, members, absent = [], recovery } = known.configuration
+    const departed = [...(recovery?.fenced ?? []), ...absent, ...placement.formerMembers.missing(clock.now())]
     const { viewChangedAt = Infinity } = directory.identity.identity
     const sinceViewChangeMs = Math.max(0, clock.wallNow() - viewChangedAt)
     return {

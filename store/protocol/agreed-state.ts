@@ -30,7 +30,7 @@ import { WIRE_LIMITS } from './client-messages.ts'
 import { Controls, INITIAL_CONTROLS, nextControls } from './cluster-change.ts'
 import { ERA_NUMBERS, eraAfter, ordersOf } from './force-order.ts'
 import { keyLimitOf } from './key-limit.ts'
-import { activateLevel, initialLevel, levelMismatch, type LevelRange, levelsOf } from './levels.ts'
+import { ABSENT_VOTERS_LEVEL, activateLevel, initialLevel, levelMismatch, type LevelRange, levelsOf } from './levels.ts'
 import { FORMAT_VERSIONS } from './versions.ts'
 
 /** The store settings of a cluster. They are set at bootstrap, and only `replicas` can change later. */
@@ -296,6 +296,8 @@ export function createAgreedStateFold(strategy: PlacementStrategy<PlacementTable
         : `store ${storeId} has incarnation ${incarnation}, but the cluster has already seen incarnation ${known}: ` +
             `its data directory ${REFUSAL_PHRASES.copiedDirectory}, or was restored from a backup`
     },
+    keepsVote: ({ controls, abandoned }, { storeId }) =>
+      controls.level >= ABSENT_VOTERS_LEVEL && !abandoned.includes(storeId),
     encode: state => {
       let bytes = encoded.get(state)
       if (bytes === undefined) encoded.set(state, (bytes = encodeAgreedState(state)))
@@ -338,7 +340,8 @@ export function restrictToLevels(fold: Fold<AgreedState>, levels: LevelRange): F
     next: (state, configuration) => checked(fold.next(state, configuration)),
     encode: state => fold.encode(state),
     decode: bytes => checked(fold.decode(bytes)),
-    objection: (state, joiner) => fold.objection?.(state, joiner)
+    objection: (state, joiner) => fold.objection?.(state, joiner),
+    keepsVote: (state, voter) => fold.keepsVote?.(state, voter) === true
   }
 }
 

@@ -27,21 +27,7 @@ import { SCHEMAS } from './formats/schemas.ts'
 const RELEASED_LEVEL = 3
 
 /** The hints that were added since that release (rule U2). The fixtures of the next level will record them. */
-const NEW_HINTS: string[] = [
-  'response kind progress sending?: list 0..4096 of integer 0..',
-  'envelope d? kind ask probationMs?: integer 0..70368744177663',
-  'envelope d? kind delay stalledMs?: integer 0..70368744177663',
-  'envelope d? kind slow forMs?: integer 0..70368744177663',
-  'envelope d? kind ask store?: text 0..128',
-  'envelope d? kind slow onProbation?: true',
-  'envelope d? kind slow forward?: true',
-  'envelope d? kind delay recentStalledMs?: integer 0..70368744177663',
-  'envelope d? kind delay usualStalledMs?: integer 0..70368744177663',
-  'envelope d? kind delay hiccupMs?: integer 0..70368744177663',
-  'replica kind chunk writers?: bytes 0..',
-  'request kind view slow?: list 0..1024 of text 0..4096',
-  'response kind view view slow?: list 0..1048576 of text 0..4096'
-]
+const NEW_HINTS: string[] = []
 
 /** The recorded kinds without fields that have gained hints since. */
 const ONCE_EMPTY = ['envelope d? kind ask', 'envelope d? kind slow']

@@ -22,6 +22,7 @@ import {
   type CutDigest,
   type MemberId
 } from '../../../../membership/model/configuration.ts'
+import { Electorate } from '../../../../membership/model/voters.ts'
 import { Consensus } from '../../../../membership/consensus/consensus.ts'
 import { checkDecision, type Decision } from '../../../../membership/consensus/decision.ts'
 import type { ConsensusEffect, ConsensusInput } from '../../../../membership/consensus/effects.ts'
@@ -147,7 +148,7 @@ describe('section 4.3: the fast round', () => {
 describe('M1: recovery', () => {
   type Promised = readonly [vote: CutDigest | null, accepted: [number, CutDigest] | null]
   const ballotWith = (size: number, promises: readonly Promised[]): CoordinatedBallot => {
-    const ballot = new CoordinatedBallot({ round: 9, member: 0 }, size)
+    const ballot = new CoordinatedBallot({ round: 9, member: 0 }, Electorate.of(makeConfiguration(size)))
     promises.forEach(([vote, accepted], member) => {
       ballot.addPromise(member, {
         vote,
