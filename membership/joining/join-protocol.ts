@@ -147,6 +147,11 @@ export class JoinProtocol {
     return [...new Set([...best, ...this.#seeds, ...this.#learned])].slice(0, NAMED_MAX)
   }
 
+  /** True once the first attempt has been made. */
+  get hasAsked(): boolean {
+    return this.#attempt > 0
+  }
+
   /** The number of joiners that the bootstrapping process last reported to hold. */
   get heldCount(): number {
     return this.#heldCount

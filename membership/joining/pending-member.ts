@@ -210,7 +210,7 @@ export class PendingMember<State> {
     this.#advanceSeedCheck(now)
     if (this.#bootstrapGuard !== undefined) this.#onBootstrapVerdict(now, this.#bootstrapGuard.advance(now), [])
     this.#vote?.advance(now)
-    this.#restart?.advance(now)
+    this.#restart?.advance(now, this.#joining?.hasAsked)
     if (this.#joining === undefined) return
     const present = this.#restart?.presentCount(now) ?? this.#vote?.presentCount(now) ?? this.#joining.heldCount
     const level = this.#waitingNotice?.due(now, present)

@@ -81,9 +81,9 @@ export class FormerMember {
   }
 
   /** Starts ballots once the restarted processes can form a quorum. */
-  startIfDue(now: number): void {
+  startIfDue(now: number, isJoining: boolean): void {
     this.#now = now
-    const due = this.#consensus === undefined ? undefined : this.#quorum.due(now)
+    const due = this.#consensus === undefined ? undefined : this.#quorum.due(now, isJoining)
     if (due === undefined) return
     this.#consensus!.apply(now, { kind: 'suspects', members: due.others })
     this.#consensus!.apply(now, { kind: 'offer', cut: due.cut })

@@ -9,7 +9,8 @@ import {
   type Cut,
   type CutDigest,
   type Member,
-  type MemberId
+  type MemberId,
+  memberIndex
 } from '../model/configuration.ts'
 import { withAbsentVoters } from '../model/absent-voters.ts'
 import { Electorate } from '../model/voters.ts'
@@ -30,7 +31,8 @@ export interface DueRestart {
 
 /**
  * Ballots are needed if the live voters form a majority only together with the successors. They start once all members
- * are present or `restartDeadlineMs` has passed.
+ * are present or `restartDeadlineMs` has passed. An absent voter (rule M19) also starts them if the live voters have
+ * not admitted it by then, because they may be cut off from each other.
  */
 export class RestartQuorum {
   readonly configuration: Configuration
@@ -41,7 +43,7 @@ export class RestartQuorum {
   readonly #self: Member
   readonly #tuning: MembershipTuning
   readonly #keepsVote: (voter: Member) => boolean
-  /** Since when there has been a majority only together with the successors. */
+  /** Since when ballots have been needed and possible. */
   #enoughSinceMs: number | undefined
   /** The last cut that `due` returned. */
   #offered: CutDigest | undefined
@@ -103,19 +105,24 @@ export class RestartQuorum {
     )
   }
 
-  /** Returns the cut to start ballots for, once they are due. The same cut is not returned twice in a row. */
-  due(now: number): DueRestart | undefined {
+  /**
+   * Returns the cut to start ballots for, once they are due. The same cut is not returned twice in a row.
+   * @param isJoining false while the process backs off after a removal
+   */
+  due(now: number, isJoining: boolean): DueRestart | undefined {
     const { members } = this.configuration
     const { classicQuorum, voters } = Electorate.withAbsent(this.configuration)
     const { living, returned } = this.present(now)
     const alive = voters.filter(({ id }) => living.has(id)).length
     const back = voters.filter(({ id }) => returned.has(id)).length
-    if (alive >= classicQuorum || alive + back < classicQuorum) {
+    const waitsForAdmission = isJoining && memberIndex(this.configuration, this.former) < 0
+    if ((alive >= classicQuorum && !waitsForAdmission) || alive + back < classicQuorum) {
       this.#enoughSinceMs = undefined
       return undefined
     }
     this.#enoughSinceMs ??= now
-    if (this.missing(now).length > 0 && now < this.#enoughSinceMs + this.#tuning.restartDeadlineMs) return undefined
+    const isWaiting = alive >= classicQuorum || this.missing(now).length > 0
+    if (isWaiting && now < this.#enoughSinceMs + this.#tuning.restartDeadlineMs) return undefined
     const replacement = this.successors.replacement(returned, id => !living.has(id))
     if (replacement === undefined) return undefined
     const cut = withAbsentVoters(this.configuration, replacement, this.#keepsVote)

@@ -192,13 +192,16 @@ export class Restart<State> {
     else this.#current?.former.persisted(now, token)
   }
 
-  /** Performs the work that is due. Call after every input. */
-  advance(now: number): void {
+  /**
+   * Performs the work that is due. Call after every input.
+   * @param isJoining false while the process backs off after a removal
+   */
+  advance(now: number, isJoining = true): void {
     if (this.#isOver || this.#current === undefined || this.#pending !== undefined) return
     const { former } = this.#current
     former.advance(now)
     this.#announcer.advance(now)
-    former.startIfDue(now)
+    former.startIfDue(now, isJoining)
   }
 
   get nextAtMs(): number {

@@ -14,6 +14,7 @@ import {
   type CutDigest,
   type Member,
   type MemberId,
+  membersAndAbsent,
   type StoreId
 } from '../../../membership/model/configuration.ts'
 import type { ConsensusRecord } from '../../../membership/protocol/consensus-messages.ts'
@@ -31,7 +32,10 @@ const ACCEPTOR = key('acceptor')
 const parse = <Value>(bytes: Uint8Array | undefined): Value | undefined =>
   bytes === undefined ? undefined : (JSON.parse(Buffer.from(bytes).toString('utf8')) as Value)
 
-const votersOf = ({ members }: Configuration): Member[] => members.filter(({ role }) => role !== 'agent')
+const votersOf = ({ members, absent = [] }: Configuration): Member[] => [
+  ...members.filter(({ role }) => role !== 'agent'),
+  ...absent
+]
 
 /** The last known contents of one store's disk. */
 interface WatchedDisk {
@@ -150,7 +154,7 @@ export class DiskOracle {
   }
 
   #memberOf(store: StoreId, configuration: Configuration): MemberId | undefined {
-    return configuration.members.find(({ storeId }) => storeId === store)?.id
+    return membersAndAbsent(configuration).find(({ storeId }) => storeId === store)?.id
   }
 
   #seeRecord(store: StoreId, watched: WatchedDisk, record: ConsensusRecord): void {
@@ -186,7 +190,8 @@ export class DiskOracle {
     if (vote !== undefined) {
       const by = instance.votes.get(vote) ?? new Set()
       instance.votes.set(vote, by.add(member))
-      if (by.size >= fastQuorum(voters.length)) this.#choose(configuration, instance, vote, { round: 0, member: 0 })
+      const quorum = configuration.absent === undefined ? fastQuorum(voters.length) : 2
+      if (by.size >= quorum) this.#choose(configuration, instance, vote, { round: 0, member: 0 })
     }
     if (record.accepted === null) return
     const { ballot, cut } = record.accepted

@@ -84,6 +84,8 @@ export class MembershipCluster {
   })
   /** The DNS resolver for processes started from now on. */
   lookup: HostLookup | undefined
+  /** Whether failed voters keep their votes (rule M19). Set it before the first process starts. */
+  keepsVotes = false
   readonly #usedIds = new Set<MemberId>()
   readonly #components: Pick<MembershipComponents<number>, 'detector' | 'broadcaster'>
 
@@ -138,7 +140,7 @@ export class MembershipCluster {
           transport: tampered(transport, tampering),
           ...(this.lookup === undefined ? {} : { lookup: this.lookup })
         },
-        fold,
+        fold: this.keepsVotes ? { ...fold, keepsVote: () => true } : fold,
         ...this.#components,
         ...components,
         ...(durable ? { storage: environment.storage('membership') } : {}),
@@ -320,15 +322,17 @@ export class MembershipCluster {
     if (cut !== undefined && previous !== undefined) {
       const members = new Set(previous.members.map(member => member.id))
       const electorate = previous.members.filter(({ role }) => role !== 'agent').length
+      const absent = reason.fast === true ? [] : (previous.absent ?? []).map(({ id }) => id)
       check(
-        reason.voters.every(voter => members.has(voter)),
+        reason.voters.every(voter => members.has(voter) || absent.includes(voter)),
         'invariant 3: a voter is no member'
       )
       check(
         previous.members.every(({ id, role }) => role !== 'agent' || !reason.voters.includes(id)),
         'invariant 3: an agent voted'
       )
-      const quorum = reason.fast === true ? fastQuorum(electorate) : majorityOf(electorate)
+      const usual = reason.fast === true ? fastQuorum(electorate) : majorityOf(electorate)
+      const quorum = previous.absent === undefined ? usual : 2
       check(reason.voters.length >= quorum, 'invariant 3: too few votes')
       check(
         removed.length === cut.removals.length && removed.every(member => members.has(member.id)),
@@ -358,6 +362,7 @@ export class MembershipCluster {
     // A configuration that was seen before needs no further checks.
     if (known !== undefined) return
     for (const member of configuration.members) this.#usedIds.add(member.id)
+    check(this.keepsVotes || configuration.absent === undefined, 'rule M19: absent voters that the fold did not allow')
     check(
       configuration.members.some(({ role }) => role !== 'agent'),
       'invariant 7: a configuration without voters'

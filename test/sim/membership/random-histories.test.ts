@@ -35,6 +35,7 @@ class RandomHistory {
       replay: `TEST_SEED=${seed} npx vitest run test/sim/membership/random-histories.test.ts`
     })
     this.#cluster.watchDisks()
+    this.#cluster.keepsVotes = seed % 3 !== 0
     const random = (this.#random = this.#cluster.simulation.random)
     const size = 2 + random.below(random.chance(0.2) ? 14 : 6)
     this.#addresses = Array.from({ length: size }, (_, index) => addressOf(index))

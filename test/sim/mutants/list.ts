@@ -1,4 +1,5 @@
 /** All mutants. */
+import { ABSENT_VOTER_MUTANTS } from './absent-voters.ts'
 import { ACCESS_MUTANTS } from './access.ts'
 import { BACKUP_MUTANTS } from './backup.ts'
 import { BLOCK_MUTANTS } from './blocks.ts'
@@ -31,6 +32,7 @@ import { WATCH_MUTANTS } from './watches.ts'
 import { WRITE_ORDER_MUTANTS } from './write-order.ts'
 
 export const MUTANTS: readonly Mutant[] = [
+  ...ABSENT_VOTER_MUTANTS,
   ...ACCESS_MUTANTS,
   ...BACKUP_MUTANTS,
   ...BLOCK_MUTANTS,

@@ -70,8 +70,8 @@ export const MEMBERSHIP_MUTANTS: readonly Mutant[] = [
     name: 'a coordinator overlooks a cut that the fast round may have chosen',
     rule: 'M1',
     file: 'membership/consensus/coordinated-ballot.ts',
-    find: 'const needed = fastQuorum(this.#voterCount) - (this.#voterCount - this.#promises.size)',
-    replace: 'const needed = fastQuorum(this.#voterCount)',
+    find: 'const needed = fastQuorum - (size - closed)',
+    replace: 'const needed = fastQuorum',
     test: 'test/unit/membership/consensus/consensus.test.ts'
   },
   {

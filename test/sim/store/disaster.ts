@@ -138,8 +138,8 @@ export class Disaster {
       })
     )
 
-  /** The `coterie force` command that `coterie status` prints for a node, if any. */
-  async recommendation(index: number): Promise<Omit<Inquiry, 'addresses' | 'patienceMs'> | undefined> {
+  /** The next steps that `coterie status` prints for a node. */
+  async advice(index: number): Promise<string> {
     const node = this.nodes.get(index)!
     // A restarted node does not remember the addresses of removed nodes, so the operator has to list all nodes.
     const isMember = node.status().epoch > 0
@@ -152,7 +152,12 @@ export class Disaster {
     }
     const { simulation } = this
     const { health } = await simulation.settle(reportCluster(view, named, this.#statuses, simulation.clock))
-    const command = /coterie force.*/.exec(health.findings.map(({ next }) => next).join('\n'))?.[0]
+    return health.findings.map(({ next }) => next).join('\n')
+  }
+
+  /** The `coterie force` command in that advice, if any. */
+  async recommendation(index: number): Promise<Omit<Inquiry, 'addresses' | 'patienceMs'> | undefined> {
+    const command = /coterie force.*/.exec(await this.advice(index))?.[0]
     if (command === undefined) return undefined
     const values = (flag: string): string[] => [...command.matchAll(RegExp(`${flag} (\\S+)`, 'g'))].map(([, x]) => x!)
     const stores = values('--store') as StoreId[]

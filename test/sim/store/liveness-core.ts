@@ -6,7 +6,7 @@
  *
  * Owns the record of when each node last had a fault.
  */
-import type { StoreId } from '../../../membership/model/configuration.ts'
+import { membersAndAbsent, type StoreId } from '../../../membership/model/configuration.ts'
 import { majorityOf } from '../../../membership/model/voters.ts'
 import type { StoreNode } from '../../../store/node/node.ts'
 import { NO_FAULTS } from '../../../store/testing/world/faults.ts'
@@ -59,14 +59,14 @@ export class Core {
     return this.#cluster.simulation.nowMs - (this.#troubledAtMs.get(index) ?? -Infinity) > AFTERMATH_MS
   }
 
-  /** Picks as many sick nodes as is fair, and prefers those that have a fault already. */
+  /** Picks as many sick nodes as is fair. Unless any two of three will do, it prefers those that have a fault already. */
   pickSick(): void {
     const { simulation, nodes, options } = this.#cluster
     const { replicas = 3, zones = Infinity } = options
     const { down, leaving } = this.#victims
-    const staying = simulation.random
-      .shuffle([...nodes.keys(), ...down].filter(index => !leaving.has(index)))
-      .sort((one, other) => Number(this.#isSteady(one)) - Number(this.#isSteady(other)))
+    const staying = simulation.random.shuffle([...nodes.keys(), ...down].filter(index => !leaving.has(index)))
+    if (!this.#isAnyTwoOfThree)
+      staying.sort((one, other) => Number(this.#isSteady(one)) - Number(this.#isSteady(other)))
     const isOnePerZone = new Set(staying.map(index => index % zones)).size >= replicas
     const zone = isOnePerZone ? staying.filter(index => index % zones === staying[0]! % zones) : []
     const few = staying.slice(0, minorityOf(replicas))
@@ -78,7 +78,14 @@ export class Core {
     const [latest] = [...this.#cluster.nodes.values()]
       .flatMap(node => (node.followsCluster ? (node.membership.configuration ?? []) : []))
       .sort((one, other) => other.epoch - one.epoch)
-    return latest?.members.map(({ storeId }) => storeId) ?? []
+    return latest === undefined ? [] : membersAndAbsent(latest).map(({ storeId }) => storeId)
+  }
+
+  /** True if the cluster has only ever had its three nodes. Any two of them are then a fair core (rule M19). */
+  get #isAnyTwoOfThree(): boolean {
+    const { down, leaving } = this.#victims
+    const { nodes, starts } = this.#cluster
+    return starts.size === 3 && leaving.size === 0 && new Set([...nodes.keys(), ...down]).size === 3
   }
 
   /** Names the voters or a group, if the core has no majority there. */
@@ -86,7 +93,7 @@ export class Core {
     const { oracle, options } = this.#cluster
     const hasMajority = (nodes: readonly StoreNode[], stores: readonly StoreId[]): boolean =>
       nodes.filter(({ storeId }) => stores.includes(storeId)).length >= majorityOf(stores.length)
-    if (!hasMajority(this.nodes, this.#voters())) return 'the voters'
+    if (!this.#isAnyTwoOfThree && !hasMajority(this.nodes, this.#voters())) return 'the voters'
     for (let partition = 0; partition < options.partitions; partition++) {
       // A replica that has lost unsynced entries cannot vouch for the log until it has been repaired.
       const intact = this.nodes.filter(({ replicas }) => replicas.get(partition)?.state.mayLackEntries !== true)
@@ -106,6 +113,7 @@ export class Core {
     if (missing !== undefined) return `the core has no majority of ${missing}`
     const changing = [...leaving, ...this.sick].find(index => busy.has(index))
     if (changing !== undefined) return `node ${changing} is starting or stopping`
+    if (this.#isAnyTwoOfThree) return undefined
     const voters = this.#voters()
     const steady = this.indexes.filter(index => this.#isSteady(index) && voters.includes(nodes.get(index)!.storeId))
     const votersMax = Math.max(voters.length, this.indexes.length + this.sick.length)

@@ -1,0 +1,121 @@
+/** Mutants of absent voters. */
+import type { Mutant } from './mutant.ts'
+
+const MODEL = 'test/unit/membership/consensus/absent-voters.test.ts'
+const MEMBERSHIP = 'test/sim/membership/two-of-three.test.ts'
+const STORE = 'test/sim/store/two-of-three.test.ts'
+
+export const ABSENT_VOTER_MUTANTS: readonly Mutant[] = [
+  {
+    name: 'a failed third voter loses its vote',
+    rule: 'M19',
+    file: 'membership/model/absent-voters.ts',
+    find: 'if (count === 0 || absent.length < count) return cut',
+    replace: 'if (count === 0 || absent.length <= count) return cut',
+    test: MODEL
+  },
+  {
+    name: 'a sole voter depends on two absent voters that may both be dead',
+    rule: 'M19',
+    file: 'membership/model/absent-voters.ts',
+    find: 'count === 2 && size === ELECTORATE_MIN',
+    replace: 'count === 2 && size >= ELECTORATE_MIN',
+    test: MODEL
+  },
+  {
+    name: 'a sole member decides in the fast round beside two absent voters',
+    rule: 'M19',
+    file: 'membership/model/voters.ts',
+    find: 'Math.max(fastQuorum(this.#members.length), this.classicQuorum)',
+    replace: 'fastQuorum(this.#members.length)',
+    test: MODEL
+  },
+  {
+    name: 'a coordinator takes the promise of an absent voter for that of a member',
+    rule: 'M19',
+    file: 'membership/consensus/coordinated-ballot.ts',
+    find: 'absent.filter(voter => !this.#promises.has(voter)).length',
+    replace: 'absent.length',
+    test: MODEL
+  },
+  {
+    name: 'a fetched decision may have the fast vote of an absent voter',
+    rule: 'M19',
+    file: 'membership/consensus/decision.ts',
+    find: 'fast ? Electorate.of(configuration) : electorate',
+    replace: 'electorate',
+    test: MODEL
+  },
+  {
+    name: 'a restart drops the absent voter from its cut',
+    rule: 'M19',
+    file: 'membership/restart/quorum.ts',
+    find: 'withAbsentVoters(this.configuration, replacement, this.#keepsVote)',
+    replace: 'replacement',
+    test: MEMBERSHIP
+  },
+  {
+    name: 'a voter that leaves keeps its vote',
+    rule: 'M19',
+    file: 'membership/member/member.ts',
+    find: 'return !isLeaving && this.#history.keepsVote(voter)',
+    replace: 'return this.#history.keepsVote(voter)',
+    test: MEMBERSHIP
+  },
+  {
+    name: 'members ignore the ballots of an absent voter',
+    rule: 'M19',
+    file: 'membership/member/inbox.ts',
+    find: "isAbsentVoter ? message.kind === 'consensus' :",
+    replace: 'isAbsentVoter ? false :',
+    test: MEMBERSHIP
+  },
+  {
+    name: 'an absent voter waits forever for members that are cut off from each other',
+    rule: 'M19',
+    file: 'membership/restart/quorum.ts',
+    find: '(alive >= classicQuorum && !waitsForAdmission)',
+    replace: 'alive >= classicQuorum',
+    test: MEMBERSHIP
+  },
+  {
+    name: 'an absent voter admits itself during its backoff',
+    rule: 'M19',
+    file: 'membership/restart/quorum.ts',
+    find: 'isJoining && memberIndex(',
+    replace: 'memberIndex(',
+    test: MEMBERSHIP
+  },
+  {
+    name: 'an absent voter does not vote during its backoff',
+    rule: 'M19',
+    file: 'membership/lifecycle.ts',
+    find: 'isAbsent === true ? Math.min(pauseMs, this.#options.rejoinDelayMs) : pauseMs',
+    replace: 'pauseMs',
+    test: STORE
+  },
+  {
+    name: 'a voter keeps its vote at level 3',
+    rule: 'M19',
+    file: 'store/protocol/agreed-state.ts',
+    find: 'controls.level >= ABSENT_VOTERS_LEVEL &&',
+    replace: '',
+    test: STORE
+  },
+  {
+    name: 'a forced recovery does not fence an abandoned absent voter',
+    rule: 'M19',
+    file: 'membership/model/recovery.ts',
+    find: 'abandoned.includes(storeId))]',
+    replace: 'abandoned.includes(storeId) && epoch < 0)]',
+    test: STORE
+  },
+  {
+    name: 'status recommends a forced recovery although the absent voter is back',
+    rule: 'M19',
+    file: 'store/admin/quorum-loss.ts',
+    find: 'const voters = votersOf(quorum)',
+    replace: 'const voters = quorum.members',
+    test: STORE
+  }
+]

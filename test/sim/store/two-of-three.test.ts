@@ -1,0 +1,226 @@
+/**
+ * Any two of three nodes serve every key, whatever happened before (rule M19). Nodes and clients have their default
+ * timing, and the oracle checks safety throughout.
+ */
+import { describe, expect, test } from 'vitest'
+import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
+import type { Client } from '../../../store/client/client.ts'
+import { seedsToRun } from '../../effort.ts'
+import { allSequences, describeSteps, randomGapMs, randomSequence, type Step } from '../membership/outage-sequences.ts'
+import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
+import { Disaster } from './disaster.ts'
+
+const FAULTS = ['stop', 'kill', 'pause', 'power'] as const
+type Fault = (typeof FAULTS)[number]
+
+const SERVED_WITHIN_MS = 30_000
+/** Long enough for the others to remove a silent node. */
+const SETTLED_MS = 9000
+const KEYS = Array.from({ length: 8 }, (_, index) => `key ${index}`)
+
+class Trio {
+  readonly cluster: StoreCluster
+  readonly #client: Client
+  readonly #paused = new Set<number>()
+  /** The round of each key's latest acknowledged write. */
+  readonly #acknowledged = new Map<string, number>()
+  #round = 0
+
+  private constructor(cluster: StoreCluster, client: Client) {
+    this.cluster = cluster
+    this.#client = client
+  }
+
+  static async form(seed: number, options: Partial<StoreClusterOptions> = {}): Promise<Trio> {
+    const cluster = await StoreCluster.formed({ seed, size: 3, partitions: 2, ...options })
+    const trio = new Trio(cluster, await cluster.connect(SERVED_WITHIN_MS))
+    await trio.expectToServe()
+    await cluster.rest()
+    return trio
+  }
+
+  async run(steps: readonly Step<Fault>[], gapMs: () => number): Promise<void> {
+    for (const [index, step] of steps.entries()) {
+      if (index > 0) await this.cluster.simulation.runFor(gapMs())
+      // The write races with the step, and may fail.
+      this.#write(KEYS[index % KEYS.length]!, ++this.#round, 2000).catch(() => {})
+      await this.#take(step)
+    }
+  }
+
+  async #take({ node, action }: Step<Fault>): Promise<void> {
+    const { cluster } = this
+    const host = cluster.simulation.host(cluster.addressOf(node))
+    if (action === 'stop') await cluster.simulation.settle(cluster.nodes.get(node)!.close())
+    if (action === 'stop' || action === 'kill') cluster.crash(node, false, { losesUnsynced: false })
+    else if (action === 'power') cluster.crash(node, true)
+    else if (action === 'pause') {
+      this.#paused.add(node)
+      host.pause()
+    } else if (this.#paused.delete(node)) host.resume()
+    else cluster.start(node, { seeds: [] })
+  }
+
+  async #write(key: string, round: number, deadlineMs: number): Promise<void> {
+    await this.#client.put(key, String(round), { deadlineMs })
+    this.#acknowledged.set(key, Math.max(round, this.#acknowledged.get(key) ?? 0))
+  }
+
+  /** Reads and writes every key. */
+  async expectToServe(): Promise<void> {
+    const { simulation } = this.cluster
+    const [startMs, round] = [simulation.nowMs, ++this.#round]
+    const serve = async (key: string): Promise<void> => {
+      const acknowledged = this.#acknowledged.get(key) ?? 0
+      expect(Number((await this.#client.get(key)) ?? 0), key).toBeGreaterThanOrEqual(acknowledged)
+      await this.#write(key, round, SERVED_WITHIN_MS)
+    }
+    await simulation.settle(Promise.all(KEYS.map(serve)))
+    expect(simulation.nowMs - startMs).toBeLessThan(SERVED_WITHIN_MS)
+  }
+}
+
+describe('every short sequence', () => {
+  test.each(allSequences(FAULTS, 3).map((steps, index) => [describeSteps(steps), steps, index] as const))(
+    '%s',
+    async (_, steps, index) => {
+      for (const seed of seedsToRun(1, index + 1)) {
+        const trio = await Trio.form(seed)
+        await trio.run(steps, () => SETTLED_MS)
+        await trio.expectToServe()
+      }
+    }
+  )
+})
+
+test.each(seedsToRun(24))('a long sequence with random timing, seed %i', async seed => {
+  const random = new SeededRandom(seed)
+  // With durability 'os', a power loss on two nodes may lose writes.
+  const durability = seed % 4 === 0 ? 'os' : 'sync'
+  const faults = FAULTS.filter(fault => durability === 'sync' || fault !== 'power')
+  const trio = await Trio.form(seed, { durability })
+  await trio.run(randomSequence(faults, 4 + random.below(12), random), () => randomGapMs(random))
+  await trio.expectToServe()
+})
+
+const REBOOT_AND_DEATH: readonly Step<Fault>[] = [
+  { node: 0, action: 'kill' },
+  { node: 2, action: 'power' },
+  { node: 0, action: 'return' }
+]
+
+test('a node still has its vote long after the grace period', async () => {
+  const trio = await Trio.form(1, { replication: { rereplicateAfterMs: 5000 } })
+  await trio.run(REBOOT_AND_DEATH, () => 40_000)
+  await trio.expectToServe()
+})
+
+test('a node that was removed often votes without waiting out its backoff', async () => {
+  const trio = await Trio.form(1)
+  const { cluster } = trio
+  for (let removals = 0; removals < 7; removals++) {
+    await trio.run(
+      [
+        { node: 0, action: 'pause' },
+        { node: 0, action: 'return' }
+      ],
+      () => SETTLED_MS
+    )
+    await cluster.rest()
+  }
+  await trio.run([{ node: 0, action: 'pause' }, ...REBOOT_AND_DEATH.slice(1)], () => SETTLED_MS)
+  const startMs = cluster.simulation.nowMs
+  await trio.expectToServe()
+  expect(cluster.simulation.nowMs - startMs).toBeLessThan(SERVED_WITHIN_MS / 2)
+})
+
+test('at level 3 a removed node has no vote, and the waiting nodes name the node that they need', async () => {
+  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 2 })
+  cluster.levels.set(1, { min: 1, max: 3 })
+  await cluster.form()
+  for (const index of [0, 2]) {
+    cluster.crash(index)
+    await cluster.simulation.runFor(SETTLED_MS)
+  }
+  const returned = cluster.start(0)
+  await cluster.simulation.runFor(SERVED_WITHIN_MS)
+  expect(cluster.nodes.get(1)!.membership.configuration).not.toHaveProperty('absent')
+  expect(returned.status().membership).toBe('joining')
+  expect(returned.status().waitsFor).toContain(cluster.addressOf(2))
+})
+
+test('a node that leaves keeps no vote, so the last node admits a joiner alone', async () => {
+  const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions: 2, replicas: 1 })
+  const { simulation } = cluster
+  for (const index of [2, 1]) {
+    await simulation.settle(cluster.nodes.get(index)!.leave())
+    cluster.crash(index)
+    expect(cluster.nodes.get(0)!.membership.configuration).not.toHaveProperty('absent')
+  }
+  cluster.start(3)
+  await cluster.rest()
+})
+
+describe('a forced recovery of the last node', () => {
+  async function loseTwoInTurn(disaster: Disaster): Promise<void> {
+    for (const index of [1, 2]) {
+      disaster.crash(index)
+      await disaster.simulation.runFor(SETTLED_MS)
+    }
+  }
+
+  test('is not needed once the absent voter is back, and status names both nodes that would do', async () => {
+    const disaster = await Disaster.form(1, 3)
+    await loseTwoInTurn(disaster)
+    const [first, second] = [1, 2].map(index => disaster.cluster.addressOf(index))
+    expect(await disaster.advice(0)).toContain(`a quorum needs 1 of ${first} and ${second}: restart`)
+    disaster.start(1)
+    await disaster.simulation.runFor(100)
+    expect(await disaster.recommendation(0)).toBeUndefined()
+    await disaster.simulation.runFor(SERVED_WITHIN_MS)
+    await disaster.writeAll()
+  })
+
+  test.each([
+    ['holds data, and is named', 1],
+    ['holds no data, and is not named', 0]
+  ])('stops an absent voter that %s, even if it has formed a quorum with the lost member', async (_, weight) => {
+    const disaster = await Disaster.form(1, 3, 3, 2)
+    const { cluster, simulation } = disaster
+    const [absent, lost] = [1, 2].map(index => disaster.nodes.get(index)!.storeId)
+    await simulation.settle(disaster.nodes.get(1)!.update({ weight }))
+    await cluster.rest()
+    await loseTwoInTurn(disaster)
+    const plan = await disaster.plan({
+      nodes: [cluster.addressOf(0)],
+      stores: weight === 0 ? [lost!] : [absent!, lost!]
+    })
+    expect(plan).toMatchObject({ refused: [], order: { abandoned: [absent, lost].sort() } })
+    await simulation.settle(disaster.apply(plan))
+    await disaster.writeAll()
+    expect(disaster.nodes.get(0)!.membership.configuration).not.toHaveProperty('absent')
+
+    simulation.network.faults.partition(
+      [cluster.addressOf(0), ...cluster.clientHosts],
+      [1, 2].map(index => cluster.addressOf(index))
+    )
+    const rivals = [1, 2].map(index => disaster.startUnobserved(index))
+    await disaster.until('they have a quorum', () => rivals.every(node => node.status().membership === 'member'))
+    simulation.network.faults.heal()
+    await disaster.until('both have stopped', () => disaster.stopped.size === 2)
+    await disaster.writeAll()
+  })
+
+  test('lets an absent voter with data return if it was not named', async () => {
+    const disaster = await Disaster.form(1, 3)
+    const { cluster, simulation } = disaster
+    const lost = disaster.nodes.get(2)!.storeId
+    await loseTwoInTurn(disaster)
+    const plan = await disaster.plan({ nodes: [cluster.addressOf(0)], stores: [lost] })
+    expect(plan).toMatchObject({ partitions: [], order: { abandoned: [lost] } })
+    await simulation.settle(disaster.apply(plan))
+    disaster.start(1)
+    await simulation.runFor(SERVED_WITHIN_MS)
+    await disaster.writeAll()
+  })
+})
