@@ -102,8 +102,8 @@ export const MEMBERSHIP_MUTANTS: readonly Mutant[] = [
     name: 'restarted processes start ballots without a majority',
     rule: 'M4',
     file: 'membership/restart/quorum.ts',
-    find: 'if (alive >= classicQuorum || alive + back < classicQuorum) {',
-    replace: 'if (alive >= classicQuorum) {',
+    find: ' || alive + back < classicQuorum) {',
+    replace: ') {',
     test: 'test/unit/membership/restart/restart.test.ts'
   },
   {

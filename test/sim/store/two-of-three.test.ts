@@ -32,7 +32,10 @@ class Trio {
   }
 
   static async form(seed: number, options: Partial<StoreClusterOptions> = {}): Promise<Trio> {
-    const cluster = await StoreCluster.formed({ seed, size: 3, partitions: 2, ...options })
+    return await Trio.of(await StoreCluster.formed({ seed, size: 3, partitions: 2, ...options }))
+  }
+
+  static async of(cluster: StoreCluster): Promise<Trio> {
     const trio = new Trio(cluster, await cluster.connect(SERVED_WITHIN_MS))
     await trio.expectToServe()
     await cluster.rest()
@@ -147,6 +150,25 @@ test('at level 3 a removed node has no vote, and the waiting nodes name the node
   expect(cluster.nodes.get(1)!.membership.configuration).not.toHaveProperty('absent')
   expect(returned.status().membership).toBe('joining')
   expect(returned.status().waitsFor).toContain(cluster.addressOf(2))
+})
+
+test('a cluster that has been raised from level 3 survives what it did not before', async () => {
+  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 2 })
+  cluster.levels.set(1, { min: 1, max: 3 })
+  await cluster.form()
+  const trio = await Trio.of(cluster)
+  cluster.levels.clear()
+  await trio.run(
+    [
+      { node: 1, action: 'stop' },
+      { node: 1, action: 'return' }
+    ],
+    () => 0
+  )
+  await cluster.rest()
+  await cluster.simulation.settle(cluster.nodes.get(0)!.upgrade())
+  await trio.run(REBOOT_AND_DEATH, () => SETTLED_MS)
+  await trio.expectToServe()
 })
 
 test('a node that leaves keeps no vote, so the last node admits a joiner alone', async () => {
