@@ -8,7 +8,7 @@
  * Pure: time is an argument.
  */
 import { Admission } from './admission.ts'
-import { isVoter, type Cut, type Member } from '../model/configuration.ts'
+import { isAbsentVoter, isVoter, type Cut, type Member } from '../model/configuration.ts'
 import type { Mailbox, Peer } from '../protocol/effects.ts'
 import { FormationGate } from './formation-gate.ts'
 import {
@@ -103,6 +103,8 @@ export class JoinHandler {
     this.#now = now
     const { counters } = this.#out
     counters.joinRequests++
+    // The joiner was admitted and removed without noticing. The configuration shows that it must vote under a new ID.
+    if (isAbsentVoter(this.#view.configuration, ask.member.id)) return this.#out.reply(peer, this.#host.snapshot())
     const refusal = this.admission.refusal(ask, believed)
     if (refusal !== undefined) return this.#out.reply(peer, refusal)
     if (this.#gate === undefined) {

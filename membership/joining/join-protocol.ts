@@ -61,6 +61,8 @@ export class JoinProtocol {
   readonly #out: Mailbox
   readonly #ask: JoinAsk
   #deadlineMs: number
+  /** The deadline before any extension. */
+  readonly #firstDeadlineMs: number
   #seeds: readonly Address[] = []
   /** Addresses learned from others. Invariant: size <= LEARNED_MAX. */
   readonly #learned = new Set<Address>()
@@ -118,7 +120,7 @@ export class JoinProtocol {
     this.#options = options
     this.#out = out
     this.#nextMs = startedMs
-    this.#deadlineMs = startedMs + timeoutMs
+    this.#firstDeadlineMs = this.#deadlineMs = startedMs + timeoutMs
     this.#clusterProbe = new ClusterProbe(self, clusterToJoin(options.clusterName, clusterId), out)
     this.#ask = {
       kind: 'join-ask',
@@ -244,6 +246,11 @@ export class JoinProtocol {
   /** Sets the deadline, unless the current deadline is earlier. */
   setDeadline(deadlineMs: number): void {
     this.#deadlineMs = Math.min(this.#deadlineMs, deadlineMs)
+  }
+
+  /** Allows at least `graceMs` from now, but no more than that beyond the first deadline. */
+  extendDeadline(now: number, graceMs: number): void {
+    this.#deadlineMs = Math.max(this.#deadlineMs, Math.min(now, this.#firstDeadlineMs) + graceMs)
   }
 
   /** Adds the address of another process of the same cluster, which may know members. */

@@ -14,6 +14,7 @@ import {
   type ClusterId,
   foundingConfiguration,
   type Configuration,
+  isAbsentVoter,
   membersAndAbsent,
   settingsMismatch
 } from '../model/configuration.ts'
@@ -49,6 +50,8 @@ import { WaitingNotice } from './waiting-notice.ts'
 
 /** Maximum number of members to contact after the cluster was bootstrapped without this process. */
 const FIRST_MEMBERS_ASKED_MAX = 8
+/** A quorum may wait for `restartDeadlineMs` in two configurations, and then needs time to decide. */
+const RESTART_WAITS_MAX = 3
 
 export interface PendingMemberComponents<State> extends ProcessIdentity<State> {
   readonly out: MembershipEffectQueue<State>
@@ -212,6 +215,10 @@ export class PendingMember<State> {
     this.#vote?.advance(now)
     this.#restart?.advance(now, this.#joining?.hasAsked)
     if (this.#joining === undefined) return
+    // Giving up now would take the quorum away from the process that has just completed it.
+    const { hasDefaultJoinTimeout, restartDeadlineMs } = this.#components.options
+    if (hasDefaultJoinTimeout && this.#restart?.completesQuorum(now) === true)
+      this.#joining.extendDeadline(now, RESTART_WAITS_MAX * restartDeadlineMs)
     const present = this.#restart?.presentCount(now) ?? this.#vote?.presentCount(now) ?? this.#joining.heldCount
     const level = this.#waitingNotice?.due(now, present)
     if (level !== undefined) this.#out.push({ kind: level, message: this.waitsFor(now)!, fields: {} })
@@ -380,8 +387,15 @@ export class PendingMember<State> {
       }
       const { configuration, state } = decoded
       if (this.#joining.accepts(configuration)) this.#becomeMember(now, { configuration, state, learned: 'joined' })
+      else if (isAbsentVoter(configuration, this.#components.self.id)) this.#succeedItself()
       else this.#adopt(now, configuration, state)
     }
+  }
+
+  /** This process was admitted and removed without noticing. Only its next incarnation can cast its vote (rule M19). */
+  #succeedItself(): void {
+    const text = 'The cluster admitted this process, and removed it before it responded.'
+    this.#out.push({ kind: 'spent', error: new MembershipError('MEMBERSHIP_JOIN_REFUSED', text, { definite: false }) })
   }
 
   /**

@@ -16,7 +16,7 @@ import type { Broadcaster, BroadcastMessage } from '../dissemination/broadcaster
 import { MembershipError } from '../base/errors.ts'
 import type { JoinHandler } from '../joining/join-handler.ts'
 import type { Departure } from '../leaving/departure.ts'
-import type { Member } from '../model/configuration.ts'
+import { isAbsentVoter, type Member } from '../model/configuration.ts'
 import type { Position, Sender } from '../model/position.ts'
 import type { View } from '../model/view.ts'
 import type { Mailbox, Peer } from '../protocol/effects.ts'
@@ -235,8 +235,8 @@ export class Inbox<State> {
       if (isBehind) out.reply(peer, history.decisions(position))
       return
     }
-    const isAbsentVoter = this.#view.configuration.absent?.some(({ id }) => id === sender.id) === true
-    const mayTakePart = isAbsentVoter ? message.kind === 'consensus' : this.#view.member(sender.id) !== undefined
+    const isAbsent = isAbsentVoter(this.#view.configuration, sender.id)
+    const mayTakePart = isAbsent ? message.kind === 'consensus' : this.#view.member(sender.id) !== undefined
     if (position.epoch > this.#view.epoch || !mayTakePart) {
       out.counters.messagesStale++
       return
@@ -249,7 +249,7 @@ export class Inbox<State> {
         break
       }
       case 'consensus':
-        if (!isAbsentVoter) this.#relay(peer, message)
+        if (!isAbsent) this.#relay(peer, message)
         this.#perConfiguration?.consensus?.receive(this.#now, sender.id, message.message)
         break
       case 'confirm': {

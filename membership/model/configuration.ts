@@ -137,9 +137,14 @@ export interface Configuration {
   readonly absent?: readonly Member[]
   /**
    * Present if an operator has ever forced the cluster to continue without a quorum: the epoch of the latest such
-   * recovery, and the members that were lost.
+   * recovery, and the members that were lost. `silent` has the absent voters that neither took part nor were given up
+   * on. They have lost their vote, and may join again.
    */
-  readonly recovery?: { readonly epoch: number; readonly fenced: readonly FencedStore[] }
+  readonly recovery?: {
+    readonly epoch: number
+    readonly fenced: readonly FencedStore[]
+    readonly silent?: readonly FencedStore[]
+  }
 }
 
 /** The changes made by one view change: any number of joins, removals and metadata updates. */
@@ -153,6 +158,9 @@ export interface Cut {
   /** The IDs of the next configuration's {@link Configuration.absent} voters, sorted, if it has any. */
   readonly absent?: readonly MemberId[]
 }
+
+export const isAbsentVoter = ({ absent }: Configuration, id: MemberId): boolean =>
+  absent?.some(voter => voter.id === id) === true
 
 /** The members, followed by the absent voters. A restarted process acts for the one that has its store ID. */
 export const membersAndAbsent = ({ members, absent }: Configuration): readonly Member[] =>

@@ -52,19 +52,22 @@ export function withVoters(survivors: readonly Member[]): Member[] {
 
 /**
  * Builds the recovered configuration. Every member of `base` whose store has no survivor is fenced, and so is every
- * abandoned absent voter. Any other absent voter loses its vote, and may join again.
+ * abandoned absent voter. Any other absent voter without a survivor is listed as silent.
  */
 export function recoveredConfiguration(base: Configuration, order: RecoveryOrder): Configuration {
   const { epoch, members, context, abandoned = [] } = order
   const surviving = new Set(members.map(({ storeId }) => storeId))
-  const lost = [...base.members, ...(base.absent ?? []).filter(({ storeId }) => abandoned.includes(storeId))]
-    .filter(({ storeId }) => !surviving.has(storeId))
-    .map(({ storeId, address }): FencedStore => ({ storeId, address }))
+  const missing = (stores: readonly FencedStore[]): FencedStore[] =>
+    stores.filter(({ storeId }) => !surviving.has(storeId)).map(({ storeId, address }) => ({ storeId, address }))
+  const absent = missing(base.absent ?? [])
+  const lost = [...missing(base.members), ...absent.filter(({ storeId }) => abandoned.includes(storeId))]
+  const silent = absent.filter(({ storeId }) => !abandoned.includes(storeId))
   const fenced = [...(base.recovery?.fenced ?? []), ...lost].slice(-FENCED_MAX)
   const sorted = withVoters(members)
   const hash = createHash('sha256').update(JSON.stringify([base.id, epoch, sorted, context]))
   const id = hash.digest('hex').slice(0, 32) as ConfigurationId
-  return { ...withoutAbsent(base), epoch, id, members: sorted, recovery: { epoch, fenced } }
+  const recovery = { epoch, fenced, ...(silent.length > 0 && { silent }) }
+  return { ...withoutAbsent(base), epoch, id, members: sorted, recovery }
 }
 
 export const isFenced = ({ recovery }: Configuration, store: StoreId): boolean =>

@@ -116,6 +116,8 @@ export const cut: wire.Schema<Cut> = refine(
   'a cut is empty'
 )
 
+const stores = list(object({ storeId: id<StoreId>(), address }), FENCED_MAX)
+
 export const configuration: wire.Schema<Configuration> = object({
   clusterId: id<ClusterId>(),
   clusterName,
@@ -124,9 +126,7 @@ export const configuration: wire.Schema<Configuration> = object({
   id: configurationId,
   members: refine(sorted(member, compareMembers), members => members.some(isVoter), 'a configuration has no voters'),
   absent: wire.optional(sorted(member, compareMembers)),
-  recovery: wire.optional(
-    object({ epoch: integer(1), fenced: list(object({ storeId: id<StoreId>(), address }), FENCED_MAX) })
-  )
+  recovery: wire.optional(object({ epoch: integer(1), fenced: stores, silent: wire.optional(stores) }))
 })
 
 /** @throws {MembershipError} MEMBERSHIP_INVALID_MESSAGE */

@@ -92,13 +92,29 @@ export class RestartQuorum {
     return { count: Math.max(0, classicQuorum - (size - among.length)), among }
   }
 
+  /** The numbers of voters that are alive, and that are present through a successor. */
+  #count(now: number): { readonly alive: number; readonly back: number } {
+    const { voters } = Electorate.withAbsent(this.configuration)
+    const { living, returned } = this.present(now)
+    return {
+      alive: voters.filter(({ id }) => living.has(id)).length,
+      back: voters.filter(({ id }) => returned.has(id)).length
+    }
+  }
+
+  /** Whether the live voters form a majority only together with the successors. */
+  isCompletedBySuccessors(now: number): boolean {
+    if (this.#enoughSinceMs === undefined) return false
+    return this.#count(now).alive < Electorate.withAbsent(this.configuration).classicQuorum
+  }
+
   /** Describes what is still needed for a quorum, as a clause. */
   progress(now: number): string {
     const { classicQuorum, size, voters } = Electorate.withAbsent(this.configuration)
     const areMembers = voters === this.configuration.members
-    const { living, returned } = this.present(now)
-    const [alive, back] = [living, returned].map(present => voters.filter(({ id }) => present.has(id)).length)
-    const lacksVoter = alive! + back! >= classicQuorum && alive === 0 && ![...returned.values()].some(isVoter)
+    const { returned } = this.present(now)
+    const { alive, back } = this.#count(now)
+    const lacksVoter = alive + back >= classicQuorum && alive === 0 && ![...returned.values()].some(isVoter)
     return (
       `of the ${size} ${areMembers ? 'members' : 'voters'} of epoch ${this.configuration.epoch}, ${alive} are alive and ${back} have restarted ` +
       `from disk; the quorum is ${classicQuorum}${lacksVoter ? ', and at least one process must remain a voter: all restarted processes are agents' : ''}`
@@ -111,10 +127,8 @@ export class RestartQuorum {
    */
   due(now: number, isJoining: boolean): DueRestart | undefined {
     const { members } = this.configuration
-    const { classicQuorum, voters } = Electorate.withAbsent(this.configuration)
-    const { living, returned } = this.present(now)
-    const alive = voters.filter(({ id }) => living.has(id)).length
-    const back = voters.filter(({ id }) => returned.has(id)).length
+    const { classicQuorum } = Electorate.withAbsent(this.configuration)
+    const { alive, back } = this.#count(now)
     const waitsForAdmission = isJoining && memberIndex(this.configuration, this.former) < 0
     if ((alive >= classicQuorum && !waitsForAdmission) || alive + back < classicQuorum) {
       this.#enoughSinceMs = undefined
@@ -123,6 +137,7 @@ export class RestartQuorum {
     this.#enoughSinceMs ??= now
     const isWaiting = alive >= classicQuorum || this.missing(now).length > 0
     if (isWaiting && now < this.#enoughSinceMs + this.#tuning.restartDeadlineMs) return undefined
+    const { living, returned } = this.present(now)
     const replacement = this.successors.replacement(returned, id => !living.has(id))
     if (replacement === undefined) return undefined
     const cut = withAbsentVoters(this.configuration, replacement, this.#keepsVote)

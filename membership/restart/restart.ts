@@ -34,6 +34,7 @@ import { plainCount } from '../base/words.ts'
 import { REFUSAL_PHRASES, withRemedy } from '../base/refusal-phrases.ts'
 import {
   memberIndex,
+  membersAndAbsent,
   nextConfiguration,
   settingsMismatch,
   type Configuration,
@@ -162,8 +163,8 @@ export class Restart<State> {
   }
 
   /**
-   * Responds to a join request. The sender gets the configuration if it is a member without knowing it, or is a
-   * restarted member too.
+   * Responds to a join request. The sender gets the configuration if it is a member or an absent voter without
+   * knowing it, or is a restarted member too.
    */
   asked(peer: Peer, ask: JoinAsk): void {
     const { quorum, kept } = this.#current ?? {}
@@ -174,7 +175,8 @@ export class Restart<State> {
       this.#out.reply(peer, { kind: 'join-observers', position: quorum!.position, observers: [] })
     } else if (
       isKnown &&
-      (memberIndex(kept.configuration, ask.member.id) >= 0 || quorum!.successors.formerOf(ask.member) !== undefined)
+      (membersAndAbsent(kept.configuration).some(({ id }) => id === ask.member.id) ||
+        quorum!.successors.formerOf(ask.member) !== undefined)
     ) {
       this.#out.reply(peer, this.#snapshot(kept))
     } else {
@@ -207,6 +209,11 @@ export class Restart<State> {
   get nextAtMs(): number {
     if (this.#isOver || this.#current === undefined || this.#pending !== undefined) return Infinity
     return Math.min(this.#announcer.nextAtMs, this.#current.former.nextAtMs, this.#current.quorum.nextAtMs)
+  }
+
+  /** True while the restarted processes complete a quorum, so that ballots will follow. */
+  completesQuorum(now: number): boolean {
+    return this.#current?.quorum.isCompletedBySuccessors(now) === true
   }
 
   /** The number of members that are alive or have restarted. */

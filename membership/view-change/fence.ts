@@ -3,7 +3,9 @@
  *
  * A returning process normally contacts the survivors by itself. It does not if the survivors have moved, or if the
  * lost members have formed their old majority behind a network partition and have removed the survivors. So one member
- * keeps probing the addresses of the fenced stores.
+ * keeps probing the addresses of the fenced stores. It also probes the absent voters (rule M19) that were silent during
+ * the recovery, because they may have continued the cluster with a lost member. They see the later epoch in the probe,
+ * and rejoin.
  *
  * Pure: time is an argument.
  */
@@ -36,9 +38,10 @@ export class Fence {
   /** Enters a new configuration. */
   enter(view: View): void {
     const { members, recovery } = view.configuration
-    const fenced = members[0]!.id === view.self.id ? (recovery?.fenced ?? []) : []
+    const silent = recovery?.silent?.filter(({ storeId }) => view.holderOf(storeId) === undefined) ?? []
+    const sought = members[0]!.id === view.self.id ? [...(recovery?.fenced ?? []), ...silent] : []
     this.#view = view
-    this.#addresses = [...new Set(fenced.map(({ address }) => address))].filter(
+    this.#addresses = [...new Set(sought.map(({ address }) => address))].filter(
       address => view.memberAt(address) === undefined
     )
   }

@@ -11,7 +11,7 @@
 import { checkDecision, type Decision } from '../consensus/decision.ts'
 import { MembershipError } from '../base/errors.ts'
 import { createBitmap, isBitmapOf, setBit } from '../model/bitmap.ts'
-import { cutDigest, nextConfiguration, type Configuration, type Member } from '../model/configuration.ts'
+import { cutDigest, isAbsentVoter, nextConfiguration, type Configuration, type Member } from '../model/configuration.ts'
 import type { Fold } from '../model/fold.ts'
 import type { Position } from '../model/position.ts'
 import type { View } from '../model/view.ts'
@@ -72,7 +72,8 @@ export class ConfigurationHistory<State> {
 
   /** Returns a reason to refuse a joiner, or undefined. A removed member ID cannot be reused. */
   objection(joiner: Member): string | undefined {
-    if (this.#decisions.some(({ cut }) => cut.removals.includes(joiner.id))) {
+    const wasRemoved = this.#decisions.some(({ cut }) => cut.removals.includes(joiner.id))
+    if (wasRemoved || isAbsentVoter(this.#view.configuration, joiner.id)) {
       return `the member ${joiner.id} was removed; a process needs a new ID to rejoin`
     }
     return this.#fold?.objection?.(this.#state, joiner)

@@ -21,7 +21,7 @@ import { comparePositions, eraOf } from '../log/entries.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { fitsInTags, type ForceOrder, type Survivor, withOrder } from '../protocol/force-order.ts'
 import { isQuorum } from '../protocol/promise-quorum.ts'
-import { absentVotersWithoutData, latestSurvey, planQuorumRecovery } from './recovery.ts'
+import { latestSurvey, planQuorumRecovery } from './recovery.ts'
 import { compareGroups } from './replica-summary.ts'
 import { possibleHolders, type Survey, type SurveyRow } from './survey.ts'
 
@@ -53,6 +53,11 @@ export interface ForcePlan {
   readonly refused: readonly { readonly partition: number; readonly reason: string }[]
   /** The number of partitions that did not fit in this order. Plan again afterwards to recover them. */
   readonly more: number
+  /**
+   * The addresses of removed nodes that have kept their vote, and are neither surveyed nor given up on. Such a node may
+   * have continued the cluster with a lost one. If it is only stopped, starting it may restore the quorum instead.
+   */
+  readonly silentVoters?: readonly string[]
 }
 
 /** The reason to refuse a partition while a write to one of its replicas is in flight. */
@@ -112,8 +117,7 @@ function checkKnown(surveys: readonly Survey[], abandoned: readonly StoreId[]): 
  * to `node.force()`.
  * @param surveys the result of `survey()` from every member, all taken in the same configuration. If the cluster has
  * lost its quorum or was started on file-system snapshots: from every surviving node, whatever its configuration.
- * @param abandoned the store IDs of the lost nodes. If the cluster has lost its quorum, the order also gives up on a
- * removed voter that has kept its vote, does not respond and holds no data.
+ * @param abandoned the store IDs of the lost nodes
  * @throws {StoreError} STORE_FORCE_REFUSED if a survey is missing or from another configuration, or if a store in
  * `abandoned` was surveyed or is unknown; STORE_INVALID_OPTIONS if an argument is malformed
  */
@@ -130,13 +134,12 @@ export function planForce(surveys: readonly Survey[], abandoned: readonly StoreI
   checkKnown(surveys, abandoned)
   const lacksQuorum = surveys.every(({ awaitsQuorum }) => awaitsQuorum !== undefined)
   if (!lacksQuorum) checkSurveys(surveys, abandoned)
-  const givenUp = [...new Set([...abandoned, ...absentVotersWithoutData(surveys)])].sort()
-  const recovery = lacksQuorum ? planQuorumRecovery(surveys, givenUp) : undefined
+  const recovery = lacksQuorum ? planQuorumRecovery(surveys, abandoned) : undefined
   const forcesAll = recovery?.skippedVersions !== undefined
   const newest = latestSurvey(surveys)
   const { epoch } = newest
   const live = new Set(surveys.map(({ storeId }) => storeId))
-  const lost = new Set([...givenUp, ...newest.abandoned])
+  const lost = new Set([...abandoned, ...newest.abandoned])
   const partitions: ForcedPartition[] = []
   const refused: { partition: number; reason: string }[] = []
   const survivors: Survivor[] = []
@@ -186,9 +189,11 @@ export function planForce(surveys: readonly Survey[], abandoned: readonly StoreI
   // Every partition of a file-system snapshot must get new versions before it serves again.
   if (forcesAll && refused.length > 0)
     refuse(`partition ${refused[0]!.partition} cannot be forced: ${refused[0]!.reason}`)
-  const order = { epoch, abandoned: givenUp, survivors, era, ...(recovery && { recovery }) }
+  const order = { epoch, abandoned: [...abandoned].sort(), survivors, era, ...(recovery && { recovery }) }
   const node = newest.awaitsQuorum?.self.address ?? newest.members[newest.storeId]!
-  return { order, node, partitions, refused, more }
+  const silent = newest.awaitsQuorum?.absent?.filter(({ storeId }) => !live.has(storeId) && !lost.has(storeId)) ?? []
+  const silentVoters = silent.map(({ address }) => address)
+  return { order, node, partitions, refused, more, ...(silent.length > 0 && { silentVoters }) }
 }
 
 /** The rows of all surveys, grouped by partition and sorted. */

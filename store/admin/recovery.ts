@@ -47,17 +47,6 @@ export const latestSurvey = (surveys: readonly Survey[]): Survey =>
   surveys.reduce((a, b) => (a.epoch > b.epoch || (a.epoch === b.epoch && a.storeId < b.storeId) ? a : b))
 
 /**
- * The absent voters (rule M19) that a recovery gives up on without being told to. Such a voter could form a quorum with
- * a lost member, and giving up on it loses nothing. One that may hold data is left to the operator: unless it is named,
- * its partitions are not forced, so the survivors cannot serve them without it.
- */
-export function absentVotersWithoutData(surveys: readonly Survey[]): StoreId[] {
-  const { absent = [], abandoned = [] } = latestSurvey(surveys).awaitsQuorum ?? {}
-  const known = surveys.flatMap(({ storeId, awaitsQuorum }) => [storeId, ...(awaitsQuorum?.departed ?? [])])
-  return absent.map(({ storeId }) => storeId).filter(store => !known.includes(store) && !abandoned.includes(store))
-}
-
-/**
  * Checks that the surveyed nodes need a recovery and account for all members, and plans its configuration.
  * @param surveys of nodes that all wait for a quorum
  * @throws {StoreError} STORE_FORCE_REFUSED

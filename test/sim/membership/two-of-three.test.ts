@@ -126,6 +126,48 @@ test('an absent voter that is removed again and again still backs off while the 
   cluster.finish()
 })
 
+test.each([[[]], [[B]], [[B, C]]])(
+  'a joiner that was admitted and removed unawares still votes after restarts of %j',
+  async restarted => {
+    for (const seed of seedsToRun(3)) {
+      const cluster = await formed(seed)
+      const { simulation } = cluster
+      await crashInTurn(cluster, [A])
+      const joiner = start(cluster, A).membership
+      const { configuration } = cluster.history.get(cluster.epoch)!
+      await simulation.run({
+        untilMs: simulation.nowMs + SETTLED_MS,
+        until: () => cluster.cutsOnDisks(configuration).length > 0,
+        everyMs: 1
+      })
+      simulation.host(A).pause()
+      simulation.network.faults.partition([A], [B, C])
+      await simulation.runFor(2 * SETTLED_MS)
+      expect(cluster.processes.get(B)!.membership.configuration.absent).toMatchObject([{ id: joiner.self.id }])
+      for (const address of new Set([C, ...restarted])) cluster.crash(address)
+      for (const address of restarted) start(cluster, address)
+      await simulation.runFor(SETTLED_MS)
+      simulation.network.faults.heal()
+      simulation.host(A).resume()
+      await cluster.converge()
+      cluster.finish()
+    }
+  }
+)
+
+test('the default join timeout lets a quorum finish that has just become complete, and ends any other wait', async () => {
+  for (const isCompleted of [true, false]) {
+    const cluster = await formed(1)
+    await crashInTurn(cluster, [A, B, C])
+    const { membership } = cluster.start(A, {}, true)
+    await cluster.simulation.runFor(55_000)
+    if (isCompleted) start(cluster, B)
+    await cluster.simulation.runFor(isCompleted ? MEMBERS_WITHIN_MS : 6000)
+    expect(membership.status).toBe(isCompleted ? 'member' : 'closed')
+    cluster.finish()
+  }
+})
+
 test('an absent voter with an empty disk has no vote', async () => {
   const cluster = await formed(1)
   await crashInTurn(cluster, [A, C])

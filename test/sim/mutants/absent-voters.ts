@@ -66,8 +66,8 @@ export const ABSENT_VOTER_MUTANTS: readonly Mutant[] = [
     name: 'members ignore the ballots of an absent voter',
     rule: 'M19',
     file: 'membership/member/inbox.ts',
-    find: "isAbsentVoter ? message.kind === 'consensus' :",
-    replace: 'isAbsentVoter ? false :',
+    find: "isAbsent ? message.kind === 'consensus' :",
+    replace: 'isAbsent ? false :',
     test: MEMBERSHIP
   },
   {
@@ -95,6 +95,22 @@ export const ABSENT_VOTER_MUTANTS: readonly Mutant[] = [
     test: STORE
   },
   {
+    name: 'a joiner that has become an absent voter without noticing keeps its ID',
+    rule: 'M19',
+    file: 'membership/joining/pending-member.ts',
+    find: 'else if (isAbsentVoter(configuration, this.#components.self.id)) this.#succeedItself()',
+    replace: '',
+    test: MEMBERSHIP
+  },
+  {
+    name: 'survivors do not look for an absent voter that was silent during their recovery',
+    rule: 'M19',
+    file: 'membership/view-change/fence.ts',
+    find: ', ...silent]',
+    replace: ']',
+    test: STORE
+  },
+  {
     name: 'a voter keeps its vote at level 3',
     rule: 'M19',
     file: 'store/protocol/agreed-state.ts',
@@ -106,8 +122,8 @@ export const ABSENT_VOTER_MUTANTS: readonly Mutant[] = [
     name: 'a forced recovery does not fence an abandoned absent voter',
     rule: 'M19',
     file: 'membership/model/recovery.ts',
-    find: 'abandoned.includes(storeId))]',
-    replace: 'abandoned.includes(storeId) && epoch < 0)]',
+    find: ', ...absent.filter(({ storeId }) => abandoned.includes(storeId))]',
+    replace: ']',
     test: STORE
   },
   {

@@ -4,6 +4,9 @@
  */
 import { describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
+import type { StoreId } from '../../../membership/model/configuration.ts'
+import { planForce } from '../../../store/admin/force.ts'
+import type { NodeStatus } from '../../../store/admin/status.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { seedsToRun } from '../../effort.ts'
 import { allSequences, describeSteps, randomGapMs, randomSequence, type Step } from '../membership/outage-sequences.ts'
@@ -191,6 +194,15 @@ describe('a forced recovery of the last node', () => {
     }
   }
 
+  /** Starts nodes that cannot reach node 0, and waits until they have formed a quorum. */
+  async function startRivals(disaster: Disaster, indexes: readonly number[]): Promise<void> {
+    const { cluster, simulation } = disaster
+    const seeds = indexes.map(index => cluster.addressOf(index))
+    simulation.network.faults.partition([cluster.addressOf(0)], seeds)
+    const rivals = indexes.map(index => disaster.startUnobserved(index, { seeds }))
+    await disaster.until('they have a quorum', () => rivals.every(node => node.status().membership === 'member'))
+  }
+
   test('is not needed once the absent voter is back, and status names both nodes that would do', async () => {
     const disaster = await Disaster.form(1, 3)
     await loseTwoInTurn(disaster)
@@ -203,46 +215,62 @@ describe('a forced recovery of the last node', () => {
     await disaster.writeAll()
   })
 
-  test.each([
-    ['holds data, and is named', 1],
-    ['holds no data, and is not named', 0]
-  ])('stops an absent voter that %s, even if it has formed a quorum with the lost member', async (_, weight) => {
-    const disaster = await Disaster.form(1, 3, 3, 2)
+  test('stops an abandoned absent voter, even if it has formed a quorum with the lost member', async () => {
+    const disaster = await Disaster.form(1, 3)
     const { cluster, simulation } = disaster
-    const [absent, lost] = [1, 2].map(index => disaster.nodes.get(index)!.storeId)
-    await simulation.settle(disaster.nodes.get(1)!.update({ weight }))
-    await cluster.rest()
     await loseTwoInTurn(disaster)
-    const plan = await disaster.plan({
-      nodes: [cluster.addressOf(0)],
-      stores: weight === 0 ? [lost!] : [absent!, lost!]
-    })
-    expect(plan).toMatchObject({ refused: [], order: { abandoned: [absent, lost].sort() } })
+    const plan = await disaster.followAdvice(0)
+    expect(plan).not.toHaveProperty('silentVoters')
     await simulation.settle(disaster.apply(plan))
     await disaster.writeAll()
     expect(disaster.nodes.get(0)!.membership.configuration).not.toHaveProperty('absent')
 
-    simulation.network.faults.partition(
-      [cluster.addressOf(0), ...cluster.clientHosts],
-      [1, 2].map(index => cluster.addressOf(index))
-    )
-    const rivals = [1, 2].map(index => disaster.startUnobserved(index))
-    await disaster.until('they have a quorum', () => rivals.every(node => node.status().membership === 'member'))
+    await startRivals(disaster, [1, 2])
     simulation.network.faults.heal()
     await disaster.until('both have stopped', () => disaster.stopped.size === 2)
     await disaster.writeAll()
+    expect(cluster.nodes.get(0)!.status().members).toBe(1)
   })
 
-  test('lets an absent voter with data return if it was not named', async () => {
-    const disaster = await Disaster.form(1, 3)
+  /** Forces node 0 without naming the absent voter, node 1. */
+  async function forceWithSilentVoter(disaster: Disaster, lost: StoreId): Promise<void> {
     const { cluster, simulation } = disaster
+    const plan = planForce([disaster.nodes.get(0)!.survey()], [lost])
+    expect(plan).toMatchObject({ partitions: [], refused: [], silentVoters: [cluster.addressOf(1)] })
+    await simulation.settle(disaster.apply(plan))
+  }
+
+  test('lets an absent voter that was not named return with its data', async () => {
+    const disaster = await Disaster.form(1, 3)
     const lost = disaster.nodes.get(2)!.storeId
     await loseTwoInTurn(disaster)
-    const plan = await disaster.plan({ nodes: [cluster.addressOf(0)], stores: [lost] })
-    expect(plan).toMatchObject({ partitions: [], order: { abandoned: [lost] } })
-    await simulation.settle(disaster.apply(plan))
+    await forceWithSilentVoter(disaster, lost)
     disaster.start(1)
-    await simulation.runFor(SERVED_WITHIN_MS)
+    await disaster.simulation.runFor(5000)
+    expect(new Set(await disaster.rounds())).toEqual(new Set([disaster.round]))
     await disaster.writeAll()
+  })
+
+  test('ends the history that such a voter has continued with a new node', async () => {
+    const disaster = await Disaster.form(1, 3)
+    const { simulation } = disaster
+    const lost = disaster.nodes.get(2)!.storeId
+    await loseTwoInTurn(disaster)
+    // The oracle cannot follow two histories.
+    disaster.crash(0)
+    disaster.startUnobserved(0)
+    await startRivals(disaster, [1, 2, 3])
+    await disaster.writeAll()
+    disaster.crash(2)
+    await simulation.runFor(SETTLED_MS)
+    await forceWithSilentVoter(disaster, lost)
+    simulation.network.faults.heal()
+    const statuses = (): NodeStatus[] => [...disaster.nodes.values()].map(node => node.status())
+    await disaster.until('all are in one cluster', () => statuses().every(({ members }) => members === 3))
+    expect(new Set(statuses().map(({ configurationId }) => configurationId)).size).toBe(1)
+    await simulation.runFor(SERVED_WITHIN_MS)
+    expect(new Set(await disaster.rounds())).toEqual(new Set([disaster.round]))
+    await disaster.writeAll()
+    expect(disaster.stopped).toEqual(new Map())
   })
 })
