@@ -5,7 +5,6 @@
  */
 import { JointSignal } from '../../membership/base/index.ts'
 import { type Clock, delay, type Log } from '../../membership/environment/index.ts'
-import type { Membership } from '../../membership/index.ts'
 import { checkLeaveOptions } from '../../membership/internal.ts'
 import { StoreError } from '../base/errors.ts'
 import type { LeaveMode } from '../protocol/client-messages.ts'
@@ -31,7 +30,8 @@ export interface BeforeLeavingOptions extends DrainOptions {
 }
 
 export interface LeaveComponents {
-  readonly membership: Pick<Membership<never>, 'leave'>
+  /** `leave` resolves with false if the node could not ask for its removal, because it has stopped or never joined. */
+  readonly membership: { leave(options: LeaveLimits): Promise<boolean> }
   readonly drain: { beforeLeaving(options: BeforeLeavingOptions): Promise<void> }
   readonly clock: Pick<Clock, 'setTimer'>
   readonly log: Log
@@ -70,7 +70,7 @@ export class LeaveController {
   }
 
   /**
-   * Resolves when the node has left and is closed.
+   * Resolves when the node is closed. It has left by then, unless it had stopped or never joined.
    * @throws the errors of `StoreNode.leave`
    */
   async leave(mode: LeaveMode, options: LeaveLimits = {}): Promise<void> {
@@ -90,7 +90,10 @@ export class LeaveController {
     if (mode === 'drained') await this.#drain(signal, deadlineMs)
     this.#status = { state: 'leaving' }
     try {
-      await membership.leave(options)
+      if (!(await membership.leave(options))) {
+        this.#status = { state: 'failed', code: 'STORE_CLOSED', message: 'the node stopped before it could leave' }
+        return
+      }
       this.#status = { state: 'left' }
       if (lingerMs > 0) await delay(clock, lingerMs)
       left()

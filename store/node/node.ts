@@ -394,6 +394,9 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    * partitions continue with one replica fewer. Nodes that do so take turns, so that every partition keeps its
    * majority, unless all members are leaving. If the drain fails, the node keeps running. After any later error it is
    * closed.
+   *
+   * A node that is closed, has failed or has not joined cannot leave. The call may still resolve, but only the `left`
+   * event means that the node has left.
    * @param options.drain `false` leaves immediately. The cluster treats that like a crash, without the delay of failure
    * detection. Services still hand over their state, as in `close()`. Defaults to `true`.
    * @param options.deadlineMs the time limit for leaving, not counting the drain

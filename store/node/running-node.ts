@@ -430,7 +430,10 @@ export class RunningNode {
         leave: async options => {
           // If there was no drain, the services are still open. They can hand over their state only from a member.
           if (services.isInUse) await services.closeServices(true)
+          // `membership.leave` would resolve too, although the cluster may still count on this store.
+          if (owner.hasStopped() || this.placement.view === undefined) return false
           await this.membership.leave(options)
+          return true
         }
       },
       drain: {

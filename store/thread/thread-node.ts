@@ -191,6 +191,8 @@ class Handle extends EventEmitter<Events> implements ThreadNode {
         return void Object.assign(this.#credentials, notice.credentials)
       case 'closed':
         this.#status = notice.status
+        // A node that has left at an operator's request emits `left` a second later, and may be closed before that.
+        this.#hasLeft ||= notice.status.leaving?.state === 'left'
         return this.#markClosed()
       default:
         if (skipped > 0) {

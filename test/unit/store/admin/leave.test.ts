@@ -8,7 +8,7 @@
 import { getEventListeners } from 'node:events'
 import { expect, test } from 'vitest'
 import { silentLog } from '../../../../membership/environment/system.ts'
-import { LeaveController, type LeaveComponents } from '../../../../store/admin/leave.ts'
+import { LeaveController } from '../../../../store/admin/leave.ts'
 import { StoreError } from '../../../../store/base/errors.ts'
 
 interface Bench {
@@ -56,11 +56,11 @@ function bench(): Bench {
       },
       membership: {
         leave: () =>
-          new Promise<void>((resolve, reject) => {
+          new Promise((resolve, reject) => {
             calls.push('leave')
-            made.gone = ending(resolve, reject)
+            made.gone = ending(() => resolve(true), reject)
           })
-      } as LeaveComponents['membership'],
+      },
       left: () => {
         calls.push('left')
       },
