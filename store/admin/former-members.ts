@@ -7,13 +7,14 @@
 import type { MemberId, StoreId } from '../../membership/model/index.ts'
 import type { Address } from '../../membership/environment/index.ts'
 import type { ViewChange } from '../../membership/index.ts'
+import { leavingStores } from '../protocol/leave-tag.ts'
 
 /** Only this many of the most recent former members, and missing stores, are kept. */
 const REMEMBERED_MAX = 256
 /** How long a dead store is reported after it left, if it has been replaced. */
 export const DEAD_MS = 24 * 3600 * 1000
 
-/** A store that left the cluster without being drained: its node crashed, was cut off, or left immediately. */
+/** A store that was removed before it was fully drained: its node crashed, was cut off, or left immediately. */
 export interface MissingStore {
   readonly storeId: StoreId
   readonly address: Address
@@ -24,6 +25,8 @@ export interface MissingStore {
 interface Departure {
   readonly address: Address
   readonly at: number
+  /** True if the store had weight 0. Its drain may have finished, so it is remembered only while it is needed. */
+  readonly wasDraining: boolean
   /** True once nothing depends on the store any more. */
   isReplaced: boolean
   /** True once another store has joined at the same address. */
@@ -37,12 +40,14 @@ export class FormerMembers {
   readonly #departures = new Map<StoreId, Departure>()
 
   changeView(now: number, { configuration, removed }: Pick<ViewChange<unknown>, 'configuration' | 'removed'>): void {
+    // Rule C3 lets these stores leave with their replicas.
+    const released = leavingStores({ members: removed }, 'next')
     for (const { id, storeId, address, metadata } of removed) {
       this.#addresses.set(id, address)
       this.#departures.delete(storeId)
-      // A store with weight 0 was drained, so it does not count as missing.
-      if (metadata.weight > 0)
-        this.#departures.set(storeId, { address, at: now, isReplaced: false, isAddressReused: false })
+      if (released.has(storeId)) continue
+      const wasDraining = metadata.weight === 0
+      this.#departures.set(storeId, { address, at: now, wasDraining, isReplaced: false, isAddressReused: false })
     }
     for (const { storeId } of configuration.members) this.#departures.delete(storeId)
     const inUse = new Set(configuration.members.map(({ address }) => address))
@@ -55,8 +60,11 @@ export class FormerMembers {
   }
 
   /** Stops reporting stores as missing if nothing depends on them any more. */
-  forgetReplaced(isNeeded: (store: StoreId) => boolean): void {
-    for (const [store, departure] of this.#departures) departure.isReplaced ||= !isNeeded(store)
+  forgetReplaced(isNeeded: (store: StoreId, wasDraining: boolean) => boolean): void {
+    for (const [store, departure] of this.#departures) {
+      departure.isReplaced ||= !isNeeded(store, departure.wasDraining)
+      if (departure.isReplaced && departure.wasDraining) this.#departures.delete(store)
+    }
   }
 
   /** The addresses of former members, by member ID. */

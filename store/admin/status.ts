@@ -137,13 +137,13 @@ export interface NodeStatus {
   /** The number of running nodes that this node will admit once the rest of `expect` has started; absent if none. */
   readonly heldJoiners?: number
   /**
-   * The stores that this node saw leave without being drained, up to the latest 256. A store is listed until it
-   * returns, or until its grace period is over and every partition on this node has replaced its replica.
+   * The stores that this node saw leave before they were fully drained, up to the latest 256. A store is listed until
+   * it returns, or until its grace period is over and every partition on this node has replaced its replica.
    */
   readonly missing: readonly MissingStore[]
   /**
-   * Like `missing`, but a store also stays listed after it has been replaced, until 24 hours after it left. A store is
-   * not listed once another has joined at its address.
+   * Like `missing`, but a store also stays listed after it has been replaced, until 24 hours after it left, unless it
+   * was draining. A store is not listed once another has joined at its address.
    */
   readonly dead: readonly MissingStore[]
   /** A hash of the placement. All nodes in one epoch have the same digest. */

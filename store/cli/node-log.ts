@@ -7,11 +7,14 @@
  */
 import type { CancelTimer, Clock, Log } from '../../membership/environment/index.ts'
 import type { Member, ViewChange } from '../../membership/index.ts'
+import type { StoreId } from '../../membership/model/index.ts'
+import type { PartitionIndex, Placement } from '../../ring/index.ts'
 import { describeProposal } from '../admin/admin-log.ts'
 import { type Finding, assessHealth } from '../admin/cluster-health.ts'
 import { summarizeReplicas } from '../admin/replica-summary.ts'
 import type { StoreNode } from '../node/node.ts'
 import type { Rebalance } from '../node/events.ts'
+import { isStillNeeded } from '../node/partition-counts.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { count, duration, list, number } from '../../membership/base/index.ts'
@@ -43,12 +46,28 @@ const FIRST_VIEW_TEXTS: Partial<Record<ViewChange<unknown>['reason']['learned'],
 })
 
 /**
+ * True if this node's replicas show that the store had handed over all its partitions. The cluster agrees only on the
+ * start of a drain, so a node can tell that it has ended only for the partitions of which it has a replica.
+ * @param placement the last placement in which the store was a member
+ */
+function isKnownAsDrained(store: StoreId, placement: Placement | undefined, replicas: StoreNode['replicas']): boolean {
+  if (placement === undefined) return true
+  if (isStillNeeded(store, placement, replicas)) return false
+  for (let partition = 0; partition < placement.partitions; partition++) {
+    const wasHolder = placement.formerHolders(partition as PartitionIndex).includes(store)
+    if (wasHolder && replicas.get(partition)?.isMember !== true) return false
+  }
+  return true
+}
+
+/**
  * Describes which nodes joined, left, restarted or are draining, and which stores were abandoned.
  * @param earlier the agreed state before the change
  */
 function whatChanged(
-  { previous, joined, removed, updated, reason, state }: ViewChange<AgreedState>,
-  earlier: AgreedState | undefined
+  { previous, joined, removed, updated, reason, state, gap }: ViewChange<AgreedState>,
+  earlier: AgreedState | undefined,
+  replicas: StoreNode['replicas']
 ): string {
   if (previous === undefined && reason.learned === 'founded' && joined.length > 1)
     return `${count(joined.length, 'node')} bootstrapped the cluster together`
@@ -58,6 +77,10 @@ function whatChanged(
   const gone = removed.filter(({ storeId }) => !after.has(storeId))
   const hasWeight = ({ metadata }: Member): boolean => metadata.weight > 0
   const hadWeight = ({ id }: Member): boolean => previous.members.some(member => member.id === id && hasWeight(member))
+  const weightless = gone.filter(member => !hasWeight(member))
+  const drained = weightless.filter(
+    ({ storeId }) => !gap && isKnownAsDrained(storeId, (earlier ?? state).placement, replicas)
+  )
   const forced = [...state.forced].filter(
     ([partition, { epoch }]) => epoch !== earlier?.forced.get(partition)?.epoch
   ).length
@@ -66,7 +89,8 @@ function whatChanged(
     [joined.filter(({ storeId }) => !before.has(storeId)), 'joined'],
     [joined.filter(({ storeId }) => before.has(storeId)), 'restarted'],
     [gone.filter(hasWeight), 'left or crashed'],
-    [gone.filter(member => !hasWeight(member)), 'left after a drain'],
+    [drained, 'left after a drain'],
+    [weightless.filter(member => !drained.includes(member)), 'left or crashed during or after a drain'],
     [updated.filter(member => hadWeight(member) && !hasWeight(member)), 'started draining'],
     [updated.filter(member => !hadWeight(member) && hasWeight(member)), 'stopped draining'],
     // `coterie force` sends its order as a tag, which should not be reported as a tag change.
@@ -180,7 +204,7 @@ export class NodeLog {
         removed: removed.length,
         updated: updated.length,
         copies,
-        summary: `epoch ${epoch}: ${whatChanged(change, earlier)}; ${count(members.length, 'member')}${copies === 0 ? '' : `; ${count(copies, 'replica')} to create`}`
+        summary: `epoch ${epoch}: ${whatChanged(change, earlier, this.#node.replicas)}; ${count(members.length, 'member')}${copies === 0 ? '' : `; ${count(copies, 'replica')} to create`}`
       },
       'view change'
     )

@@ -55,7 +55,7 @@ export interface NodeOverview {
   }
 }
 
-/** A node that left the cluster without being drained. */
+/** A node that was removed before it was fully drained. */
 export interface DeadNode {
   readonly storeId: string
   readonly address: string

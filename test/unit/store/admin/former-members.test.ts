@@ -10,7 +10,7 @@ const member = (name: string, weight = 1): Member =>
     id: `id of ${name}`,
     storeId: name.slice(0, 1),
     address: `127.0.0.1:${name.charCodeAt(0)}`,
-    metadata: { weight }
+    metadata: { weight, tags: {} }
   }) as unknown as Member
 
 const change = (members: Member[], removed: Member[]): { configuration: Configuration; removed: Member[] } => ({
@@ -23,6 +23,7 @@ test('reports a crashed store as missing until it returns, but not a drained sto
   former.changeView(0, change([member('a'), member('b'), member('c', 0)], []))
   expect(former.missing(5)).toEqual([])
   former.changeView(1000, change([member('a')], [member('b'), member('c', 0)]))
+  former.forgetReplaced(store => store === 'b')
   expect(former.missing(13_000)).toEqual([{ storeId: 'b', address: '127.0.0.1:98', forMs: 12_000 }])
   expect(former.missing(13_000, ['b' as never]), 'given up').toEqual([])
   expect(former.addresses()).toEqual({ 'id of b': '127.0.0.1:98', 'id of c': '127.0.0.1:99' })
