@@ -1,7 +1,9 @@
 /** Tests `coterie leave` on a cluster of processes: its output, its refusals, and that the node's process exits. */
-import { expect, test } from 'vitest'
+import { once } from 'node:events'
+import { expect, onTestFinished, test } from 'vitest'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { runCli } from '../../store/testing/verify/node-process.ts'
+import { launchCli } from './cli.ts'
 import { connected, formCluster } from './cluster.ts'
 import { load, missing } from './traffic.ts'
 
@@ -66,6 +68,31 @@ test('the command fails if the node exits in the middle of its drain', async () 
     code: 1,
     stdout: '',
     stderr: expect.stringContaining(`${cluster.address(4)} exited before all data was moved`) as string
+  })
+})
+
+test.each([
+  ['restarted', 1, 'was restarted before it reported that it left: keep its directory'],
+  ['replaced', 0, 'may have crashed while draining, but the other nodes have all its data']
+])('the command says so if the node is killed in the middle of its drain, and %s', async (outcome, code, text) => {
+  const cluster = await formCluster({ nodes: 4, partitions: 8, args: ['--rereplicate-after-ms', '100'] })
+  const client = await connected([cluster.address(0)])
+  const rebalance = (action: string) => runCli(['rebalance', action, '--node', cluster.address(0)])
+  expect((await rebalance('pause')).code).toBe(0)
+  const { child, result } = launchCli(['leave', '--node', cluster.address(3)])
+  onTestFinished(() => void child.kill('SIGKILL'))
+  // The command sees nothing between its first line of progress and the outcome.
+  await once(child.stderr, 'data')
+  child.kill('SIGSTOP')
+  await cluster.node(3).kill()
+  await expect.poll(async () => (await cluster.statuses(client, [0]))[0]!.members).toBe(3)
+  if (outcome === 'restarted') await cluster.restart(3).event('ready')
+  expect((await rebalance('resume')).code).toBe(0)
+  await client.waitFor('balanced')
+  child.kill('SIGCONT')
+  expect(await result).toMatchObject({
+    code,
+    stderr: expect.stringContaining(`${cluster.address(3)} ${text}`) as string
   })
 })
 

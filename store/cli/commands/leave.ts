@@ -159,8 +159,10 @@ async function membersAmong(stores: ReadonlySet<string>, target: ClusterTarget):
 
 /** Counts the partitions that still have replicas to move or whose leader does not respond. */
 async function fetchUnsettledCount(target: ClusterTarget): Promise<number> {
-  const members = Object.values((await fetchView(target)).addresses)
-  return countUnsettled(await respondingStatuses(members, target, Math.min(POLL_TIMEOUT_MS, target.deadlineMs)))
+  const { addresses, state } = await fetchView(target)
+  const deadlineMs = Math.min(POLL_TIMEOUT_MS, target.deadlineMs)
+  const statuses = await respondingStatuses(Object.values(addresses), target, deadlineMs)
+  return statuses.length === 0 ? decodeAgreedState(state).partitions : countUnsettled(statuses)
 }
 
 export const leaveCommand: CliCommand = {
@@ -195,7 +197,10 @@ export const leaveCommand: CliCommand = {
     const others = Object.entries(members)
       .filter(([store]) => !stores.has(store))
       .map(([, address]) => address)
+    // If every member is leaving, those that are still running know who else is a member.
+    const witnesses = { ...target, nodes: others.length > 0 ? others : target.nodes }
     const nodes = new Map(target.nodes.map((node, index) => [node, asked[index]!]))
+    const hasLeft = (node: string): boolean => nodes.get(node)!.leaving?.state === 'left'
     /** Nodes that still held data when they last responded. */
     const unfinished: string[] = []
     const printProgress = changePrinter(notices)
@@ -207,25 +212,32 @@ export const leaveCommand: CliCommand = {
       if ([...nodes.values()].every(({ leaving }) => leaving?.state === 'draining')) await stalls.queryMembers(target)
       await delay(POLL_MS)
       const silent: string[] = []
-      for (const answer of await fetchStatuses([...nodes.keys()], {
+      // Waiting for a node that has exited would miss the second in which another reports that it has left.
+      const unconfirmed = [...nodes.keys()].filter(node => !hasLeft(node))
+      for (const answer of await fetchStatuses(unconfirmed.length > 0 ? unconfirmed : [...nodes.keys()], {
         ...target,
         deadlineMs: Math.min(POLL_TIMEOUT_MS, target.deadlineMs)
       })) {
-        if ('status' in answer && answer.status.state !== 'closed') nodes.set(answer.node, answer.status)
-        else silent.push(answer.node)
+        const { node } = answer
+        if ('error' in answer || answer.status.state === 'closed') silent.push(node)
+        else if (answer.status.leaving !== undefined) nodes.set(node, answer.status)
+        // Another process runs at the address.
+        else if (hasLeft(node)) nodes.delete(node)
+        else {
+          const text = `${node} was restarted before it reported that it left: keep its directory, and run coterie leave again`
+          throw new StoreError('STORE_ABORTED', text, { definite: false })
+        }
       }
       silentPolls = silent.length === 0 ? 0 : silentPolls + 1
       if (silent.length === 0) continue
       // A silent node may have exited or may just be slow. Unless it reported that it left, ask the other nodes.
-      const isKnown = silent.every(node => nodes.get(node)!.leaving?.state === 'left')
-      const still =
-        isKnown || others.length === 0
-          ? []
-          : await membersAmong(stores, { ...target, nodes: others }).catch((cause: unknown) => {
-              if (codeOf(cause) !== 'STORE_NO_SEED') throw cause
-              const text = `${silent.join(', ')} stopped responding and no other member is reachable, so it is unknown whether it left the cluster`
-              throw new StoreError('STORE_DEADLINE_EXCEEDED', text, { definite: false, cause })
-            })
+      const still = silent.every(hasLeft)
+        ? []
+        : await membersAmong(stores, witnesses).catch((cause: unknown) => {
+            if (codeOf(cause) !== 'STORE_NO_SEED') throw cause
+            const text = `${silent.join(', ')} stopped responding and no other member is reachable, so it is unknown whether it left the cluster`
+            throw new StoreError('STORE_DEADLINE_EXCEEDED', text, { definite: false, cause })
+          })
       for (const node of silent) {
         const { storeId, leaving, drain } = nodes.get(node)!
         if (still.includes(storeId)) continue
@@ -243,12 +255,17 @@ export const leaveCommand: CliCommand = {
       }
     }
     // A node that died while draining is also removed from the cluster, but some of its replicas were not yet replaced.
-    if (unfinished.length > 0 && loss === undefined && (await fetchUnsettledCount({ ...target, nodes: others })) > 0) {
+    if (unfinished.length > 0 && (await fetchUnsettledCount(witnesses)) > 0) {
       const text = `${unfinished.join(', ')} exited before all data was moved. The other nodes are re-replicating it: keep its directory until coterie status reports no problems`
       throw new StoreError('STORE_ABORTED', text, { definite: false })
     }
     const left = asked.map(({ address, storeId }) => ({ node: address, storeId }))
-    if (json) terminal.out(jsonLine({ ok: true, nodes: left, ...(loss === undefined ? {} : { warnings: [loss] }) }))
+    const doubts = unfinished.map(
+      node => `${node} may have crashed while draining, but the other nodes have all its data`
+    )
+    for (const doubt of doubts) notices?.error(`warning: ${doubt}`)
+    const warnings = loss === undefined ? doubts : [loss, ...doubts]
+    if (json) terminal.out(jsonLine({ ok: true, nodes: left, ...(warnings.length === 0 ? {} : { warnings }) }))
     else for (const { node } of left) terminal.out(`${node}: left`)
     return EXIT.ok
   }
