@@ -62,7 +62,7 @@ export const waitTimeout = (goal: WaitGoal, deadlineMs: number, obstacle: string
 export const firstAbsent = (reports: readonly NodeReport[]): NodeReport | undefined =>
   reports.find(report => 'error' in report || report.status.state !== 'ready')
 
-const isAvailable = ({ state, findings }: Health): boolean =>
+export const isAvailable = ({ state, findings }: Health): boolean =>
   (state === 'healthy' || state === 'degraded') && !findings.some(({ kind }) => kind === 'electing')
 
 const isPendingMove = ({ kind, nodes }: Finding): boolean =>

@@ -10,18 +10,24 @@ import { checkAddress } from '../protocol/address.ts'
 import type { Client } from '../client/client.ts'
 import { type AdminCallBody, type ChangeBody, isChange } from '../client/calls/call.ts'
 import { connect } from '../client/connect.ts'
+import { fetchReportOfNode } from '../client/node-report.ts'
 import { callDeadlineMs, fillSessionOptions } from '../client/options.ts'
 import { Runner } from '../client/calls/runner.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
 import { StoreError } from '../base/errors.ts'
-import type { NodeReport } from '../admin/cluster-health.ts'
 import { STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
-import { statusesIn, type StatusReport } from '../admin/member-states.ts'
+import { statusesIn } from '../admin/member-states.ts'
 import type { Survey } from '../admin/survey.ts'
 import type { NodeExplanation, NodeStatus } from '../admin/status.ts'
-import { describeOutOfReach, OUT_OF_REACH_ADVICE, reachesMore } from '../admin/reach.ts'
+import {
+  askAbout,
+  describeOutOfReach,
+  OUT_OF_REACH_ADVICE,
+  silentIn,
+  type Testimony,
+  type Witness
+} from '../admin/reach.ts'
 import { type Arguments, DEFAULT_ADDRESS, type Terminal, withAdvice } from './command.ts'
-import { fetchReportOfNode, type ReportOfNode } from './node-report.ts'
 import { parseMonitorToken, parseToken } from './options/access.ts'
 import { parseTls } from './options/tls.ts'
 import { unlessRefused, WaitNotice } from './refusal.ts'
@@ -184,49 +190,14 @@ export async function withRunner<T>(
 export const fetchOwnStatuses = (nodes: readonly string[], target: ClusterTarget): Promise<NodeResult<NodeStatus>[]> =>
   queryNodes<NodeStatus>(nodes, target, { kind: 'status' })
 
-/** The addresses at which nothing has responded, not even with a refusal. */
-export const silentIn = (reports: readonly (NodeResult<unknown> | NodeReport)[]): string[] =>
-  reports.flatMap(report => ('error' in report && report.error.code === 'STORE_DEADLINE_EXCEEDED' ? [report.node] : []))
-
-/** A named node that reaches members which this machine does not reach. */
-export interface Witness {
-  readonly node: string
-  /** Those members. Without a `report`, some of them may really be down. */
-  readonly outOfReach: readonly string[]
-  /** Undefined if the node does not serve its report to this command. */
-  readonly report: ReportOfNode | undefined
-}
-
-/**
- * Asks the named nodes about members that have not responded to this command.
- * @returns the statuses that they provide, by advertised address, and a witness if there is a sign that other members
- * are running
- */
-async function askNamedNodes(
-  silent: readonly string[],
-  target: ClusterTarget
-): Promise<{ readonly statuses: readonly StatusReport[]; readonly witness?: Witness }> {
-  const named = target.named?.filter(node => !silent.includes(node)) ?? []
-  if (silent.length === 0 || named.length === 0) return { statuses: [] }
-  // Earlier statuses do not show the failures that were detected while this command waited for the silent members.
+/** Asks the named nodes about members that have not responded to this command. */
+function askNamedNodes(silent: readonly string[], target: ClusterTarget): Promise<Testimony> {
   const brief = { ...target, nodes: [], deadlineMs: Math.min(target.deadlineMs, STATUS_TIMEOUT_MS) }
-  const responses = (await fetchOwnStatuses(named, brief)).filter(response => 'status' in response)
-  const statuses = responses.map(({ status }) => ({ node: status.address, status }))
-  const others = silent.filter(member => statuses.every(({ node }) => node !== member))
-  const candidate = responses.find(({ status }) => reachesMore(status, status.members - others.length) !== false)
-  if (others.length === 0 || candidate === undefined) return { statuses }
-  const { node, status } = candidate
-  const report = await fetchReportOfNode(node, target)
-  if (report === undefined) {
-    // A node that has just been removed is silent too, and must not count against the members that were reached.
-    const view = await viewAt(node, brief)
-    const members = others.filter(other => Object.values(view?.addresses ?? {}).includes(other))
-    const isProven = view?.epoch === status.epoch && reachesMore(status, status.members - members.length) === true
-    return isProven ? { statuses, witness: { node, outOfReach: members, report } } : { statuses }
-  }
-  const outOfReach = others.filter(member => report.statuses.some(({ node }) => node === member))
-  if (outOfReach.length === 0) return { statuses }
-  return { statuses: [...statuses, ...report.statuses], witness: { node, outOfReach, report } }
+  return askAbout(silent, target.named ?? [], {
+    statuses: nodes => fetchOwnStatuses(nodes, brief),
+    report: node => fetchReportOfNode(node, target),
+    view: node => viewAt(node, brief)
+  })
 }
 
 /** Returns a named node that reaches some of the members that have not responded to this command, if there is one. */

@@ -1,6 +1,7 @@
 /** The environment that a `Client` is constructed with, and its validation. */
 import { checkEnvironment } from '../../membership/base/index.ts'
 import type { Clock, HostLookup, Log, Random, Transport } from '../../membership/environment/index.ts'
+import type { ReportOfNode } from '../admin/reach.ts'
 import { optionChecks } from '../base/validation.ts'
 
 export interface ClientComponents {
@@ -24,6 +25,11 @@ export interface ClientComponents {
    * @internal
    */
   readonly keepsWaiting?: (() => boolean) | undefined
+  /**
+   * Fetches a node's own report of its cluster, for `waitFor`. Absent with a custom transport.
+   * @internal
+   */
+  readonly fetchReport?: ((node: string, signal: AbortSignal) => Promise<ReportOfNode | undefined>) | undefined
 }
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS */

@@ -22,8 +22,9 @@ import { forCaller } from '../base/caller-stack.ts'
 import { StoreError } from '../base/errors.ts'
 import { Client, type ClientOptions } from './client.ts'
 import type { AnyCommands } from './commands.ts'
-import { validateTransport } from './components.ts'
+import { type ClientComponents, validateTransport } from './components.ts'
 import { CLOCK, type DetachableClock } from './detachable-clock.ts'
+import { fetchReportOfNode } from './node-report.ts'
 import { type EncodingOptions, type GivenEncoding, refuseUnknownOptions, type TypeOfEncoding } from './options.ts'
 
 /** The option of `connect` by which a node provides `ClientComponents.keepsWaiting`. */
@@ -115,8 +116,10 @@ export function clientArguments<K, V>(
   const transport = bindContext(
     own ?? ((): Transport => createDialingTransport({ clock, log, token, ...certificates }))
   )
+  const fetchReport: ClientComponents['fetchReport'] =
+    own === undefined ? (node, ended) => fetchReportOfNode(node, { token, ...certificates }, ended) : undefined
   return [
-    { transport, clock, random, log, signal, keepsWaiting },
+    { transport, clock, random, log, signal, keepsWaiting, fetchReport },
     { ...rest, seeds: bindContext(seeds) }
   ]
 }

@@ -10,14 +10,28 @@ import type { Health, NodeReport } from '../admin/cluster-health.ts'
 import { reportCluster, STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
 import { statusesIn } from '../admin/member-states.ts'
 import { movementOf } from '../admin/movement.ts'
+import { askAbout, silentIn, withWitness } from '../admin/reach.ts'
 import { countUnsettled, type NodeStatus } from '../admin/status.ts'
-import { type Inspection, isWaitGoal, WAIT_MS, waitForGoal, type WaitGoal, waitTimeout } from '../admin/wait.ts'
+import {
+  type Inspection,
+  isAvailable,
+  isWaitGoal,
+  WAIT_MS,
+  waitForGoal,
+  type WaitGoal,
+  waitTimeout
+} from '../admin/wait.ts'
 import { fromApplication } from '../base/caller-stack.ts'
 import { hasTrait } from '../base/error-traits.ts'
 import { StoreError } from '../base/errors.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../base/validation.ts'
+import type { ClusterView } from '../protocol/client-messages.ts'
 import type { Runner } from './calls/runner.ts'
+import type { ClientComponents } from './components.ts'
 import { CALL_NAMES, callDeadlineMs } from './options.ts'
+
+/** The most nodes that are asked about silent members. */
+const WITNESSES_MAX = 3
 
 /** The options of `waitFor`. */
 export interface WaitOptions {
@@ -51,6 +65,7 @@ export interface WaitProgress {
 
 /** What an inspection may use. When the wait ends, the signal is aborted and the clock's timers are cancelled. */
 export interface WaitScope {
+  readonly goal: WaitGoal
   readonly clock: Pick<Clock, 'setTimer'>
   readonly signal: AbortSignal
 }
@@ -77,6 +92,7 @@ export async function waitForCluster(
   const ending = new AbortController()
   const timers = new TimerSet(clock)
   const scope: WaitScope = {
+    goal,
     signal: ending.signal,
     clock: { setTimer: (ms, fire) => (ending.signal.aborted ? () => {} : timers.set(ms, fire)) }
   }
@@ -106,10 +122,15 @@ export async function waitForCluster(
 }
 
 /**
- * Queries the members in the client's view, and refreshes that view for the next inspection if it is outdated.
- * @throws {StoreError} a refusal, such as STORE_FORBIDDEN, unless some member has returned its status
+ * Queries the members in the client's view, and refreshes that view for the next inspection if it is outdated. If some
+ * are silent, a node that does respond is asked about them.
+ * @throws {StoreError} a refusal, such as STORE_FORBIDDEN, unless some node has returned its status
  */
-export async function inspectMembers(runner: Runner, { clock, signal }: WaitScope): Promise<Inspection> {
+export async function inspectMembers(
+  runner: Runner,
+  { goal, clock, signal }: WaitScope,
+  fetchReport?: ClientComponents['fetchReport']
+): Promise<Inspection> {
   const ask = async (node: string): Promise<NodeReport> => {
     try {
       const status = await runner.ask(node, { kind: 'status' }, { deadlineMs: STATUS_TIMEOUT_MS, signal })
@@ -119,19 +140,48 @@ export async function inspectMembers(runner: Runner, { clock, signal }: WaitScop
       return { node, error }
     }
   }
+  const received: NodeReport[] = []
+  const query = async (nodes: readonly string[]): Promise<NodeReport[]> => {
+    const reports = await Promise.all(nodes.map(ask))
+    received.push(...reports)
+    if (statusesIn(received).length === 0)
+      for (const report of reports) if ('error' in report && hasTrait(report.error, 'refusal')) throw report.error
+    return reports
+  }
   const view = runner.router.view!
-  const { nodes, health } = await reportCluster(view, [], asked => Promise.all(asked.map(ask)), clock)
-  const statuses = statusesIn(nodes)
-  if (statuses.length === 0) {
-    for (const report of nodes) if ('error' in report && hasTrait(report.error, 'refusal')) throw report.error
+  const inspect = async (known: readonly NodeReport[]): Promise<Inspection> => {
+    const { nodes, health } = await reportCluster(view, known, query, clock)
+    return { named: [], all: nodes, epoch: view.epoch, health }
   }
-  if (statuses.length === 0 || statuses.some(({ epoch }) => epoch > runner.router.view!.epoch)) {
-    await runner.refresh(STATUS_TIMEOUT_MS).catch((error: unknown) => {
-      // The health says so if no node responds.
-      if (!(error instanceof StoreError) || error.code !== 'STORE_NO_SEED') throw error
-    })
+  const found = await inspect([])
+  const responses = statusesIn(found.all)
+  if (responses.length === 0 || responses.some(({ epoch }) => epoch > runner.router.view!.epoch)) await refresh(runner)
+  // The members that have responded may be enough.
+  if (goal === 'available' && isAvailable(found.health)) return found
+  // Members that were removed meanwhile need no witness.
+  const silent = silentIn(found.all).filter(node => runner.router.isMember(node))
+  const candidates = runner.router.responsive.filter(node => !silent.includes(node)).slice(0, WITNESSES_MAX)
+  const { statuses, witness } = await askAbout(silent, candidates, {
+    statuses: query,
+    report: async node => await fetchReport?.(node, signal),
+    view: () => refresh(runner)
+  })
+  // The node at the end of a tunnel is silent at its advertised address.
+  const isIncomplete = witness === undefined && statuses.some(({ node }) => silent.includes(node))
+  return isIncomplete ? await inspect(received.filter(isFromAlias)) : withWitness(found, witness)
+}
+
+/** True for the status of a node that was reached at another address than the one that it advertises. */
+const isFromAlias = (report: NodeReport): boolean => 'status' in report && report.status.address !== report.node
+
+/** Resolves with undefined if no node responds, which the health shows. */
+async function refresh(runner: Runner): Promise<ClusterView | undefined> {
+  try {
+    return await runner.refresh(STATUS_TIMEOUT_MS)
+  } catch (error) {
+    if (error instanceof StoreError && error.code === 'STORE_NO_SEED') return undefined
+    throw error
   }
-  return { named: [], all: nodes, epoch: view.epoch, health }
 }
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS */

@@ -1,7 +1,8 @@
 /**
- * The CLI behind a tunnel to one node. The nodes run in this process. The CLI runs in a process of its own, whose
+ * The CLI and a client behind a tunnel to one node. The nodes run in this process. The others run in processes whose
  * connections to any port but the tunnel's are refused.
  */
+import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { type AddressInfo, connect as connectTcp, createServer } from 'node:net'
@@ -14,7 +15,7 @@ import type { Health } from '../../store/admin/cluster-health.ts'
 import { findWitness } from '../../store/cli/connection.ts'
 import { backup, createToken, type NodeOptions, type NodeStatus, startNode } from '../../store/index.ts'
 import { CLUSTER } from '../unit/membership/transport/tls/certificates.ts'
-import { launchCli } from './cli.ts'
+import { launchCli, resultOf } from './cli.ts'
 
 const firewall = (port: number): string => `
 import { Socket } from 'node:net'
@@ -24,6 +25,17 @@ Socket.prototype.connect = function (...args) {
   process.nextTick(() => this.destroy(Object.assign(new Error('connect ECONNREFUSED'), { code: 'ECONNREFUSED' })))
   return this
 }`
+
+const WAITER = `
+import { connect } from 'coterie/client'
+const [seed, goal, options] = JSON.parse(process.argv[1])
+const db = await connect([seed], options)
+const ended = new AbortController()
+// Reports a state that waiting does not change, instead of waiting for the deadline.
+const onProgress = ({ health }) => /^(unknown|unavailable)$/.test(health.state) && ended.abort(health.state)
+const result = db.waitFor(goal, { onProgress, signal: ended.signal })
+console.log(await result.then(({ state }) => state, error => error.cause ?? error.code))
+await db.close()`
 
 const ADVICE = 'run the command on a machine that reaches every node'
 
@@ -72,6 +84,13 @@ async function behindTunnel(
       .map(({ address }) => address)
       .sort(),
     sent: () => sent,
+    /** Resolves with the state of the health that a client's `waitFor` sees, or with its error code. */
+    async waitFor(goal: string, connectOptions: object = {}): Promise<string> {
+      const input = JSON.stringify([`127.0.0.1:${port}`, goal, connectOptions])
+      const args = [...nodeArgs, '--input-type=module', '--eval', WAITER, input]
+      const { stdout, stderr } = await resultOf(spawn(process.execPath, args))
+      return stdout.trim() + stderr
+    },
     path: (name: string) => join(directory, name),
     async status(...args: string[]) {
       const { code, stdout } = await coterie('status', '--json', '--all', '--exit-code', ...args)
@@ -122,6 +141,12 @@ describe.concurrent('behind a tunnel to one node', () => {
     })
   })
 
+  test('waitFor sees the whole cluster, even if that is one node', async context => {
+    const [three, one] = await Promise.all([behindTunnel(context, 3), behindTunnel(context, 1, { replicas: 1 })])
+    const states = await Promise.all([three.waitFor('available'), three.waitFor('balanced'), one.waitFor('balanced')])
+    context.expect(states).toEqual(['healthy', 'healthy', 'healthy'])
+  })
+
   test('status still reports nodes that are down', async context => {
     const { expect } = context
     const { nodes, status } = await behindTunnel(context, 3)
@@ -158,9 +183,11 @@ describe.concurrent('behind a tunnel to one node', () => {
   test("without TLS, the user's token is not sent", async context => {
     const { expect } = context
     const secret = createSecret()
-    const { status, sent, path } = await behindTunnel(context, 3, { secret })
+    const { status, waitFor, sent, path } = await behindTunnel(context, 3, { secret })
     const token = createToken('operator', { secret, admin: true })
     expect((await status('--token', token)).health.state).toBe('unknown')
+    expect(await waitFor('healthy', { token })).toBe('unknown')
+    expect(await waitFor('healthy', { token: createToken('reader', { secret, read: [''] }) })).toBe('STORE_FORBIDDEN')
     expect(sent()).not.toMatch(/bearer/i)
 
     writeFileSync(path('secret'), secret)
@@ -173,9 +200,10 @@ describe.concurrent('behind a tunnel to one node', () => {
   test('with TLS, a token is enough', async context => {
     const { expect } = context
     const secret = createSecret()
-    const { status, path } = await behindTunnel(context, 3, { secret, tls: { ...CLUSTER, ca: CLUSTER.cert } })
+    const { status, waitFor, path } = await behindTunnel(context, 3, { secret, tls: { ...CLUSTER, ca: CLUSTER.cert } })
     writeFileSync(path('ca.pem'), CLUSTER.cert)
     const token = createToken('operator', { secret, monitor: true })
     expect((await status('--token', token, '--tls-ca', path('ca.pem'), '--wait', 'healthy')).code).toBe(0)
+    expect(await waitFor('healthy', { token, tls: { ca: CLUSTER.cert } })).toBe('healthy')
   })
 })

@@ -115,6 +115,7 @@ const HEALTH_CHECKS = [
   'movement',
   'partition-states',
   'quorum-loss',
+  'reach',
   'replica-summary',
   'scrub-status',
   'status',
@@ -397,7 +398,13 @@ describe('coterie/client', () => {
       ({ to }) =>
         SERVER.test(to) || !(to.startsWith('node:') || FOLDERS.test(to) || [...HEALTH_CHECKS, ...PACKAGES].includes(to))
     )
-    expect(wrong.map(({ from, to }) => `${from} imports ${to}`)).toEqual([])
+    // `waitFor` makes an HTTP request, with modules that `ws` loads anyway.
+    const requester = 'store/client/node-report.ts'
+    expect(wrong.map(({ from, to }) => `${from} imports ${to}`)).toEqual([
+      `${requester} imports node:http`,
+      `${requester} imports node:https`
+    ])
+    expect(read(requester)).not.toMatch(/server/i)
   })
 
   test('does not use import.meta, which CommonJS bundles lack', () => {

@@ -1,10 +1,10 @@
 /** `coterie check`: verifies all data in the cluster now, reports damage, and waits for its repair. */
 import { binarySize, count, list, number } from '../../../membership/base/index.ts'
-import { describeOutOfReach, OUT_OF_REACH_ADVICE } from '../../admin/reach.ts'
+import { describeOutOfReach, OUT_OF_REACH_ADVICE, type Witness } from '../../admin/reach.ts'
 import { DAMAGE_ADVICE } from '../../admin/scrub-status.ts'
 import type { CheckProgress, CheckReport } from '../../client/scrub.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT } from '../command.ts'
-import { findMembersOutOfReach, parseTarget, withClient, type Witness } from '../connection.ts'
+import { findMembersOutOfReach, parseTarget, withClient } from '../connection.ts'
 import { fitLine, ProgressBar } from '../progress-bar.ts'
 import { jsonLine } from '../text.ts'
 

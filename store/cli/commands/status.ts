@@ -6,7 +6,7 @@ import { traitsOf } from '../../base/error-traits.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { disagreement, type Finding, type Health, type NodeReport } from '../../admin/cluster-health.ts'
 import { STATUS_TIMEOUT_MS, plainReport, reportCluster } from '../../admin/cluster-report.ts'
-import { reportedBy, unknownHealth } from '../../admin/reach.ts'
+import { silentIn, withWitness } from '../../admin/reach.ts'
 import {
   firstAbsent,
   type Inspection,
@@ -21,7 +21,7 @@ import { count, duration } from '../../../membership/base/index.ts'
 import { accessLines } from '../access-summary.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError, withAdvice } from '../command.ts'
 import { statusesIn } from '../../admin/member-states.ts'
-import { type ClusterTarget, fetchOwnStatuses, findWitness, parseTarget, silentIn, viewAt } from '../connection.ts'
+import { type ClusterTarget, fetchOwnStatuses, findWitness, parseTarget, viewAt } from '../connection.ts'
 import { SPACE_HEAD, spaceCells } from '../space-columns.ts'
 import { definitionList, table } from '../table.ts'
 import { jsonLine } from '../text.ts'
@@ -55,13 +55,7 @@ async function inspectCluster(target: ClusterTarget): Promise<Inspection> {
     createSystemClock()
   )
   const found = { named, all: nodes, epoch: view?.epoch ?? 0, health }
-  const witness = await findWitness(silentIn(nodes), others)
-  if (witness === undefined) return found
-  const { node, outOfReach, report } = witness
-  if (report === undefined) return { ...found, health: unknownHealth(node, health, outOfReach) }
-  const reported = new Map(report.statuses.map(answer => [answer.node, answer]))
-  const all = nodes.map(answer => ('error' in answer ? (reported.get(answer.node) ?? answer) : answer))
-  return { ...found, all, health: reportedBy(node, report.health, outOfReach) }
+  return withWitness(found, await findWitness(silentIn(nodes), others))
 }
 
 /** Inspects the cluster until all named nodes have joined it and it meets `goal`. */

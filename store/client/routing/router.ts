@@ -97,6 +97,13 @@ export class Router {
     return this.#members
   }
 
+  /** The seeds and members that have responded, and have not failed since. */
+  get responsive(): readonly Address[] {
+    return [...new Set([...this.seeds, ...this.#members])].filter(
+      address => this.#health.respondedAtOf(address) > -Infinity && this.#health.lastFailure(address) === undefined
+    )
+  }
+
   /** The addresses of former members, newest first. The cluster may have nodes there again. */
   get former(): readonly Address[] {
     return [...this.#formerAddresses].reverse()

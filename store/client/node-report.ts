@@ -1,26 +1,21 @@
 /**
- * Fetches a node's own report of its cluster from the HTTP route `/status`, for a command that cannot reach all members.
+ * Fetches a node's own report of its cluster from the HTTP route `/status`, for a caller that cannot reach all members.
  *
  * Owns the connection, for the duration of the call.
  */
 import { type IncomingMessage, request as requestHttp, type RequestOptions } from 'node:http'
 import { request as requestHttps } from 'node:https'
 import { json } from 'node:stream/consumers'
+import { JointSignal } from '../../membership/base/index.ts'
 import { parseAddress } from '../../membership/environment/index.ts'
-import { readTokenText, type TlsSource, type TokenSource } from '../../membership/transport/index.ts'
+import { readTokenText, type TlsSource, type TokenSource } from '../../membership/transport/client.ts'
 import type { Health } from '../admin/cluster-health.ts'
 import { STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
-import type { StatusReport } from '../admin/member-states.ts'
+import type { ReportOfNode } from '../admin/reach.ts'
 import type { NodeStatus } from '../admin/status.ts'
 
 /** The node may wait for the members in up to three rounds. */
 const TIMEOUT_MS = 4 * STATUS_TIMEOUT_MS
-
-export interface ReportOfNode {
-  readonly health: Health
-  /** The members that have responded to the node. */
-  readonly statuses: readonly StatusReport[]
-}
 
 interface Credentials {
   readonly tls?: TlsSource | undefined
@@ -31,17 +26,25 @@ interface Credentials {
 /**
  * @returns undefined if the node does not serve the report at this address, or if the user's token would travel
  * unencrypted. The client protocol only proves a token, but HTTP sends it, and a tunnel may not encrypt.
+ * @param signal ends the request, which then has no result
  */
-export async function fetchReportOfNode(node: string, credentials: Credentials): Promise<ReportOfNode | undefined> {
+export async function fetchReportOfNode(
+  node: string,
+  credentials: Credentials,
+  signal?: AbortSignal
+): Promise<ReportOfNode | undefined> {
   const { host, port } = parseAddress(node)
   const { tls } = credentials
   const token = tls === undefined ? credentials.monitorToken : credentials.token
   if (token === undefined && credentials.token !== undefined) return undefined
   const headers = token === undefined ? {} : { authorization: `Bearer ${await readTokenText(token)}` }
-  const options = { host, port, path: '/status', headers, agent: false, signal: AbortSignal.timeout(TIMEOUT_MS) }
+  const options = { host, port, path: '/status', headers, agent: false }
+  const ending = new JointSignal([AbortSignal.timeout(TIMEOUT_MS), ...(signal === undefined ? [] : [signal])])
   let body: { readonly health?: Health; readonly nodes?: readonly (NodeStatus & { readonly node: string })[] } | null
   try {
-    body = (await json(await get(options, typeof tls === 'function' ? tls() : tls))) as typeof body
+    body = (await ending.during(async either =>
+      json(await get({ ...options, signal: either }, typeof tls === 'function' ? tls() : tls))
+    )) as typeof body
   } catch (error) {
     // The connection has failed, or the response is not JSON.
     if (error instanceof SyntaxError || 'code' in (error as Error)) return undefined
