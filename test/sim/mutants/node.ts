@@ -98,6 +98,70 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     test: 'test/sim/store/leave-check.test.ts'
   },
   {
+    name: 'leave on stop: a node leaves without a drain',
+    rule: 'C3',
+    file: 'store/admin/leave-on-stop.ts',
+    find: "leaving.leave('drained', { signal })",
+    replace: "leaving.leave('now', { signal })",
+    test: 'test/sim/store/leave-on-stop.test.ts'
+  },
+  {
+    name: 'leave on stop: a node gives up although its transfers advance',
+    rule: 'C3',
+    file: 'store/admin/stop-check.ts',
+    find: 'if (isMoving) this.progressed(now)',
+    replace: 'if (isMoving) this.#waitedAt = -Infinity',
+    test: 'test/sim/store/leave-on-stop.test.ts'
+  },
+  {
+    name: 'leave on stop: nodes do not notice that all of them are stopping',
+    rule: 'C3',
+    file: 'store/admin/stop-check.ts',
+    find: 'others.every(store => stopping.has(store) || view.closing.has(store))',
+    replace: 'others.length < 0',
+    test: 'test/sim/store/leave-on-stop.test.ts'
+  },
+  {
+    name: 'leave on stop: a node that gave up says that it has left',
+    rule: 'health',
+    file: 'store/node/node.ts',
+    find: "this.#running?.leaving.status?.state === 'left'",
+    replace: 'this.#running?.leaving.status !== undefined',
+    test: 'test/sim/store/left-reports.test.ts'
+  },
+  {
+    name: 'leave on stop: a closed node says that it has left',
+    rule: 'health',
+    file: 'store/node/running-node.ts',
+    find: 'owner.hasStopped() || this.placement.view === undefined',
+    replace: 'this.placement.view === undefined',
+    test: 'test/sim/store/left-reports.test.ts'
+  },
+  {
+    name: 'leave on stop: a node that died in mid-drain is logged as drained',
+    rule: 'health',
+    file: 'store/cli/node-log.ts',
+    find: 'if (wasHolder && replicas.get(partition)?.isMember !== true) return false',
+    replace: '',
+    test: 'test/sim/store/left-reports.test.ts'
+  },
+  {
+    name: 'leave on stop: a node that died in mid-drain is not missing',
+    rule: 'health',
+    file: 'store/admin/former-members.ts',
+    find: 'if (released.has(storeId)) continue',
+    replace: 'if (metadata.weight === 0) continue',
+    test: 'test/sim/store/left-reports.test.ts'
+  },
+  {
+    name: 'health: waitFor counts members that are out of reach as down',
+    rule: 'health',
+    file: 'store/client/wait.ts',
+    find: ': withWitness(found, witness)',
+    replace: ': found',
+    test: 'test/sim/store/tunnel.test.ts'
+  },
+  {
     name: 'health: lost replicas count as rebuilt',
     rule: 'health',
     file: 'store/admin/partition-states.ts',
