@@ -37,7 +37,7 @@ export { Client, type ClientOptions, type ClientSublevel, type SublevelMethods }
 export type { CheckProgress, CheckReport, ClusterCheckOptions } from './client/scrub.ts'
 export type { WaitOptions, WaitProgress } from './client/wait.ts'
 export type { WaitGoal } from './admin/wait.ts'
-export type { Finding, Health } from './admin/cluster-health.ts'
+export type { FaultTolerance, Finding, Health } from './admin/cluster-health.ts'
 export type { Damage } from './protocol/scrub-messages.ts'
 export type { ScrubStatus } from './admin/scrub-status.ts'
 export { type ClientComponents } from './client/components.ts'

@@ -11,9 +11,11 @@ import { count, list, number } from '../../membership/base/index.ts'
 import { isUnderReplicated, type PartitionState } from './partition-states.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex } from '../../ring/index.ts'
+import { type FaultTolerance, faultTolerance } from './fault-tolerance.ts'
 import {
   announcedChange,
   departingNodes,
+  failureDomains,
   fewPartitions,
   type Finding,
   fullDisks,
@@ -37,6 +39,7 @@ import {
   classifyMembers,
   type KnownCluster,
   type KnownPlacement,
+  type MemberStates,
   missingNodes,
   type MissingNode,
   type NodeReport,
@@ -48,6 +51,7 @@ import { findQuorumLoss, forceCommandLine, isRunning, quorumLossAdvice } from '.
 import { scrubFindings } from './scrub-status.ts'
 import { RESTORE_ADVICE } from '../protocol/restore-state.ts'
 
+export type { FaultTolerance } from './fault-tolerance.ts'
 export type { Finding } from './findings.ts'
 export { type KnownCluster, type NodeReport, partitionStatesOf } from './member-states.ts'
 
@@ -74,6 +78,11 @@ export interface Health {
     readonly underReplicated: number
     readonly replicas: number
   }
+  /**
+   * What can fail now. Absent while the state is `waiting` or `unknown`, and in a report that a node of release 0.5 or
+   * earlier has made.
+   */
+  readonly faultTolerance?: FaultTolerance
 }
 
 /** The facts about a cluster that has a placement. */
@@ -144,8 +153,11 @@ function assessFindings(
   const working = statuses.filter(({ status }) => states.working.get(status.storeId as StoreId) === status)
   const isDevNode = members + missing.length === 1 && working[0]?.status.dev === true
   const replicas = isDevNode ? 1 : placement.replicas
-  return summarize({ cluster, placement, partitions, statuses, members, replicas, missing, down, seed }, [
+  const layout = { ...cluster, placement }
+  const health = summarize({ cluster, placement, partitions, statuses, members, replicas, missing, down, seed }, [
     ...conflicts,
+    // While a node is missing, the layout is temporary, and the advice is to bring that node back.
+    ...(missing.length === 0 ? failureDomains(layout) : []),
     ...memberFindings,
     ...goneNodes(missing, statuses, members, placement),
     ...scrubFindings(statuses),
@@ -163,6 +175,14 @@ function assessFindings(
     ...unfinishedUpgrade(working, working.length === members + missing.length),
     ...fewPartitions(placement)
   ])
+  return { ...health, faultTolerance: faultTolerance(layout, partitions, store => counts(store, states)) }
+}
+
+/** Whether a member counts toward a majority. One that was not queried does, unless no queried member works. */
+function counts(store: StoreId, { silent, failed, rejoining, cutOff, working }: MemberStates): boolean {
+  const status = working.get(store)
+  if (status !== undefined) return status.hungDisk?.operation !== 'write'
+  return working.size > 0 && ![silent, failed, rejoining, cutOff].some(stores => stores.includes(store))
 }
 
 /**

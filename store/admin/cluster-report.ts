@@ -69,7 +69,7 @@ async function reportOnce(
   const nodes = members.map(node => ({ ...byAddress.get(node)!, node }))
   const nonMembers = named.filter(report => 'status' in report && !members.includes(report.status.address))
   const { placement, expect, abandoned, forced } = decodeAgreedState(view.state)
-  const cluster = { addresses: view.addresses, placement, expect, abandoned, forced }
+  const cluster = { addresses: view.addresses, agents: view.agents, placement, expect, abandoned, forced }
   const partitionStates = withoutHandovers(earlier, partitionStatesOf(nodes, cluster))
   const all = [...nodes, ...nonMembers]
   all.push(...(await queryAwaited(all, query)))

@@ -27,6 +27,7 @@ import type {
   StatusReport
 } from './member-states.ts'
 import { burstOf, describeBurst } from './burst.ts'
+import { type Layout, layoutWarning } from './fault-tolerance.ts'
 import { hasStalled, movementOf } from './movement.ts'
 import { DAMAGE_ADVICE } from './scrub-status.ts'
 import type { NodeStatus } from './status.ts'
@@ -91,6 +92,8 @@ export interface Finding {
     | 'upgrade'
     /** Replicas of a partition share a zone. */
     | 'zones'
+    /** The cluster spans several machines or zones, but cannot survive the loss of one. Always a note. */
+    | 'failure-domain'
     /** There are fewer than two partitions per node. Always a note. */
     | 'few-partitions'
   /** A `problem` needs attention or time. A `note` is only informational. */
@@ -328,6 +331,12 @@ export function singleNode({ replicas }: KnownPlacement, joinFlags: string): Fin
 export function fewPartitions(placement: KnownPlacement): Finding[] {
   const shortage = partitionShortage(placement)
   return shortage === undefined ? [] : [{ ...note('few-partitions', [], shortage.message), next: shortage.next }]
+}
+
+/** A layout that depends on one machine or zone. Nothing has failed, so this is only a note. */
+export function failureDomains(layout: Layout): Finding[] {
+  const warning = layoutWarning(layout)
+  return warning === undefined ? [] : [{ ...note('failure-domain', [], warning.message), next: warning.next }]
 }
 
 /** Replicas that are stalled, that still have to be rebuilt, or that are catching up. */

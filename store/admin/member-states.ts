@@ -8,6 +8,7 @@
  */
 import type { StoreId } from '../../membership/model/index.ts'
 import type { Placement } from '../../ring/index.ts'
+import type { Members } from './fault-tolerance.ts'
 import { type PlacementSlots, type PartitionState, computePartitionStates } from './partition-states.ts'
 import type { ReplicaSummary } from './replica-summary.ts'
 import type { NodeStatus } from './status.ts'
@@ -26,9 +27,7 @@ export const statusesIn = (reports: readonly NodeReport[]): NodeStatus[] =>
   reports.flatMap(report => ('status' in report ? [report.status] : []))
 
 /** The cluster according to the latest known configuration. */
-export interface KnownCluster {
-  /** The address of each member, by store ID. */
-  readonly addresses: Readonly<Record<string, string>>
+export interface KnownCluster extends Members {
   /** The number of members that the first placement needs. */
   readonly expect: number
   /** Undefined until the cluster has reached its expected size. */
@@ -39,7 +38,8 @@ export interface KnownCluster {
   readonly forced?: ReadonlyMap<number, { readonly epoch: number; readonly store: string }>
 }
 
-export type KnownPlacement = PlacementSlots & Pick<Placement, 'replicas' | 'partitionsOf' | 'weightOf' | 'violations'>
+export type KnownPlacement = PlacementSlots &
+  Pick<Placement, 'replicas' | 'partitionsOf' | 'weightOf' | 'zoneOf' | 'violations'>
 
 /** Each member that was queried is in exactly one of these collections. */
 export interface MemberStates {

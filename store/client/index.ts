@@ -5,7 +5,7 @@ export { Client, type ClientOptions, type ClientSublevel, type SublevelMethods }
 export type { CheckProgress, CheckReport, ClusterCheckOptions } from './scrub.ts'
 export type { WaitOptions, WaitProgress } from './wait.ts'
 export type { WaitGoal } from '../admin/wait.ts'
-export type { Finding, Health } from '../admin/cluster-health.ts'
+export type { FaultTolerance, Finding, Health } from '../admin/cluster-health.ts'
 export type { Damage } from '../protocol/scrub-messages.ts'
 export { type ClientComponents } from './components.ts'
 export { connect, type ConnectOptions } from './connect.ts'

@@ -5,6 +5,7 @@
  */
 import type { StoreId } from '../../membership/model/index.ts'
 import { type RosterEntry, strategyOf, whatIf } from '../../ring/index.ts'
+import { type FaultTolerance, toleranceAfter } from '../admin/fault-tolerance.ts'
 import { drainShortage } from '../admin/remaining-nodes.ts'
 import { heldWeightsIn } from '../admin/announcement-timer.ts'
 import type { NodeStatus } from '../admin/status.ts'
@@ -24,6 +25,8 @@ export interface Forecast {
   readonly fewestLiveReplicas: number
   /** Number of partitions that would lose quorum. */
   readonly withoutMajority: number
+  /** What could fail once the change is complete. */
+  readonly faultTolerance: FaultTolerance
   /** Estimated from the nodes' live data. Absent if no node with replicas responded. */
   readonly bytes?: number
   /** Addresses of the nodes that would run out of disk space. */
@@ -96,6 +99,7 @@ export function forecast(
     lowerBound: plan.lowerBound,
     fewestLiveReplicas,
     withoutMajority: withoutMajority.length,
+    faultTolerance: toleranceAfter({ ...view, placement }, after).faultTolerance,
     ...(bytes === undefined ? {} : { bytes }),
     withoutRoom: shortages.map(({ storeId }) => view.addresses[storeId] ?? storeId),
     ...(drainRefusal === undefined ? {} : { drainRefusal })

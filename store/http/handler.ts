@@ -25,7 +25,11 @@ import type { Clock, Log } from '../../membership/environment/index.ts'
 import { TRANSPORT_PATH } from '../../membership/transport/index.ts'
 import { HTTP_ROUTES, type HttpRoute } from '../access/authorize.ts'
 import type { ViewChange } from '../../membership/index.ts'
+import { assessHealth, type FaultTolerance } from '../admin/cluster-health.ts'
 import { plainReport } from '../admin/cluster-report.ts'
+import { membersOf } from '../admin/fault-tolerance.ts'
+import { summarizeReplicas } from '../admin/replica-summary.ts'
+import type { NodeStatus } from '../admin/status.ts'
 import { memoryLimits } from '../node/machine-memory.ts'
 import type { StoreNode } from '../node/node.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
@@ -49,7 +53,7 @@ import { QueueReporter } from './queue-report.ts'
 import { Transfer } from './transfer.ts'
 
 export interface HttpHandlerComponents {
-  readonly node: Pick<StoreNode, 'status' | 'on' | 'off' | 'followsCluster'>
+  readonly node: Pick<StoreNode, 'status' | 'on' | 'off' | 'followsCluster' | 'replicas'>
   readonly transport: Sources['transport'] & HttpGateComponents['transport']
   readonly client: OwnClient
   readonly readiness: ReadinessProbe
@@ -104,6 +108,7 @@ export class HttpHandler {
   readonly #hotKeys: () => Promise<HotKeyList>
   readonly #queues: QueueReporter
   #metrics: NodeMetrics | undefined
+  #view: ViewChange<AgreedState> | undefined
   readonly #closing = new AbortController()
 
   constructor(parts: HttpHandlerComponents, { bytesInFlightMax, answerBytesMax }: HttpLimits) {
@@ -133,6 +138,16 @@ export class HttpHandler {
 
   readonly #onViewChange = (change: ViewChange<AgreedState>): void => {
     this.#changes.add(this.#components.clock.wallNow(), change)
+    this.#view = change
+  }
+
+  /** Assumes that the other members work, because a scrape must not query the cluster. */
+  #ownFaultTolerance(status: NodeStatus): FaultTolerance | undefined {
+    if (this.#view === undefined) return undefined
+    const { configuration, state } = this.#view
+    const inventory = summarizeReplicas(this.#components.node.replicas)
+    const cluster = { ...membersOf(configuration), placement: state.placement, expect: state.expect }
+    return assessHealth([{ node: status.address, status: { ...status, inventory } }], cluster).faultTolerance
   }
 
   /** The `request` listener. Never throws. */
@@ -303,6 +318,7 @@ export class HttpHandler {
         const text = await metrics.text({
           status,
           ready,
+          faultTolerance: this.#ownFaultTolerance(status),
           transport: this.#components.transport,
           changes: this.#changes,
           queues: this.#queues.latest(status.level)

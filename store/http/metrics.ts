@@ -8,6 +8,7 @@
 import { collectDefaultMetrics, type Metric, Registry } from '#prom-client'
 import { type WebSocketTransport, formatMetrics } from '../../membership/index.ts'
 import { BUCKET_BOUNDS_MS, type DurationTotals } from '../base/histogram.ts'
+import type { FaultTolerance } from '../admin/fault-tolerance.ts'
 import { OPERATION_KINDS } from '../admin/operation-meter.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import type { QueueCounts } from '../client/queue/job-info.ts'
@@ -20,6 +21,8 @@ export interface Sources {
   readonly status: NodeStatus
   /** The result of `/readyz`. */
   readonly ready: boolean
+  /** As far as this node can tell. Undefined until the cluster has a placement. */
+  readonly faultTolerance: FaultTolerance | undefined
   readonly transport: Pick<WebSocketTransport, 'connections' | 'traffic'>
   readonly changes: Pick<ViewChangeLog, 'durations'>
   readonly queues: QueueReport | undefined
@@ -88,6 +91,22 @@ const FAMILIES: readonly Family[] = [
     type: 'gauge',
     help: 'Configured number of replicas of each partition, or 0 before the node has joined.',
     read: status => one(status.replicationFactor)
+  },
+  {
+    name: 'coterie_fault_tolerance_nodes',
+    type: 'gauge',
+    help: 'Nodes that can fail now while the voters and all partitions keep a majority, as far as this node knows. Aggregate nodes with min.',
+    read: (_status, { faultTolerance }) => ifKnown(faultTolerance?.nodes)
+  },
+  {
+    name: 'coterie_fault_tolerance_domain',
+    type: 'gauge',
+    help: '1 if any one machine or zone can fail now, otherwise 0. Absent unless the cluster spans several. Aggregate nodes with min.',
+    read: (_status, { faultTolerance }) =>
+      (['machine', 'zone'] as const).flatMap(domain => {
+        const survives = faultTolerance?.[domain]
+        return survives === undefined ? [] : [{ labels: { domain }, value: Number(survives) }]
+      })
   },
   {
     name: 'coterie_build_info',

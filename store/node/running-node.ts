@@ -24,7 +24,9 @@ import { AnnouncementTimer } from '../admin/announcement-timer.ts'
 import { CLOSE_ADVICE, type CloseCheck } from '../admin/close-check.ts'
 import { configureCluster } from '../admin/configure.ts'
 import { defaultCountAdvice } from '../admin/partition-advice.ts'
+import { membersOf } from '../admin/fault-tolerance.ts'
 import { FormationNotice } from '../admin/formation-notice.ts'
+import { LayoutNotice } from '../admin/layout-notice.ts'
 import { summarizeReplicas } from '../admin/replica-summary.ts'
 import { Drain, type DrainOptions, unlessAborted } from '../admin/drain.ts'
 import { LeaveOnStop } from '../admin/leave-on-stop.ts'
@@ -110,6 +112,7 @@ export class RunningNode {
   readonly startedAt: number
   readonly levelRecorder: LevelRecorder
   readonly #formation: FormationNotice
+  readonly #layout: LayoutNotice
   readonly #weight: OwnWeight
   /** Cluster changes take effect in the order of their calls. */
   readonly #configuring = new Semaphore(1)
@@ -222,6 +225,7 @@ export class RunningNode {
       configure: change => this.configure(change)
     })
     this.#formation = new FormationNotice(environment, () => membership.heldCount)
+    this.#layout = new LayoutNotice(environment, () => this.placement.missingStores().length > 0)
     const announceDamage = (): void => {
       MemberTags.of(membership).setLater(DAMAGED_TAG, 'files')
     }
@@ -258,6 +262,7 @@ export class RunningNode {
       this.#formation.waits(configuration, state.expect)
     } else {
       this.#formation.stop()
+      this.#layout.changeView({ ...membersOf(configuration), placement: state.placement })
       this.progress.start()
       const turn = configuration.members.findIndex(member => member.storeId === storeId)
       this.announcement.changeView(state.controls.announcement, Math.max(0, turn))
@@ -345,6 +350,7 @@ export class RunningNode {
   fail(error: Error): void {
     this.clients.fail(error)
     this.stopReporting()
+    this.#layout.stop()
     void this.scrubber.stop()
     void this.host.stop()
     void this.membership.close()
@@ -354,6 +360,7 @@ export class RunningNode {
     this.clients.stop()
     const scrubbed = this.scrubber.stop()
     await this.membership.close()
+    this.#layout.stop()
     await this.host.stop()
     await scrubbed
   }

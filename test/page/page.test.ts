@@ -84,6 +84,7 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
   test('shows that the cluster is healthy, and lists its members without scrolling', async () => {
     // Wait for the later nodes to receive their replicas.
     await shows('.health h1').toBe(`healthy, 3 of 3 nodes, ${PARTITIONS} partitions on 3 replicas`)
+    await shows('.health .tolerance').toMatch(/^Fault tolerance: any 1 node/)
     expect(await page.locator('#members tbody tr').count()).toBe(3)
     const { y, height } = (await page.locator('#members').boundingBox())!
     expect(y + height).toBeLessThan(800)

@@ -110,6 +110,7 @@ const HEALTH_CHECKS = [
   'burst',
   'cluster-health',
   'cluster-report',
+  'fault-tolerance',
   'findings',
   'member-states',
   'movement',

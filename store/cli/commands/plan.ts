@@ -9,6 +9,7 @@ import { STATUS_TIMEOUT_MS } from '../../admin/cluster-report.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { StoreError } from '../../base/errors.ts'
 import { heldWeightsIn } from '../../admin/announcement-timer.ts'
+import { toleranceAfter } from '../../admin/fault-tolerance.ts'
 import { partitionShortage } from '../../admin/partition-advice.ts'
 import { drainShortage } from '../../admin/remaining-nodes.ts'
 import { decodeAgreedState } from '../../protocol/agreed-state.ts'
@@ -130,6 +131,7 @@ export const planCommand: CliCommand = {
     const weights = heldWeightsIn(statuses, placement)
     const change = { join, remove, drain, weights, replicas }
     const { after: next, plan, load, fewestLiveReplicas, withoutMajority } = whatIf(placement, change, { strategy })
+    const { faultTolerance, warning: layoutWarning } = toleranceAfter({ ...view, placement }, next)
     const nodes = statuses.map(({ storeId, partitions, space }) => ({ storeId, replicas: partitions.seats, space }))
     const { bytes, incomingBytes, shortages } = forecastSpace(plan.moves, nodes)
     const stores = load.map(({ store, replicas: after, leaders }) => ({
@@ -160,7 +162,9 @@ export const planCommand: CliCommand = {
           bytes: bytes ?? null,
           shortages,
           stores,
-          advice
+          advice,
+          faultTolerance,
+          layoutWarning
         })
       )
       return EXIT.ok
@@ -185,6 +189,10 @@ export const planCommand: CliCommand = {
       const warning = shortageWarning(next)
       if (warning !== undefined) terminal.out(warning)
     }
+    terminal.out(`fault tolerance afterwards: ${faultTolerance.summary}`)
+    if (join.length > 0 && faultTolerance.machine === true)
+      terminal.out('this assumes that each new node is a voter, and has its own machine')
+    if (layoutWarning !== undefined) terminal.out(`warning: ${layoutWarning.message}; ${layoutWarning.next}`)
     if (weights.size > 0)
       terminal.out(`this includes ${count(weights.size, 'change')} that the announcement holds back`)
     const { announcement } = decodeAgreedState(view.state).controls

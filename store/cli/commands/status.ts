@@ -75,8 +75,10 @@ async function waitFor(goal: string, target: ClusterTarget, timeoutMs: number): 
       if (absent !== undefined && 'error' in absent && absent.error.code !== 'STORE_DEADLINE_EXCEEDED')
         throw absent.error
       if (obstacle === undefined || clock.now() < endsAt) return
-      // The partition count is never the reason for a timeout.
-      const cause = health.findings.find(({ kind, next }) => next !== undefined && kind !== 'few-partitions')
+      // The partition count and the layout are never the reason for a timeout.
+      const cause = health.findings.find(
+        ({ kind, next }) => next !== undefined && kind !== 'few-partitions' && kind !== 'failure-domain'
+      )
       const advice = cause?.next ?? 'wait longer with --deadline'
       throw withAdvice(waitTimeout(goal, timeoutMs, obstacle), advice)
     }
@@ -164,7 +166,8 @@ const LEGEND: readonly (readonly [string, string])[] = [
   ['settled', 'partitions it leads whose replicas are all complete and on their assigned nodes'],
   ['leftovers', 'old replicas waiting to be deleted'],
   ['unavailable', 'partitions that cannot be read or written, because they have lost quorum'],
-  ['in flight', 'operations that the node is processing']
+  ['in flight', 'operations that the node is processing'],
+  ['machine', 'the nodes that advertise one host. Containers have their own hosts, and so can hide a shared machine']
 ]
 
 function row(answer: NodeReport, verbose: boolean): string[] {
@@ -215,7 +218,7 @@ function transactionsLine(statuses: readonly NodeStatus[]): string | undefined {
 }
 
 function printText({ named, all, health }: Inspection, terminal: Terminal, listAll: boolean, verbose: boolean): void {
-  const { summary, findings } = health
+  const { summary, findings, faultTolerance } = health
   terminal.out(summary)
   const inSummary = (finding: Finding): boolean => summary.includes(finding.message)
   // Findings are sorted by severity, so the advice for the most severe one directly follows the summary.
@@ -226,6 +229,7 @@ function printText({ named, all, health }: Inspection, terminal: Terminal, listA
     terminal.out(`${finding.message}.`)
     if (finding.next !== undefined) terminal.out(`  next: ${finding.next}`)
   }
+  if (faultTolerance !== undefined) terminal.out(`fault tolerance: ${faultTolerance.summary}`)
   const nodes = new Set(named.map(answer => ('status' in answer ? answer.status.address : answer.node)))
   const listed =
     listAll || all.length <= LISTED_MAX ? all : all.filter(answer => nodes.has(answer.node) || !isReady(answer))

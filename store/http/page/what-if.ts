@@ -105,7 +105,7 @@ export class WhatIfPanel {
       withoutMajority === 0
         ? ''
         : `; ${count(withoutMajority, 'partition')} would be unavailable until the missing node returns`
-    }.</p>${
+    }. Fault tolerance afterwards: ${forecast.faultTolerance.summary}.</p>${
       withoutRoom.length === 0
         ? nothing
         : html`<p class="problem">Not enough disk space on ${list(withoutRoom)}: the handovers would wait.</p>`

@@ -178,6 +178,30 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/admin/cluster-health.test.ts'
   },
   {
+    name: 'health: fault tolerance ignores the voters',
+    rule: 'health',
+    file: 'store/admin/fault-tolerance.ts',
+    find: '[voters, ...partitions, ...current]',
+    replace: '[...partitions, ...current]',
+    test: 'test/unit/store/admin/fault-tolerance.test.ts'
+  },
+  {
+    name: 'health: fault tolerance ignores the groups that have not moved yet',
+    rule: 'health',
+    file: 'store/admin/fault-tolerance.ts',
+    find: '[voters, ...partitions, ...current]',
+    replace: '[voters, ...partitions]',
+    test: 'test/unit/store/admin/cluster-health.test.ts'
+  },
+  {
+    name: 'health: a node warns about the layout while a machine restarts',
+    rule: 'health',
+    file: 'store/admin/layout-notice.ts',
+    find: 'if (this.#hasMissing()) {',
+    replace: 'if (false) {',
+    test: 'test/sim/store/fault-tolerance.test.ts'
+  },
+  {
     name: 'health: a replacement node is ready while partitions still lack replicas',
     rule: 'health',
     file: 'store/http/health.ts',

@@ -7,6 +7,7 @@ import { majorityOf } from '../../../membership/model/voters.ts'
 import { readiness } from '../../../store/http/health.ts'
 import type { PartitionState } from '../../../store/admin/partition-states.ts'
 import { partitionStatesOf, type Health, assessHealth, type NodeReport } from '../../../store/admin/cluster-health.ts'
+import { membersOf } from '../../../store/admin/fault-tolerance.ts'
 import { summarizeReplicas } from '../../../store/admin/replica-summary.ts'
 import type { StoreNode } from '../../../store/node/node.ts'
 import type { StoreCluster } from './cluster.ts'
@@ -45,7 +46,7 @@ export function reportedHealth(cluster: StoreCluster): Reported | undefined {
       : { node: address, status }
   })
   const known = {
-    addresses: Object.fromEntries(members.map(({ storeId, address }) => [storeId, address])),
+    ...membersOf(newest.node.membership.configuration),
     placement,
     expect,
     abandoned

@@ -165,6 +165,35 @@ test('assumes that nodes which were not queried are running', () => {
   )
 })
 
+describe('fault tolerance', () => {
+  const tolerated = (reports: NodeReport[], known: KnownCluster): number | undefined =>
+    assessHealth(reports, known).faultTolerance?.nodes
+  // The fourth member holds no data, so only its vote matters.
+  const withVoter = cluster(placed(3, 'abc'), 'abcd')
+  const holders = all('abc')
+  const voter = (change: Change = {}): NodeReport => up('d', 'abcd', { groups: 'abc', ...change })
+
+  test('counts a voter only if it responds and can write its vote', () => {
+    expect(tolerated([...holders, voter()], withVoter)).toBe(1)
+    expect(tolerated([...holders, down('d')], withVoter)).toBe(0)
+    expect(tolerated([...holders, voter({ hungDisk: { operation: 'write', forMs: 6000 } })], withVoter)).toBe(0)
+    expect(tolerated([...holders, down('d')], { ...withVoter, agents: ['d' as StoreId] })).toBe(1)
+  })
+
+  test('counts the old group of a partition that has not moved yet', () => {
+    const known = cluster(placed(3, 'abcde', 'abcd'), 'abcd')
+    expect(tolerated(all('abcd', { groups: 'abcde' }), known)).toBe(0)
+    expect(tolerated(all('abcd'), known)).toBe(1)
+  })
+
+  test('is 0 by the report of an isolated node alone, and unknown before the first placement', () => {
+    expect(tolerated([up('a', 'abc')], cluster(placed(3, 'abc'), 'abc'))).toBe(1)
+    expect(tolerated([up('a', 'abc', { membership: 'isolated' })], cluster(placed(3, 'abcde'), 'abcde'))).toBe(0)
+    expect(tolerated([voter({ membership: 'isolated' })], cluster(placed(3, 'abc'), 'abcde'))).toBe(0)
+    expect(tolerated(all('a'), cluster(undefined, 'a'))).toBeUndefined()
+  })
+})
+
 test('a draining node keeps its replicas while no other node can take them', () => {
   const options = { partitions: PARTITIONS, replicas: 3 }
   const placement = foldPlacement.next(foldPlacement.first(roster(1, 'abc'), options), roster(2, 'abc', 'c'))
