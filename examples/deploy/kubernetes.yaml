@@ -61,10 +61,12 @@ spec:
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
+      # Two pods share a machine only if every machine has one. To survive the loss of a machine, you need at least three.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels: { app: coterie }
       containers:
@@ -73,6 +75,11 @@ spec:
           imagePullPolicy: IfNotPresent
           # An existing cluster must keep its partition count, which is 1024 if it was created without --partitions.
           args: ["start", "--expect", "3", "--partitions", "256", "--seed", "dns:coterie:7000"]
+          env:
+            # Each pod has its own address, so only the zone tells Coterie which pods share a machine. It then keeps the
+            # replicas of a partition on different machines, and coterie status warns if it cannot.
+            - name: COTERIE_ZONE
+              valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
           ports:
             - { name: coterie, containerPort: 7000 }
           # A node opens its data directory before it listens. Allow up to ten minutes for that.

@@ -75,6 +75,13 @@ test('all files start nodes with the same command, and define the DNS name that 
   expect(dockerfile).toContain('COTERIE_LISTEN=0.0.0.0:7000')
 })
 
+test('Kubernetes spreads the pods over the machines, and makes each machine a zone', () => {
+  expect(pod.topologySpreadConstraints).toMatchObject([
+    { topologyKey: 'kubernetes.io/hostname', whenUnsatisfiable: 'DoNotSchedule', labelSelector: nodes.spec!.selector }
+  ])
+  expect(container.env).toEqual([{ name: 'COTERIE_ZONE', valueFrom: { fieldRef: { fieldPath: 'spec.nodeName' } } }])
+})
+
 test('compose builds the image once, and never pulls it', () => {
   expect(
     Object.values(compose.services).map(({ image, build, pull_policy: policy }) => [image, build !== undefined, policy])
