@@ -112,6 +112,25 @@ export function assessHealth(
   cluster: KnownCluster | undefined,
   partitions: readonly PartitionState[] = cluster === undefined ? [] : partitionStatesOf(reports, cluster)
 ): Health {
+  const health = assessState(reports, cluster, partitions)
+  if (cluster?.placement === undefined || health.state === 'unknown') return health
+  const layout = { ...cluster, placement: cluster.placement }
+  const states = classifyMembers(reports, cluster)
+  // While a node is missing, the layout is temporary, and the advice is to bring that node back.
+  const notes = health.findings.some(({ kind }) => kind === 'missing') ? [] : failureDomains(layout)
+  return {
+    ...health,
+    findings: [...health.findings, ...notes],
+    faultTolerance: faultTolerance(layout, partitions, store => counts(store, states))
+  }
+}
+
+/** Like `assessHealth`, but without the fault tolerance, which a node that polls its own state does not need. */
+export function assessState(
+  reports: readonly NodeReport[],
+  cluster: KnownCluster | undefined,
+  partitions: readonly PartitionState[] = cluster === undefined ? [] : partitionStatesOf(reports, cluster)
+): Health {
   const health = assessFindings(reports, cluster, partitions)
   const loss = findQuorumLoss(reports)
   if (loss === undefined) return health
@@ -153,11 +172,8 @@ function assessFindings(
   const working = statuses.filter(({ status }) => states.working.get(status.storeId as StoreId) === status)
   const isDevNode = members + missing.length === 1 && working[0]?.status.dev === true
   const replicas = isDevNode ? 1 : placement.replicas
-  const layout = { ...cluster, placement }
-  const health = summarize({ cluster, placement, partitions, statuses, members, replicas, missing, down, seed }, [
+  return summarize({ cluster, placement, partitions, statuses, members, replicas, missing, down, seed }, [
     ...conflicts,
-    // While a node is missing, the layout is temporary, and the advice is to bring that node back.
-    ...(missing.length === 0 ? failureDomains(layout) : []),
     ...memberFindings,
     ...goneNodes(missing, statuses, members, placement),
     ...scrubFindings(statuses),
@@ -175,7 +191,6 @@ function assessFindings(
     ...unfinishedUpgrade(working, working.length === members + missing.length),
     ...fewPartitions(placement)
   ])
-  return { ...health, faultTolerance: faultTolerance(layout, partitions, store => counts(store, states)) }
 }
 
 /** Whether a member counts toward a majority. One that was not queried does, unless no queried member works. */

@@ -104,11 +104,11 @@ export function faultTolerance(
 
 /**
  * Explains why a cluster on several machines or zones cannot survive the loss of one even when all its members work.
- * Undefined if it can, or if the placement still depends on a store that has left.
+ * Undefined if it can, or if it has too few members for its replicas, which is a problem of its own.
  */
 export function layoutWarning(layout: Layout): LayoutWarning | undefined {
   const { voters, partitions } = groupsOf(layout, () => true)
-  if (partitions.some(({ members, complete }) => complete.length < members.length)) return undefined
+  if (partitions.some(({ complete }) => complete.length < layout.placement.replicas)) return undefined
   // A zone usually contains whole machines, so its remedy is also theirs.
   for (const kind of ['zone', 'machine'] as const) {
     const domains = domainsOf(layout, kind)

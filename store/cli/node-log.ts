@@ -10,7 +10,7 @@ import type { Member, ViewChange } from '../../membership/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex, Placement } from '../../ring/index.ts'
 import { describeProposal } from '../admin/admin-log.ts'
-import { type Finding, assessHealth } from '../admin/cluster-health.ts'
+import { type Finding, assessState } from '../admin/cluster-health.ts'
 import { summarizeReplicas } from '../admin/replica-summary.ts'
 import type { StoreNode } from '../node/node.ts'
 import type { Rebalance } from '../node/events.ts'
@@ -256,7 +256,7 @@ export class NodeLog {
     this.#isolated = isolated
     const addresses = Object.fromEntries(members.map(({ storeId, address }) => [storeId, address]))
     const report = { node: status.address, status: { ...status, inventory: summarizeReplicas(this.#node.replicas) } }
-    const { findings } = assessHealth([report], { addresses, expect, placement, abandoned })
+    const { findings } = assessState([report], { addresses, expect, placement, abandoned })
     const isStuck = this.#isCatchUpStuck(status.partitions.incomplete)
     // Remote followers lag briefly after every handover. If the lag persists, they log it themselves.
     const isOwn = ({ kind }: Finding): boolean => PROBLEM_KINDS.has(kind) && (kind !== 'incomplete' || isStuck)

@@ -193,7 +193,9 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
 
   test('previews what a change would move, and drops the preview when the form is edited', async () => {
     await page.click('#what-if button')
-    await shows('#what-if form + div').toMatch(/^From epoch \d+, \d+ replicas would move.* at least 3 live replicas\.$/)
+    await shows('#what-if form + div').toMatch(
+      /^From epoch \d+, \d+ replicas would move.* at least 3 live replicas\. Fault tolerance afterwards: any 1 node, or any one zone, can fail; all nodes share one machine\.$/
+    )
     await page.fill('#what-if input', '1')
     expect(await text('#what-if form + div')).toBe('')
     await page.click('#what-if button')

@@ -189,10 +189,6 @@ export const planCommand: CliCommand = {
       const warning = shortageWarning(next)
       if (warning !== undefined) terminal.out(warning)
     }
-    terminal.out(`fault tolerance afterwards: ${faultTolerance.summary}`)
-    if (join.length > 0 && faultTolerance.machine === true)
-      terminal.out('this assumes that each new node is a voter, and has its own machine')
-    if (layoutWarning !== undefined) terminal.out(`warning: ${layoutWarning.message}; ${layoutWarning.next}`)
     if (weights.size > 0)
       terminal.out(`this includes ${count(weights.size, 'change')} that the announcement holds back`)
     const { announcement } = decodeAgreedState(view.state).controls
@@ -204,6 +200,10 @@ export const planCommand: CliCommand = {
         `warning: ${view.addresses[storeId]!} would receive about ${binarySize(neededBytes)} but only has room for ${binarySize(roomBytes)}: its handovers would wait for disk space`
       )
     }
+    terminal.out(`fault tolerance afterwards: ${faultTolerance.summary}`)
+    if (join.length > 0 && faultTolerance.machine === true)
+      terminal.out('this assumes that each new node is a voter, and has its own machine')
+    if (layoutWarning !== undefined) terminal.out(`warning: ${layoutWarning.message}; ${layoutWarning.next}`)
     if (advice !== undefined) terminal.out(`note: ${advice}`)
     const rows = stores.map(({ storeId, address, before, after, leaders, space, incomingBytes }) => [
       storeId,

@@ -191,6 +191,7 @@ describe('fault tolerance', () => {
     expect(tolerated([up('a', 'abc', { membership: 'isolated' })], cluster(placed(3, 'abcde'), 'abcde'))).toBe(0)
     expect(tolerated([voter({ membership: 'isolated' })], cluster(placed(3, 'abc'), 'abcde'))).toBe(0)
     expect(tolerated(all('a'), cluster(undefined, 'a'))).toBeUndefined()
+    expect(tolerated([down('a')], cluster(placed(3, 'abc'), 'abc'))).toBeUndefined()
   })
 })
 

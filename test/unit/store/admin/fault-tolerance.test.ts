@@ -107,7 +107,7 @@ test.each(seedsToRun(3))('agrees with the model in random clusters, and warns ex
     outcomes.add(summary)
 
     const { machine, zone } = model(nodes, needed.map(among(nodes)))
-    const isComplete = needed.flat().every(store => Object.hasOwn(layout.addresses, store))
+    const isComplete = seatsOf(layout.placement).every(seats => among(nodes)(seats).complete.length === replicas)
     const fatal = zone === false ? 'zone' : machine === false ? 'machine' : undefined
     const warning = layoutWarning(layout)
     expect(warning && /loss of one (\w+):/.exec(warning.message)![1], `round ${round}`).toBe(

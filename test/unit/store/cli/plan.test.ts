@@ -91,7 +91,8 @@ test('plan prints a readable summary', async () => {
     /^from epoch \d+: 38 replicas would move \(minimum 38\); \d+ partitions would get a new preferred leader$/
   )
   expect(out[2]).toBe('about 0 B of live data would move')
-  expect(out).toHaveLength(4 + 5)
+  expect(out[3]).toBe('fault tolerance afterwards: any 1 node can fail; all nodes share one machine')
+  expect(out).toHaveLength(5 + 5)
 })
 
 test('plan previews another number of replicas, and replicas prints the current number', async () => {

@@ -59,11 +59,12 @@ test('fewer than two partitions per node is a note in a healthy cluster, until a
     const options = { partitions: 4, replicas: 1 }
     const first = await world.startNode('a', options)
     await world.startNode('b', options)
-    expect((await first.waitFor('balanced')).findings).toEqual([])
+    // One replica cannot survive the loss of a machine.
+    expect((await first.waitFor('balanced')).findings).toMatchObject([{ kind: 'failure-domain' }])
     const third = await world.startNode('c', options)
     expect(await third.waitFor('balanced')).toMatchObject({
       summary: 'healthy, 3 of 3 nodes, 4 partitions on 1 replica',
-      findings: [{ kind: 'few-partitions', severity: 'note' }]
+      findings: [{ kind: 'few-partitions', severity: 'note' }, { kind: 'failure-domain' }]
     })
     await third.drain()
     expect((await first.waitFor('healthy')).findings.map(({ kind }) => kind)).not.toContain('few-partitions')
