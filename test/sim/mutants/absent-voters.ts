@@ -12,7 +12,7 @@ export const ABSENT_VOTER_MUTANTS: readonly Mutant[] = [
     file: 'membership/model/absent-voters.ts',
     find: 'if (count === 0 || absent.length < count) return cut',
     replace: 'if (count === 0 || absent.length <= count) return cut',
-    test: MODEL
+    test: MEMBERSHIP
   },
   {
     name: 'a sole voter depends on two absent voters that may both be dead',

@@ -12,10 +12,11 @@ export class StoreFaults {
   readonly #joinersMax: number
   readonly victims: Victims
 
-  constructor(cluster: StoreCluster) {
+  /** @param mayGrow false if no node joins */
+  constructor(cluster: StoreCluster, mayGrow = true) {
     const { size } = cluster.options
     this.#cluster = cluster
-    this.#sizeMax = Math.max(9, size + 5)
+    this.#sizeMax = mayGrow ? Math.max(9, size + 5) : 0
     this.#joinersMax = size < 10 ? 2 : 5
     this.victims = new Victims(cluster)
     this.#hunt = new LeaderHunt(cluster, this.victims)

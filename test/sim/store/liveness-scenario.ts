@@ -43,8 +43,10 @@ export interface LivenessResult {
   readonly slow: number
 }
 
+/** Three nodes that no other node joins during the random faults, so that any two of them may become the core. */
+const TRIO = { size: 3 }
 /** The clusters of random runs. Shared zones and five replicas allow several sick nodes. */
-const SHAPES = [{ size: 3 }, { size: 5, zones: 4 }, { size: 12, zones: 4 }, { size: 3 }, { size: 5, replicas: 5 }]
+const SHAPES = [{ size: 3 }, { size: 5, zones: 4 }, { size: 12, zones: 4 }, TRIO, { size: 5, replicas: 5 }]
 
 const SETTLE_MS = 45_000
 /**
@@ -92,6 +94,7 @@ class LivenessScenario {
   readonly #faults: StoreFaults
   readonly #core: Core
   readonly #pace: typeof FULL
+  readonly #isTrio: boolean
   #sickness: readonly string[] = []
   /** When the sick nodes that were down have first joined, and when sick disks without a replica have got one. */
   readonly #lateJoinsMs: number[] = []
@@ -116,7 +119,8 @@ class LivenessScenario {
       segmentFiles: seed % 7 < 5,
       replay: replayCommand(seed, options)
     })
-    this.#faults = new StoreFaults(this.#cluster)
+    this.#isTrio = shape === TRIO && size === TRIO.size
+    this.#faults = new StoreFaults(this.#cluster, !this.#isTrio)
     this.#core = new Core(this.#cluster, this.#faults.victims)
   }
 
@@ -188,6 +192,11 @@ class LivenessScenario {
       this.#faults.disturb()
       await simulation.runFor(simulation.random.between(200, 2000))
     }
+    const { victims } = this.#faults
+    if (!this.#isTrio || victims.up.length < TRIO.size) return
+    // The core may then depend on a node that has been removed.
+    victims.crash(simulation.random.pick(victims.up))
+    await simulation.runFor(simulation.random.between(0, 3000))
   }
 
   /** Returns as soon as the core can do without the sick nodes, which may be long before the cluster is at rest. */

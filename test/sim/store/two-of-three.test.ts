@@ -124,17 +124,18 @@ test('a node still has its vote long after the grace period', async () => {
 test('a node that was removed often votes without waiting out its backoff', async () => {
   const trio = await Trio.form(1)
   const { cluster } = trio
+  const pauseUntilRemoved = async (): Promise<void> => {
+    await trio.run([{ node: 0, action: 'pause' }], () => 0)
+    const until = (): boolean => cluster.nodes.get(1)!.status().members === 2
+    await cluster.simulation.run({ untilMs: cluster.simulation.nowMs + 60_000, until, everyMs: 100 })
+  }
   for (let removals = 0; removals < 7; removals++) {
-    await trio.run(
-      [
-        { node: 0, action: 'pause' },
-        { node: 0, action: 'return' }
-      ],
-      () => SETTLED_MS
-    )
+    await pauseUntilRemoved()
+    await trio.run([{ node: 0, action: 'return' }], () => 0)
     await cluster.rest()
   }
-  await trio.run([{ node: 0, action: 'pause' }, ...REBOOT_AND_DEATH.slice(1)], () => SETTLED_MS)
+  await pauseUntilRemoved()
+  await trio.run(REBOOT_AND_DEATH.slice(1), () => SETTLED_MS)
   const startMs = cluster.simulation.nowMs
   await trio.expectToServe()
   expect(cluster.simulation.nowMs - startMs).toBeLessThan(SERVED_WITHIN_MS / 2)
@@ -223,7 +224,9 @@ describe('a forced recovery of the last node', () => {
     expect(plan).not.toHaveProperty('silentVoters')
     await simulation.settle(disaster.apply(plan))
     await disaster.writeAll()
-    expect(disaster.nodes.get(0)!.membership.configuration).not.toHaveProperty('absent')
+    const { absent, recovery } = disaster.nodes.get(0)!.membership.configuration
+    expect(absent).toBeUndefined()
+    expect(recovery!.fenced.map(({ storeId }) => storeId).sort()).toEqual(plan.order.abandoned)
 
     await startRivals(disaster, [1, 2])
     simulation.network.faults.heal()
