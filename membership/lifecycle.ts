@@ -31,6 +31,7 @@ import { clusterToJoin } from './protocol/messages.ts'
 import type { ViewChange } from './protocol/view-change.ts'
 import type { MemberStorage } from './view-change/storage.ts'
 import { RejoinBackoff } from './rejoin-backoff.ts'
+import { addressTakenError } from './restart/copy-guard.ts'
 
 /** The initial and maximum delay between seed lookups while joining. */
 const SEEDS_REFRESH_MS = 250
@@ -113,6 +114,11 @@ export class Lifecycle<State> {
     if (stored !== undefined && stored.configuration.clusterName !== clusterName) {
       const text = `This directory belongs to cluster ${describeCluster(stored.configuration)}, not to ${describeCluster(wanted)}.`
       throw new MembershipError('MEMBERSHIP_ALREADY_FOUNDED', text)
+    }
+    const { transport } = this.#components.environment
+    if (stored !== undefined && transport.isAddressTaken !== undefined) {
+      // Rule M20. Any connection from this process would replace the peer's connection to the original.
+      if (await transport.isAddressTaken(this.#options.probeTimeoutMs)) throw addressTakenError(transport.address!)
     }
     if (isHeld) return this.#hold(stored)
     const votes = !found && stored === undefined && clusterId === undefined && expect !== undefined

@@ -10,6 +10,7 @@
 import { ADVICE } from './base/advice.ts'
 import type { MemberStorage } from './view-change/storage.ts'
 import { type MachineInput, type MachineComponents, MembershipMachine } from './member/machine.ts'
+import type { StartMarks } from './model/start-marks.ts'
 import { Counters } from './protocol/counters.ts'
 import type { DurableRecord, MembershipEffect } from './protocol/effects.ts'
 import type { DecodedConfigurationSnapshot } from './protocol/snapshot.ts'
@@ -38,6 +39,8 @@ export class MachineRunner<State> {
   readonly counters = new Counters()
   /** The latest configuration that was read from storage or is being written to it. */
   stored: DecodedConfigurationSnapshot<State> | undefined
+  /** Passed to each machine. */
+  marks: StartMarks | undefined
   readonly #storage: MemberStorage<State> | undefined
   readonly #host: MachineRunnerHost<State>
   readonly #lines: LogThrottle
@@ -96,7 +99,12 @@ export class MachineRunner<State> {
   run(components: MachineComponents<State>): void {
     const { transport } = this.#environment
     const sinceProgressMs = transport.sinceProgressMs?.bind(transport)
-    this.#machine = new MembershipMachine({ ...components, counters: this.counters, sinceProgressMs })
+    this.#machine = new MembershipMachine({
+      ...components,
+      counters: this.counters,
+      marks: this.marks,
+      sinceProgressMs
+    })
     for (const address of this.#links) this.apply({ kind: 'link', event: { kind: 'opened', address } })
   }
 

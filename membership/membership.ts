@@ -30,6 +30,7 @@ import {
 } from './model/configuration.ts'
 import { checkMetadata, type MembershipOptions, type ResolvedOptions, resolveOptions } from './model/options.ts'
 import { recoveredConfiguration, type RecoveryOrder } from './model/recovery.ts'
+import type { StartMarks } from './model/start-marks.ts'
 import type { MembershipStatus } from './protocol/effects.ts'
 import { validateConfiguration } from './protocol/fields.ts'
 import type { DecodedConfigurationSnapshot } from './protocol/snapshot.ts'
@@ -362,6 +363,14 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
    */
   hold(): void {
     this.#isHeld = true
+  }
+
+  /**
+   * Makes the members refuse a process whose disk was rolled back (rule M20). Call it before `start`.
+   * @internal
+   */
+  useMarks(marks: StartMarks): void {
+    this.#runner.marks = marks
   }
 
   /**

@@ -32,8 +32,8 @@ export interface Detector {
    */
   probeNow?(now: number): void
   /**
-   * Called when a later process of the subject's store responds at its address, which proves that the subject has
-   * exited.
+   * Called when a later process of the subject's store responds at its address or is accepted as its successor, which
+   * proves that the subject has exited.
    */
   succeeded(now: number): void
   /** True while the most recent probes or connection attempts have failed. An early warning, well before `faulty`. */

@@ -20,6 +20,7 @@ import { Reachability } from './reachability.ts'
 import type { ProbeReply } from '../protocol/messages.ts'
 import type { ReportableFaults } from '../protocol/alerts.ts'
 import type { MembershipTuning } from '../model/options.ts'
+import { STAND_IN_TAG, type Standing } from '../model/standing.ts'
 import type { View } from '../model/view.ts'
 
 /** The sequence number of probes that no failure detector requested. */
@@ -340,6 +341,15 @@ export class Monitor {
     edge.heldUntilMs = -Infinity
     if (event.kind === 'opened') edge.wasOpen = true
     edge.detector.link(now, event.kind)
+  }
+
+  /** What this member knows about a member whose store has announced a successor (rule M20). */
+  standingOf(id: MemberId): Standing {
+    const edge = this.#edges.get(id)
+    if (edge === undefined) return 'unknown'
+    const hasClosed = edge.wasOpen && !this.#open.has(edge.subject.address)
+    if (hasClosed || edge.detector.failing || edge.detector.faulty) return 'lost'
+    return STAND_IN_TAG in edge.subject.metadata.tags ? 'shielded' : 'observed'
   }
 
   /** The subjects that respond but stay in an earlier configuration, usually because their disks hang (rule M6). */

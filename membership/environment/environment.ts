@@ -188,6 +188,11 @@ export interface Transport {
   connect(to: Address): void
   /** @internal Says that these peers are about to connect, so messages between stores may briefly wait for that. */
   expect?(from: readonly Address[]): void
+  /**
+   * @internal Resolves to true if this transport's address leads to another process that advertises it too, and to
+   * false if it does not, or if nothing responds in time. It disturbs no connection of that process.
+   */
+  isAddressTaken?(timeoutMs: number): Promise<boolean>
   /** @internal Writes the queued messages without waiting for the end of the turn. */
   flushNow?(): void
   /**

@@ -29,6 +29,7 @@ import { ProbeRound } from '../protocol/probe-round.ts'
 import type { Position } from '../model/position.ts'
 import type { MembershipTuning } from '../model/options.ts'
 import type { View } from '../model/view.ts'
+import { REFUSAL_PHRASES } from '../base/refusal-phrases.ts'
 import { WIRE_VERSIONS } from '../base/versions.ts'
 
 /** Maximum number of joiners that one member tracks at a time. Additional joiners are asked to retry. */
@@ -176,7 +177,10 @@ export class Admission {
     const holder = this.#view.holderOf(ask.member.storeId)
     if (holder !== undefined && holder.id !== ask.member.id && ask.member.incarnation <= holder.incarnation) {
       const both = `incarnation ${holder.incarnation}; the joiner has ${ask.member.incarnation}`
-      return ['incarnation', `store ${holder.storeId} is already a member, with ${both}`]
+      return [
+        'incarnation',
+        `store ${holder.storeId} is already a member, with ${both}, so its directory ${REFUSAL_PHRASES.copiedDirectory}`
+      ]
     }
     // An existing member may retry because the response was lost. The fold's objections apply only to new members.
     if (ask.founding || this.#view.member(ask.member.id) !== undefined) return undefined

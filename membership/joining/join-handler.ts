@@ -7,8 +7,9 @@
  *
  * Pure: time is an argument.
  */
+import { REFUSAL_PHRASES } from '../base/refusal-phrases.ts'
 import { Admission } from './admission.ts'
-import { isAbsentVoter, isVoter, type Cut, type Member } from '../model/configuration.ts'
+import { isAbsentVoter, isVoter, type Cut, type Member, type MemberId } from '../model/configuration.ts'
 import type { Mailbox, Peer } from '../protocol/effects.ts'
 import { FormationGate } from './formation-gate.ts'
 import {
@@ -20,9 +21,14 @@ import {
 } from '../protocol/messages.ts'
 import { NOWHERE, type Position } from '../model/position.ts'
 import type { ResolvedOptions } from '../model/options.ts'
+import type { Standing } from '../model/standing.ts'
+import { SuccessorGuard, type SuccessorGuardComponents } from '../restart/successor-guard.ts'
 import { Successors } from '../restart/successors.ts'
 import type { View } from '../model/view.ts'
 import { RETURNED_MAX } from '../protocol/fields.ts'
+
+/** How many probe timeouts a predecessor may stay silent before its successor is accepted (rule M20). */
+const SILENT_TIMEOUTS = 2
 
 export interface JoinHandlerHost {
   /** Reports a joiner that has responded at its advertised address. */
@@ -37,10 +43,12 @@ export interface JoinHandlerHost {
   heard(reply: ProbeReply): void
   /** Sets the fallback cut for a recovery that finds no votes. */
   offer(cut: Cut): void
+  standingOf(id: MemberId): Standing
 }
 
 export class JoinHandler {
   readonly admission: Admission
+  readonly guard: SuccessorGuard
   readonly #options: ResolvedOptions
   readonly #out: Mailbox
   readonly #host: JoinHandlerHost
@@ -51,7 +59,12 @@ export class JoinHandler {
   #successors!: Successors
   #now = 0
 
-  constructor(options: ResolvedOptions, out: Mailbox, host: JoinHandlerHost) {
+  constructor(components: SuccessorGuardComponents, host: JoinHandlerHost) {
+    const { options, out } = components
+    this.guard = new SuccessorGuard(components, {
+      silenceMs: SILENT_TIMEOUTS * options.probeTimeoutMs,
+      standingOf: id => host.standingOf(id)
+    })
     this.#options = options
     this.#out = out
     this.#host = host
@@ -75,6 +88,7 @@ export class JoinHandler {
     this.#now = now
     this.#view = view
     this.#successors = new Successors(view.configuration)
+    this.guard.enter(view.configuration, this.#successors)
     this.#gate = view.size === 1 ? (this.#gate ?? this.#openGate(first)) : undefined
     this.#gate?.stay()
     this.admission.enter(now, view)
@@ -92,7 +106,7 @@ export class JoinHandler {
   }
 
   get nextAtMs(): number {
-    return Math.min(this.admission.nextAtMs, this.#gate?.nextAtMs ?? Infinity)
+    return Math.min(this.guard.nextAtMs, this.admission.nextAtMs, this.#gate?.nextAtMs ?? Infinity)
   }
 
   /**
@@ -101,12 +115,17 @@ export class JoinHandler {
    */
   asked(now: number, peer: Peer, ask: JoinAsk, believed: Position | undefined, isolated: boolean): void {
     this.#now = now
-    const { counters } = this.#out
-    counters.joinRequests++
+    this.#out.counters.joinRequests++
     // The joiner was admitted and removed without noticing. The configuration shows that it must vote under a new ID.
     if (isAbsentVoter(this.#view.configuration, ask.member.id)) return this.#out.reply(peer, this.#host.snapshot())
     const refusal = this.admission.refusal(ask, believed)
     if (refusal !== undefined) return this.#out.reply(peer, refusal)
+    if (ask.founding) return this.#answer(now, peer, ask, believed, isolated)
+    this.guard.screen(now, peer, ask, atMs => this.#answer(atMs, peer, ask, believed, isolated))
+  }
+
+  #answer(now: number, peer: Peer, ask: JoinAsk, believed: Position | undefined, isolated: boolean): void {
+    const { counters } = this.#out
     if (this.#gate === undefined) {
       this.admission.answer(now, peer, ask, believed)
     } else {
@@ -142,18 +161,23 @@ export class JoinHandler {
     }
   }
 
+  /** Handles the announcement of a restarted member. */
+  returned(now: number, peer: Peer, message: Returned): void {
+    const ahead = message.position.epoch - this.#view.epoch
+    if (ahead < 0) this.#out.reply(peer, this.#host.snapshot())
+    else if (ahead === 0) this.guard.screen(now, peer, message, () => this.#succeed(peer, message))
+  }
+
   /**
-   * Handles the announcement of a restarted member. The new process votes for its former member from now on. If a
-   * recovery finds no votes, it decides the cut that replaces the former member.
+   * Lets a restarted process vote for its former member from now on. If a recovery finds no votes, it decides the cut
+   * that replaces the former member.
    */
-  returned(peer: Peer, { sender, member, position }: Returned): void {
+  #succeed(peer: Peer, { sender, member }: Returned): void {
     const view = this.#view
-    if (position.epoch > view.epoch) return
-    if (position.epoch < view.epoch) return this.#out.reply(peer, this.#host.snapshot())
     const added = this.#successors.add(member)
     if (added === 'refused') {
       this.#out.counters.joinsRefused.incarnation++
-      const reason = `store ${member.storeId} is not a member of epoch ${view.epoch}, or has already been started with incarnation ${member.incarnation} or higher`
+      const reason = `store ${member.storeId} is not a member of epoch ${view.epoch}, or has already been started with incarnation ${member.incarnation} or higher: its directory ${REFUSAL_PHRASES.copiedDirectory}`
       return this.#out.reply(peer, {
         kind: 'join-refused',
         cluster: clusterOf(view.configuration),

@@ -29,6 +29,7 @@ import {
 } from '../protocol/messages.ts'
 import { NOWHERE, type Position } from '../model/position.ts'
 import type { ResolvedOptions } from '../model/options.ts'
+import type { StartMark } from '../model/start-marks.ts'
 import { WIRE_VERSIONS } from '../base/versions.ts'
 
 /** Maximum number of learned addresses, and of remembered offers. */
@@ -114,7 +115,8 @@ export class JoinProtocol {
     out: Mailbox,
     startedMs: number,
     timeoutMs: number,
-    sinceProgressMs?: SinceProgressMs
+    sinceProgressMs?: SinceProgressMs,
+    mark?: StartMark
   ) {
     this.#self = self
     this.#options = options
@@ -129,7 +131,8 @@ export class JoinProtocol {
       clusterId: clusterId ?? ('' as ClusterId),
       settings: options.settings,
       member: self,
-      founding: false
+      founding: false,
+      ...(mark && { mark })
     }
     this.requests = new JoinRequests(this.#ask, out, options.quietTimeoutMs, sinceProgressMs)
   }

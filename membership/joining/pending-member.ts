@@ -43,7 +43,9 @@ import type { SinceProgressMs } from './join-requests.ts'
 import { fencedError, isFenced } from '../model/recovery.ts'
 import { NOWHERE } from '../model/position.ts'
 import { RemovalNotice } from './removal-notice.ts'
+import { CopyGuard } from '../restart/copy-guard.ts'
 import { Restart } from '../restart/restart.ts'
+import { COPY_GUARD_SEQUENCE } from '../restart/store-probe.ts'
 import { SeedGuard } from './seed-guard.ts'
 import { decodeConfigurationSnapshot } from '../protocol/snapshot.ts'
 import { WaitingNotice } from './waiting-notice.ts'
@@ -78,6 +80,7 @@ export class PendingMember<State> {
   readonly #out: MembershipEffectQueue<State>
   /** Called once, when this process has become a member. */
   readonly #onAdmitted: (now: number, first: FirstConfiguration<State>) => void
+  readonly #copyGuard: CopyGuard
   /** Set while the seeds are being checked. Afterwards the process joins with `input`. */
   #seedGuard: { readonly seeds: SeedGuard; readonly input: Omit<JoinInput, 'kind'> } | undefined
   /** The cluster that this process belongs to or wants to join. */
@@ -114,6 +117,7 @@ export class PendingMember<State> {
     this.#components = components
     this.#out = components.out
     this.#onAdmitted = entered
+    this.#copyGuard = new CopyGuard(components.self, components.options, components.out)
     this.#knownEpoch = components.storedEpoch
     this.#cluster = clusterToJoin(components.options.clusterName, undefined)
   }
@@ -134,6 +138,7 @@ export class PendingMember<State> {
     const { clusterId, given = [] } = input
     this.#cluster = clusterToJoin(options.clusterName, clusterId)
     this.#abstains = clusterId === undefined
+    if (input.kept !== undefined) this.#copyGuard.enter(now, input.kept.configuration)
     const seeds = given.map(group => group.filter(seed => seed !== self.address)).filter(group => group.length > 0)
     if (clusterId === undefined || seeds.length === 0) {
       this.#startJoin(now, input)
@@ -181,7 +186,10 @@ export class PendingMember<State> {
     this.#restart?.seeds(seeds)
   }
 
-  link(now: number, { kind, address, reason, otherVersion, isDenied = false, isSelf = false }: LinkEvent): void {
+  link(now: number, event: LinkEvent): void {
+    const { kind, address, reason, otherVersion, isDenied = false, isSelf = false } = event
+    this.#restart?.guard.link(now, event)
+    if (kind === 'refused' || isDenied || isSelf) this.#copyGuard.refused(address)
     if (kind === 'opened') this.#joining?.reached(address)
     if (kind !== 'refused' && kind !== 'unreachable') return
     this.#seedGuard?.seeds.refused(address)
@@ -212,6 +220,8 @@ export class PendingMember<State> {
   advance(now: number): void {
     this.#advanceSeedCheck(now)
     if (this.#bootstrapGuard !== undefined) this.#onBootstrapVerdict(now, this.#bootstrapGuard.advance(now), [])
+    this.#copyGuard.advance(now)
+    if (this.#copyGuard.isHolding) return
     this.#vote?.advance(now)
     this.#restart?.advance(now, this.#joining?.hasAsked)
     if (this.#joining === undefined) return
@@ -235,10 +245,9 @@ export class PendingMember<State> {
   }
 
   get nextAtMs(): number {
+    const active = this.#copyGuard.isHolding ? [this.#copyGuard] : [this.#joining, this.#vote, this.#restart]
     return Math.min(
-      ...[this.#seedGuard?.seeds, this.#bootstrapGuard, this.#joining, this.#vote, this.#restart].map(
-        part => part?.nextAtMs ?? Infinity
-      )
+      ...[this.#seedGuard?.seeds, this.#bootstrapGuard, ...active].map(part => part?.nextAtMs ?? Infinity)
     )
   }
 
@@ -284,10 +293,15 @@ export class PendingMember<State> {
       case 'consensus':
       case 'decisions':
       case 'fetch-decisions':
+        if (this.#copyGuard.isHolding) break
+        if (message.kind === 'present') this.#copyGuard.accepted()
         if (this.#restart !== undefined) this.#restart.message(now, peer, message)
         else if (message.kind === 'returned') this.#joining?.addAddress(now, message.sender.address)
         break
       case 'probe-reply':
+        this.#fail(this.#copyGuard.replied(message))
+        this.#restart?.guard.replied(now, message)
+        if (message.sequence >= COPY_GUARD_SEQUENCE) break
         this.#joining?.requests.replied(now, message)
         if (this.#seedGuard !== undefined) this.#seedGuard.seeds.answered(message)
         else this.#fail(this.#joining?.identified(message))
@@ -485,6 +499,9 @@ export class PendingMember<State> {
       admitted: (now, configuration, state, origin) => {
         this.#becomeMember(now, { configuration, state, learned: 'resumed', origin })
       },
+      entered: (now, configuration) => {
+        this.#copyGuard.enter(now, configuration)
+      },
       released: kept => {
         const { storeId } = this.#components.self
         if (isFenced(kept.configuration, storeId)) this.#fail(fencedError(kept.configuration, storeId))
@@ -532,8 +549,8 @@ export class PendingMember<State> {
   }
 
   #join(now: number, clusterId: ClusterId | undefined, seeds: readonly Address[], timeoutMs: number): void {
-    const { self, options, sinceProgressMs } = this.#components
-    this.#joining = new JoinProtocol(self, clusterId, options, this.#out, now, timeoutMs, sinceProgressMs)
+    const { self, options, sinceProgressMs, marks } = this.#components
+    this.#joining = new JoinProtocol(self, clusterId, options, this.#out, now, timeoutMs, sinceProgressMs, marks?.own)
     this.#joining.seeds(seeds)
     this.#seeds = seeds
     this.#waitingNotice ??= new WaitingNotice(now)

@@ -166,7 +166,7 @@ export class Inbox<State> {
         viewChanger.applySnapshot(message)
         break
       case 'returned':
-        joinHandler.returned(peer, message)
+        joinHandler.returned(this.#now, peer, message)
         break
       case 'present':
       case 'join-observers':
@@ -192,9 +192,16 @@ export class Inbox<State> {
       clusterName,
       to: probe.to,
       sequence: probe.sequence,
+      ...this.#hintFor(probe),
       position,
       sender
     })
+  }
+
+  /** Tells a restarted process that asks about its predecessor whether this member has lost that one (rule M20). */
+  #hintFor({ to, sender, position }: Probe): Pick<ProbeReply, 'lost'> {
+    if (position.epoch !== 0 || to === sender.id) return {}
+    return { lost: this.#view.member(to) === undefined || this.#to.monitor.standingOf(to) === 'lost' }
   }
 
   /**
@@ -211,6 +218,7 @@ export class Inbox<State> {
 
   #probeAnswered(peer: Peer, reply: ProbeReply): void {
     const { alerting, fence, monitor, joinHandler } = this.#to
+    joinHandler.guard.replied(this.#now, reply)
     if (reply.to === this.#view.self.id && reply.member.id !== reply.to) return fence.replied(peer, reply)
     const member = this.#view.member(reply.to)
     if (member !== undefined) {
@@ -249,6 +257,7 @@ export class Inbox<State> {
         break
       }
       case 'consensus':
+        if (!joinHandler.guard.counts(message)) break
         if (!isAbsent) this.#relay(peer, message)
         this.#perConfiguration?.consensus?.receive(this.#now, sender.id, message.message)
         break

@@ -109,7 +109,8 @@ export class ActiveMember<State> {
       }
     })
     this.#viewChanger = new ViewChanger(components.fold, out, this.#history, this.#alerting)
-    this.#joinHandler = new JoinHandler(options, out, {
+    this.#joinHandler = new JoinHandler(components, {
+      standingOf: id => this.#monitor.standingOf(id),
       reportJoin: joiner => {
         this.#monitor.reached(joiner.id)
         this.#alerting.reportJoin(this.#now, joiner, this.#monitor.stuck())
@@ -176,7 +177,9 @@ export class ActiveMember<State> {
 
   link(now: number, event: LinkEvent): void {
     this.#now = now
-    if (this.#isStaying) this.#monitor.link(now, event)
+    if (!this.#isStaying) return
+    this.#monitor.link(now, event)
+    this.#joinHandler.guard.link(now, event)
   }
 
   persisted(now: number, token: number): void {
@@ -212,6 +215,8 @@ export class ActiveMember<State> {
     if (this.#departure.stage !== 'staying') return
     this.#consensus?.advance(now)
     this.#broadcaster.advance(now)
+    // An accepted successor proves a crash, which the monitor then reports in the same step.
+    this.#joinHandler.guard.advance(now)
     const changed = this.#monitor.advance(now)
     if (changed || this.#reportedVersion !== this.#alerting.version) {
       this.#reportedVersion = this.#alerting.version

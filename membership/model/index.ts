@@ -22,3 +22,4 @@ export { checkMetadata, LAN, type MembershipTuning, resolveOptions } from './opt
 export { withVoters } from './recovery.ts'
 export { View } from './view.ts'
 export { majorityOf } from './voters.ts'
+export type { StartMark, StartMarks } from './start-marks.ts'

@@ -121,7 +121,7 @@ export class Counters {
   /**
    * Refusals sent to joiners, by reason. `protocol`: a different protocol version. `cluster`: a different cluster.
    * `settings`: a fixed setting differs. `incarnation`: the joiner's store is already a member with the same or a
-   * higher incarnation, or has returned with another. `fold`: the fold objected. `unreachable`: the joiner's address
+   * higher incarnation, or the joiner's disk is a copy. `fold`: the fold objected. `unreachable`: the joiner's address
    * does not respond. `full`: too many processes are joining at once.
    */
   readonly joinsRefused = zeros(REFUSALS)

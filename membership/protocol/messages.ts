@@ -14,6 +14,7 @@
 import * as wire from '../base/schema.ts'
 import type { ClusterId, Configuration, ConfigurationId, RecordDigest } from '../model/configuration.ts'
 import type { Position, Sender } from '../model/position.ts'
+import type { StartMark } from '../model/start-marks.ts'
 import type { Report } from './alerts.ts'
 import { ballot, ConsensusMessage } from './consensus-messages.ts'
 import {
@@ -53,6 +54,8 @@ const position: wire.Schema<Position> = object({
 })
 const sender: wire.Schema<Sender> = object({ id: memberId, address })
 const fromMember = { sender, position }
+/** A hint from a process that is not a member yet, which exposes a disk that was rolled back (rule M20). */
+const mark = optional<StartMark>(object({ run: natural(), start: natural() }))
 /** A member has at most 32 observers, with one bit each. */
 const observerMask = natural(2 ** 32 - 1)
 
@@ -106,16 +109,17 @@ const joinAsk = object({
   settings,
   member,
   /** If true, only asks whether the cluster already exists. */
-  founding: boolean
+  founding: boolean,
+  mark
 })
 
-const consensusEnvelope = object({ ...fromMember, message: ConsensusMessage })
+const consensusEnvelope = object({ ...fromMember, message: ConsensusMessage, mark })
 
 /** Restores the configuration that packed-messages.ts omits. This runs before decoding, so it uses wire names. */
 function unpackConsensus(value: unknown, name: string): unknown {
-  const { kind, sender, position, message } = wire.record(value, name)
+  const { kind, sender, position, message, mark } = wire.record(value, name)
   const { configurationId, epoch } = wire.record(position, 'position')
-  return { kind, sender, position, message: { configurationId, epoch, ...wire.record(message, 'message') } }
+  return { kind, sender, position, mark, message: { configurationId, epoch, ...wire.record(message, 'message') } }
 }
 
 export const MembershipMessage = union({
@@ -123,7 +127,15 @@ export const MembershipMessage = union({
   /** Asks whether the process at an address is alive, and whether it is the member `to`. */
   probe: object({ ...fromMember, to: memberId, sequence: natural() }),
   /** `member` is the process that responds, which may not be the probed member. `to` and `sequence` are the probe's. */
-  'probe-reply': object({ ...fromMember, member, clusterName, to: memberId, sequence: natural() }),
+  'probe-reply': object({
+    ...fromMember,
+    member,
+    clusterName,
+    to: memberId,
+    sequence: natural(),
+    /** A hint for a restarted process: whether the sender has lost `to`, or has no such member (rule M20). */
+    lost: optional(boolean)
+  }),
 
   // Joining
   /** Phase 1 of a join, sent to any process. */
@@ -215,7 +227,8 @@ export const MembershipMessage = union({
     /** Other restarted processes that the sender knows of. */
     others: list(member, RETURNED_MAX),
     /** True in a response to another restarted process. */
-    answer: boolean
+    answer: boolean,
+    mark
   }),
   /** A running member's response to `returned`, with the restarted processes that it has heard from. */
   present: object({ ...fromMember, others: list(member, RETURNED_MAX) }),

@@ -31,10 +31,10 @@ export function packMessage(
 }
 
 function packConsensus(envelope: ConsensusEnvelope): PackedConsensus {
-  const { position, sender } = envelope
+  const { position, sender, mark } = envelope
   const { configurationId, epoch, ...message } = envelope.message
   const isSame = configurationId === position.configurationId && epoch === position.epoch
-  return isSame ? { kind: 'consensus', message, position, sender } : envelope
+  return isSame && mark === undefined ? { kind: 'consensus', message, position, sender } : envelope
 }
 
 /** Restores the packed removal reports. Skips indexes that are not in the configuration. */

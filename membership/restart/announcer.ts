@@ -9,6 +9,7 @@
 import type { Returned } from '../protocol/messages.ts'
 import type { Sender } from '../model/position.ts'
 import { type Member, membersAndAbsent } from '../model/configuration.ts'
+import type { StartMark } from '../model/start-marks.ts'
 import type { Mailbox } from '../protocol/effects.ts'
 import { backoff, jitter } from '../base/backoff.ts'
 import type { Address } from '../environment/environment.ts'
@@ -22,6 +23,7 @@ export class RestartAnnouncer {
   readonly #sender: Sender
   readonly #tuning: MembershipTuning
   readonly #out: Mailbox
+  readonly #mark: StartMark | undefined
   /** Undefined before the first configuration. */
   #quorum: RestartQuorum | undefined
   #seeds: readonly Address[] = []
@@ -31,7 +33,8 @@ export class RestartAnnouncer {
   /** The index of the next address to announce to. */
   #cursor = 0
 
-  constructor(self: Member, tuning: MembershipTuning, out: Mailbox) {
+  constructor(self: Member, tuning: MembershipTuning, out: Mailbox, mark: StartMark | undefined) {
+    this.#mark = mark
     this.#self = self
     this.#sender = { id: self.id, address: self.address }
     this.#tuning = tuning
@@ -97,7 +100,8 @@ export class RestartAnnouncer {
       position: this.#quorum!.position,
       member: this.#self,
       others,
-      answer
+      answer,
+      ...(this.#mark && { mark: this.#mark })
     }
   }
 }

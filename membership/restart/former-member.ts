@@ -17,16 +17,19 @@ import { Electorate } from '../model/voters.ts'
 import type { ConsensusEnvelope, DecisionRecord } from '../protocol/messages.ts'
 import type { RestartQuorum } from './quorum.ts'
 import type { MembershipTuning } from '../model/options.ts'
+import type { StartMark, StartMarks } from '../model/start-marks.ts'
 
 export interface FormerMemberComponents {
   /** This process. */
   readonly self: Member
   readonly options: MembershipTuning
+  readonly marks?: StartMarks | undefined
   readonly out: MembershipEffectQueue<unknown>
 }
 
 export class FormerMember {
   readonly #self: Member
+  readonly #mark: StartMark | undefined
   readonly #out: MembershipEffectQueue<unknown>
   readonly #quorum: RestartQuorum
   /** Undefined if the former member has no vote. */
@@ -38,12 +41,13 @@ export class FormerMember {
    * @param decided called with the decision of this configuration
    */
   constructor(
-    { self, options: tuning, out }: FormerMemberComponents,
+    { self, options: tuning, marks, out }: FormerMemberComponents,
     quorum: RestartQuorum,
     record: ConsensusRecord | undefined,
     decided: (now: number, record: DecisionRecord) => void
   ) {
     this.#self = self
+    this.#mark = marks?.own
     this.#out = out
     this.#quorum = quorum
     const { configuration, former } = quorum
@@ -100,7 +104,8 @@ export class FormerMember {
       kind: 'consensus',
       sender: { id: former, address: this.#self.address },
       position,
-      message
+      message,
+      ...(this.#mark && { mark: this.#mark })
     })
   }
 }

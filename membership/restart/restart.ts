@@ -24,14 +24,13 @@
  * Messages may be lost, duplicated or reordered. Each is self-contained and retransmitted with backoff. A process that
  * crashes during the restart returns with a higher incarnation and replaces its predecessor.
  *
- * Membership detects a copied or rolled-back disk only by its incarnation, which must increase with each start (rule
- * R3). Two processes started at the same time on copies of one disk are indistinguishable until one becomes a member. A
- * disk rolled back to an earlier point of the same run is left to the store to detect (rule S15).
+ * A process on a copied or rolled-back disk must not act for a former member (rule M20). `copy-guard.ts` checks this
+ * process, and `successor-guard.ts` checks the others.
  *
  * Pure: time is an argument.
  */
 import { plainCount } from '../base/words.ts'
-import { REFUSAL_PHRASES, withRemedy } from '../base/refusal-phrases.ts'
+import { COPY_REMEDY, REFUSAL_PHRASES, withRemedy } from '../base/refusal-phrases.ts'
 import {
   memberIndex,
   membersAndAbsent,
@@ -62,6 +61,7 @@ import {
 import type { Position, Sender } from '../model/position.ts'
 import { RestartAnnouncer } from './announcer.ts'
 import { FormerMember } from './former-member.ts'
+import { SuccessorGuard } from './successor-guard.ts'
 import { Successors } from './successors.ts'
 import { RestartQuorum } from './quorum.ts'
 import { encodeConfigurationSnapshot } from '../protocol/snapshot.ts'
@@ -76,6 +76,8 @@ export interface RestartComponents<State> extends ProcessIdentity<State> {
 export interface RestartHost<State> {
   /** Called with a configuration that contains this process. It has not been persisted yet. */
   admitted(now: number, configuration: Configuration, state: State, origin: DecisionRecord | undefined): void
+  /** Called with each configuration in which this process is about to act for its former member. */
+  entered?(now: number, configuration: Configuration): void
   /** Called if the persisted configuration has no member or absent voter with this store ID, so the process can only join. */
   released(kept: StoredState<State>): void
   failed(error: MembershipError): void
@@ -91,6 +93,7 @@ interface Current<State> {
 }
 
 export class Restart<State> {
+  readonly guard: SuccessorGuard
   readonly #components: RestartComponents<State>
   readonly #out: MembershipEffectQueue<State>
   readonly #host: RestartHost<State>
@@ -108,7 +111,11 @@ export class Restart<State> {
     this.#out = components.out
     this.#host = host
     this.#sender = { id: components.self.id, address: components.self.address }
-    this.#announcer = new RestartAnnouncer(components.self, components.options, components.out)
+    this.#announcer = new RestartAnnouncer(components.self, components.options, components.out, components.marks?.own)
+    this.guard = new SuccessorGuard(components, {
+      silenceMs: components.options.probeTimeoutMs,
+      standingOf: () => 'unknown'
+    })
   }
 
   /** Starts from the persisted state. */
@@ -140,7 +147,8 @@ export class Restart<State> {
     const ahead = message.position.epoch - kept.configuration.epoch
     switch (message.kind) {
       case 'returned':
-        if (ahead === 0) this.#returned(now, peer, message, quorum.successors)
+        if (ahead === 0)
+          this.guard.screen(now, peer, message, atMs => this.#returned(atMs, peer, message, quorum.successors))
         else if (ahead < 0) this.#out.reply(peer, this.#snapshot(kept))
         else this.#announcer.announceTo(message.sender.address)
         break
@@ -149,8 +157,9 @@ export class Restart<State> {
         else if (ahead > 0) this.#announcer.announceTo(message.sender.address)
         break
       case 'consensus':
-        if (ahead === 0) former.receive(now, message)
-        else if (ahead < 0) this.#out.reply(peer, this.#decisions(current, message.position))
+        if (ahead === 0) {
+          if (this.guard.counts(message)) former.receive(now, message)
+        } else if (ahead < 0) this.#out.reply(peer, this.#decisions(current, message.position))
         else this.#announcer.announceTo(message.sender.address)
         break
       case 'fetch-decisions':
@@ -201,6 +210,7 @@ export class Restart<State> {
   advance(now: number, isJoining = true): void {
     if (this.#isOver || this.#current === undefined || this.#pending !== undefined) return
     const { former } = this.#current
+    this.guard.advance(now)
     former.advance(now)
     this.#announcer.advance(now)
     former.startIfDue(now, isJoining)
@@ -208,7 +218,12 @@ export class Restart<State> {
 
   get nextAtMs(): number {
     if (this.#isOver || this.#current === undefined || this.#pending !== undefined) return Infinity
-    return Math.min(this.#announcer.nextAtMs, this.#current.former.nextAtMs, this.#current.quorum.nextAtMs)
+    return Math.min(
+      this.guard.nextAtMs,
+      this.#announcer.nextAtMs,
+      this.#current.former.nextAtMs,
+      this.#current.quorum.nextAtMs
+    )
   }
 
   /** True while the restarted processes complete a quorum, so that ballots will follow. */
@@ -281,7 +296,7 @@ export class Restart<State> {
     const added = successors.add(member)
     if (added === 'refused') {
       this.#out.counters.joinsRefused.incarnation++
-      const reason = `store ${member.storeId} has already been started with incarnation ${member.incarnation} or higher, or is not a member of this cluster`
+      const reason = `store ${member.storeId} has already been started with incarnation ${member.incarnation} or higher, or is not a member of this cluster: its directory ${REFUSAL_PHRASES.copiedDirectory}`
       this.#out.reply(peer, { kind: 'join-refused', cluster: this.#cluster, reason, retry: false, spent: true })
       return
     }
@@ -312,8 +327,7 @@ export class Restart<State> {
   /** Announces this process to newly discovered restarted processes. They count once they respond. */
   #meet(others: readonly Member[], successors: Successors): void {
     for (const other of others)
-      if (other.id !== this.#components.self.id && successors.add(other) === 'new')
-        this.#announcer.announceTo(other.address)
+      if (!this.guard.hasRival(other) && successors.add(other) === 'new') this.#announcer.announceTo(other.address)
   }
 
   /**
@@ -362,7 +376,7 @@ export class Restart<State> {
     } else if (holder !== undefined && holder.incarnation >= self.incarnation) {
       const text =
         `Store ${self.storeId} is a member with incarnation ${holder.incarnation}; this process has ${self.incarnation}: ` +
-        `its directory ${REFUSAL_PHRASES.copiedDirectory} or was restored from an older backup.`
+        `its directory ${REFUSAL_PHRASES.copiedDirectory} or was restored from an older backup. ${COPY_REMEDY}`
       this.#fail(new MembershipError('MEMBERSHIP_JOIN_REFUSED', text))
     } else {
       const token = this.#out.persist({ kind: 'configuration', configuration, state, origin })
@@ -391,7 +405,9 @@ export class Restart<State> {
       if (this.#pending === undefined) this.#decided(decidedMs, record)
     })
     this.#current = { kept, quorum, former }
+    this.guard.enter(configuration, successors)
     this.#announcer.enter(now, quorum)
+    this.#host.entered?.(now, configuration)
   }
 
   #fail(error: MembershipError): void {

@@ -53,6 +53,12 @@ export class Successors {
     return former !== undefined && former.incarnation < incarnation ? former : undefined
   }
 
+  /** The member or absent voter with this ID, whether or not it has a successor. */
+  former(id: MemberId): Member | undefined {
+    const { members, absent } = this.#configuration
+    return members[memberIndex(this.#configuration, id)] ?? absent?.find(voter => voter.id === id)
+  }
+
   /** Adds a successor. The highest incarnation wins, and on a tie the first to arrive. */
   add(member: Member): AddResult {
     const former = this.formerOf(member)
@@ -79,9 +85,7 @@ export class Successors {
 
   /** The address of a member, or of its successor. */
   addressOf(id: MemberId): Address {
-    const { members, absent } = this.#configuration
-    const former = members[memberIndex(this.#configuration, id)] ?? absent!.find(voter => voter.id === id)!
-    return (this.#successors.get(id)?.member ?? former).address
+    return (this.#successors.get(id)?.member ?? this.former(id)!).address
   }
 
   /** The members whose original process has responded since `sinceMs`. */

@@ -26,6 +26,7 @@ import { withBuiltIn } from '../commands/built-in.ts'
 import { checkCommands } from '../commands/command.ts'
 import { StoreError } from '../base/errors.ts'
 import type { PartitionHost } from '../partitions/host.ts'
+import { rolledBackErrorOf } from '../peers/write-marks.ts'
 import { type AgreedState, createAgreedStateFold, placementIdOf } from '../protocol/agreed-state.ts'
 import { ClusterChange } from '../protocol/cluster-change.ts'
 import { ForceOrder } from '../protocol/force-order.ts'
@@ -220,7 +221,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    * each partition is served as soon as a majority of its replicas has confirmed its leader.
    * @param signal aborts the start, which then rejects with the signal's reason. It has no effect on a started node.
    * @throws {StoreError} STORE_DIRECTORY_LOCKED, STORE_DIRECTORY_INVALID or STORE_DIRECTORY_DAMAGED;
-   * STORE_ROLLED_BACK if an earlier start found that the directory was restored from a file-system snapshot;
+   * STORE_ROLLED_BACK if the directory is older than other nodes have seen it, as after a restore from a snapshot;
    * STORE_INVALID_OPTIONS if the storage plugin is unsuitable, or `dev` is set on a copy of a member's directory;
    * STORE_CLOSED if the node was closed, or on a second call (which does not affect the node)
    * @throws {TransportError} TRANSPORT_ADDRESS_IN_USE or TRANSPORT_ADDRESS_INVALID
@@ -496,6 +497,11 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     } catch (error) {
       // A node that fails while it joins closes its membership. Report the cause, not that consequence.
       if (this.#failure instanceof StoreError) throw this.#failure
+      const rolledBack = error instanceof MembershipError ? rolledBackErrorOf(error) : undefined
+      if (rolledBack !== undefined) {
+        await recordDamage(this.#directory!, rolledBack)
+        throw rolledBack
+      }
       // Membership keeps its records in the data directory, so report a failure to read them as a directory error.
       if (!(error instanceof MembershipError) || error.code !== 'MEMBERSHIP_STORAGE_FAILED') throw error
       throw membershipStorageError(directory, error)

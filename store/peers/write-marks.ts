@@ -5,7 +5,7 @@
  * failure. Every envelope carries the sender's current mark, and the mark with which its process started. Each node
  * remembers the highest mark of every peer. If a peer's next process starts below it, that peer has forgotten promises
  * and writes that it acknowledged. Its messages are then dropped, so that it counts in no quorum here, and it is told
- * to stop.
+ * to stop. Membership makes the same check before that process can vote or join (rule M20).
  *
  * The remembered marks are stored with the node's own writes. So if all nodes are rolled back to different moments, the
  * later snapshots still expose the earlier ones. A forced recovery from a lost quorum accepts the survivors as they
@@ -13,8 +13,8 @@
  *
  * Pure: time is an argument.
  */
-import { wire } from '../../membership/base/index.ts'
-import type { StoreId } from '../../membership/model/index.ts'
+import { REFUSAL_PHRASES, wire } from '../../membership/base/index.ts'
+import type { StartMark, StartMarks, StoreId } from '../../membership/model/index.ts'
 import { StoreError } from '../base/errors.ts'
 
 /** Maximum number of peers whose marks are remembered. The peers that started longest ago are forgotten first. */
@@ -37,9 +37,16 @@ export type StoredMarks = wire.Infer<typeof StoredMarks>
 export const rolledBackError = (finding: string): StoreError =>
   new StoreError(
     'STORE_ROLLED_BACK',
-    `${finding} that this data directory lacks writes that it had already acknowledged: it was restored from a ` +
-      'snapshot or a copy, or its disk lost synced data. Use an empty directory, or the option restored on all nodes'
+    `${finding} that this data directory ${REFUSAL_PHRASES.rolledBack}: it is a copy, was restored from a ` +
+      'snapshot, or its disk lost synced data. Use an empty directory, or the option restored on all nodes'
   )
+
+/** Returns the store's error for a join that was refused because of the marks, and undefined for any other error. */
+export function rolledBackErrorOf({ message }: Error): StoreError | undefined {
+  const finding = new RegExp(`(the node at \\S+ reports) that this data directory ${REFUSAL_PHRASES.rolledBack}`)
+  const match = finding.exec(message)
+  return match === null ? undefined : rolledBackError(match[1]!)
+}
 
 export interface WriteMarksComponents {
   /** Identifies this process: the incarnation with which it opened the directory. */
@@ -51,7 +58,7 @@ export interface WriteMarksComponents {
   readonly stored: StoredMarks | undefined
 }
 
-export class WriteMarks {
+export class WriteMarks implements StartMarks {
   readonly run: number
   readonly start: number
   readonly mark: () => number
@@ -70,6 +77,10 @@ export class WriteMarks {
     for (const { store, ...stamp } of stored?.peers ?? []) this.#peers.set(store, stamp)
   }
 
+  get own(): StartMark {
+    return { run: this.run, start: this.start }
+  }
+
   /** The epoch of the latest recovery from a lost quorum; 0 if there was none. */
   get recovery(): number {
     return this.#recovery
@@ -86,6 +97,12 @@ export class WriteMarks {
   /** True for a store that a forced recovery has given up on. Its log is no longer part of the history (rule S12). */
   isAbandoned(store: StoreId): boolean {
     return this.#abandoned.has(store)
+  }
+
+  /** The check of `accept`, without recording anything. Marks from before the latest recovery prove nothing. */
+  isRolledBack(store: StoreId, { run, start }: StartMark, recovery: number): boolean {
+    const known = recovery === this.#recovery ? this.#peers.get(store) : undefined
+    return known !== undefined && (known.run !== run || known.start !== start) && start < known.mark
   }
 
   /**

@@ -15,9 +15,6 @@ import { formatAddress, isAddress, parseAddress } from '../../environment/addres
 import { WIRE_VERSIONS } from '../../base/versions.ts'
 import { isSameMac, mac, SECRETS_MAX } from '../../transport/access/secrets.ts'
 
-/** The name of the metadata tag that holds the address of a member's stand-in. */
-export const STAND_IN_TAG = 'coterie.stand-in'
-
 const KINDS = Object.freeze({ question: 1, answer: 2 } as const)
 const TOKEN_BYTES = 16
 const TOKEN = /^[0-9a-f]{32}$/

@@ -23,13 +23,13 @@ import { StandInDetector, type StandInChannel, type StandInQuery } from './detec
 import {
   formatStandIn,
   parseStandIn,
-  STAND_IN_TAG,
   type StandInAddress,
   type StandInKeys,
   type StandInQuestion,
   type StandInReport,
   type StandInWorkerData
 } from './messages.ts'
+import { STAND_IN_TAG } from '../../model/standing.ts'
 import { phiAccrual } from '../phi-accrual.ts'
 
 /** The dependencies of a {@link StandIn}. All are optional. */

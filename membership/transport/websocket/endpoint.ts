@@ -19,6 +19,7 @@ import { Authenticator } from '../access/authenticator.ts'
 import { isExposedAt } from '../access/options.ts'
 import { checkChannel, checkLinkListener, checkReceiver, checkTargets } from '../call-validation.ts'
 import { FrameMeter } from './frame-meter.ts'
+import { setIoTimeout } from './io-timeout.ts'
 import type { Listener } from './listener.ts'
 import { checkLength, decodeMessage, encodeMessage } from '../framing/message-codec.ts'
 import { Peers, SWEEPS_PER_SILENCE } from './peers.ts'
@@ -266,6 +267,27 @@ export class WebSocketEndpoint implements WebSocketTransport {
 
   connect(to: Address): void {
     if (this.#state !== 'closed' && to !== this.#address) this.#peers.connect(to)
+  }
+
+  async isAddressTaken(timeoutMs: number): Promise<boolean> {
+    const { listen, advertise, clock } = this.#settings
+    if (listen === undefined || advertise === undefined || advertise === formatAddress(listen)) return false
+    // Dial as a client, because a process refuses a peer that claims its own address.
+    const client = new WebSocketEndpoint({ ...this.#settings, listen: undefined })
+    try {
+      await client.start()
+      return await new Promise<boolean>(resolve => {
+        const cancel = setIoTimeout(clock, timeoutMs, () => resolve(false))
+        client.onLink(({ address }) => {
+          if (address !== advertise) return
+          cancel()
+          resolve(client.#peers.hasReachedTwinOf(this.#peers))
+        })
+        client.connect(advertise)
+      })
+    } finally {
+      client.kill()
+    }
   }
 
   flushNow(): void {

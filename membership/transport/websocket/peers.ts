@@ -212,6 +212,12 @@ export class Peers implements ConnectionOwner {
     if (link === undefined || (link.open.length === 0 && link.dial === undefined)) this.#dial(to)
   }
 
+  /** True if the open connection to the address of `own` leads to another process that advertises that address. */
+  hasReachedTwinOf(own: Peers): boolean {
+    const hello = this.#links.get(own.address!)?.open[0]?.hello
+    return hello !== undefined && hello.address === own.address && hello.run !== own.#run
+  }
+
   /** See `Transport.flushNow`. */
   flushNow(): void {
     this.#flushes.flush()

@@ -16,10 +16,10 @@ import {
   encodeStandInMessage,
   formatStandIn,
   parseStandIn,
-  STAND_IN_TAG,
   type StandInAddress,
   type StandInMessage
 } from '../../../../membership/detection/stand-in/messages.ts'
+import { STAND_IN_TAG } from '../../../../membership/model/standing.ts'
 import { StandInResponder } from '../../../../membership/detection/stand-in/responder.ts'
 import { StandIn } from '../../../../membership/detection/stand-in/stand-in.ts'
 import { windowedPing } from '../../../../membership/detection/windowed-ping.ts'

@@ -223,6 +223,7 @@ describe('discovering other processes', () => {
     const alone = new RestartFixture(3)
     alone.drain()
     const [first, second] = alone.others.map(member => successorOf(member, 2, `new-${member.address}`))
+    for (const { address } of alone.others) alone.restart.guard.link(alone.now, { kind: 'refused', address })
     alone.returned(first!, { answer: false, others: [second!] })
     const asked = alone.drain()
     expect(asked.flatMap(effect => (effect.kind === 'send' ? [effect.to] : []))).toEqual([
