@@ -41,7 +41,7 @@ interface Lineup {
 }
 
 /** A fold that hashes every configuration, so that different histories give different states. */
-const fold: NonNullable<MembershipComponents<number>['fold']> = {
+export const fold: NonNullable<MembershipComponents<number>['fold']> = {
   initial: configuration => mix(17, configuration.id),
   next: (state, configuration) => mix(state, configuration.id),
   encode: state => Uint8Array.of(state & 255, (state >>> 8) & 255, (state >>> 16) & 255, state >>> 24),

@@ -4,6 +4,7 @@ import { ACCESS_MUTANTS } from './access.ts'
 import { BACKUP_MUTANTS } from './backup.ts'
 import { BLOCK_MUTANTS } from './blocks.ts'
 import { CLIENT_MUTANTS } from './client.ts'
+import { COPY_MUTANTS } from './copies.ts'
 import { DISTANCE_MUTANTS } from './distance.ts'
 import { FITNESS_MUTANTS } from './fitness.ts'
 import { JOIN_MUTANTS } from './join.ts'
@@ -37,6 +38,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...BACKUP_MUTANTS,
   ...BLOCK_MUTANTS,
   ...CLIENT_MUTANTS,
+  ...COPY_MUTANTS,
   ...DISTANCE_MUTANTS,
   ...FITNESS_MUTANTS,
   ...JOIN_MUTANTS,
