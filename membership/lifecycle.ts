@@ -274,8 +274,8 @@ export class Lifecycle<State> {
   }
 
   /**
-   * Joins a cluster. If the stored configuration has a member or an absent voter with this store ID, the process joins as
-   * its successor. The stored members serve as additional seeds.
+   * Joins a cluster. If the stored configuration has a member or an absent voter with this store ID, the process joins
+   * as its successor. The stored members serve as additional seeds.
    * @param from.given the user's seeds for this start. The start fails if all of them belong to other clusters. Omitted
    * for a rejoin.
    * @param left the last known configuration, which is passed on to members that missed it

@@ -419,6 +419,14 @@ export class Monitor {
     this.#edges.set(id, this.#observe(now, edge.subject, this.#lastBeatMs(now)))
   }
 
+  /** Discards the verdict on a subject that was taken for replaced, but has responded since (rule M20). */
+  reinstate(localMs: number, id: MemberId): void {
+    const now = this.#clock.read(localMs)
+    const edge = this.#edges.get(id)
+    if (edge !== undefined) this.#edges.set(id, this.#observe(now, edge.subject, this.#lastBeatMs(now)))
+    this.#isDirty = true
+  }
+
   /** True while this member cannot reach a majority of the voters. */
   get isolated(): boolean {
     return this.#reachability.isolated

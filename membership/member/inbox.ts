@@ -222,6 +222,7 @@ export class Inbox<State> {
     if (reply.to === this.#view.self.id && reply.member.id !== reply.to) return fence.replied(peer, reply)
     const member = this.#view.member(reply.to)
     if (member !== undefined) {
+      if (reply.member.id === reply.to && joinHandler.guard.reinstate(member)) monitor.reinstate(this.#now, member.id)
       monitor.replied(this.#now, reply)
       if (reply.member.id === reply.to && reply.position.epoch === 0) this.#repeatAdmission(member)
     } else {

@@ -43,7 +43,7 @@ const electorates = new WeakMap<Configuration, Electorate>()
 const electoratesWithAbsent = new WeakMap<Configuration, Electorate>()
 
 export class Electorate {
-  /** Sorted by member id, with absent voters last. A voter's index in this list is its bit in the bitmaps of consensus. */
+  /** Sorted by member id, with absent voters last. A voter's index here is its bit in the bitmaps of consensus. */
   readonly voters: readonly Member[]
   /** True if the configuration contains agents. */
   readonly isPartial: boolean

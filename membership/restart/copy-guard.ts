@@ -3,8 +3,8 @@
  *
  * If its configuration lists this store at another address, the process probes that address before it announces itself,
  * asks to join or votes. A response from the same store fails the start. The process continues as soon as the
- * connection is refused, another store responds, or an observer reports that it has lost the predecessor, and otherwise
- * after one to four probe timeouts. A late response still stops it, unless a member has accepted it by then.
+ * connection is refused or another store responds, and otherwise after a wait that depends on what the predecessor's
+ * observers report. A late response still stops it, unless a member has accepted it by then.
  *
  * The members check too (`successor-guard.ts`). This check also covers members of earlier releases, and copies that
  * could form a quorum among themselves.
@@ -31,8 +31,18 @@ export const addressTakenError = (address: Address): MembershipError =>
       `so either that address is wrong or this data directory ${REFUSAL_PHRASES.copiedDirectory}. ${COPY_REMEDY}`
   )
 
+/** The error of a process that has met its original. */
+export const runningTwinError = (original: Member, definite: boolean): MembershipError =>
+  new MembershipError(
+    'MEMBERSHIP_JOIN_REFUSED',
+    `This process cannot start: ${withRemedy(runningTwinReason(original))}`,
+    { definite }
+  )
+
 /** How many probe timeouts to wait for the predecessor, depending on what else has responded. */
 const PATIENCE = Object.freeze({
+  /** Only observers that have lost the predecessor, which may also be due to a broken link. */
+  lost: 0.5,
   /** An observer that makes its own check. */
   guarded: 1,
   /** Nothing, which may also be due to overload. */
@@ -40,6 +50,11 @@ const PATIENCE = Object.freeze({
   /** An observer of an earlier release, which would accept any successor. */
   unguarded: 4
 })
+
+function patienceAfter({ lost }: ProbeReply): number {
+  if (lost === undefined) return PATIENCE.unguarded
+  return lost ? PATIENCE.lost : PATIENCE.guarded
+}
 
 interface Check {
   readonly configuration: Configuration
@@ -123,17 +138,12 @@ export class CopyGuard {
     const { configuration } = this.#check
     if (isFromTwin(reply, this.#self, configuration)) {
       this.#isCopy = true
-      const text = `This process cannot start: ${withRemedy(runningTwinReason(reply.member))}`
-      return new MembershipError('MEMBERSHIP_JOIN_REFUSED', text, { definite: !this.#wasReleased })
+      return runningTwinError(reply.member, !this.#wasReleased)
     }
     const { clusterId, epoch } = reply.position
     const isWitness = clusterId === configuration.clusterId && epoch >= configuration.epoch
-    if (reply.to === this.#self.id || (isWitness && reply.lost === true)) this.#release()
-    else if (isWitness)
-      this.#check.patience = Math.max(
-        this.#check.patience ?? 0,
-        reply.lost === false ? PATIENCE.guarded : PATIENCE.unguarded
-      )
+    if (reply.to === this.#self.id) this.#release()
+    else if (isWitness) this.#check.patience = Math.max(this.#check.patience ?? 0, patienceAfter(reply))
     return undefined
   }
 

@@ -60,6 +60,7 @@ import {
 } from '../protocol/messages.ts'
 import type { Position, Sender } from '../model/position.ts'
 import { RestartAnnouncer } from './announcer.ts'
+import { runningTwinError } from './copy-guard.ts'
 import { FormerMember } from './former-member.ts'
 import { SuccessorGuard } from './successor-guard.ts'
 import { Successors } from './successors.ts'
@@ -78,7 +79,7 @@ export interface RestartHost<State> {
   admitted(now: number, configuration: Configuration, state: State, origin: DecisionRecord | undefined): void
   /** Called with each configuration in which this process is about to act for its former member. */
   entered?(now: number, configuration: Configuration): void
-  /** Called if the persisted configuration has no member or absent voter with this store ID, so the process can only join. */
+  /** Called if this store has no part in the persisted configuration, so the process can only join. */
   released(kept: StoredState<State>): void
   failed(error: MembershipError): void
 }
@@ -114,7 +115,8 @@ export class Restart<State> {
     this.#announcer = new RestartAnnouncer(components.self, components.options, components.out, components.marks?.own)
     this.guard = new SuccessorGuard(components, {
       silenceMs: components.options.probeTimeoutMs,
-      standingOf: () => 'unknown'
+      standingOf: () => 'unknown',
+      yieldTo: original => this.#fail(runningTwinError(original, false))
     })
   }
 

@@ -40,6 +40,8 @@ export interface SuccessorGuardOptions {
   /** How long a predecessor without a stand-in may stay silent. */
   readonly silenceMs: number
   readonly standingOf: (id: MemberId) => Standing
+  /** Stops this process, which has met its original. Absent for a member. */
+  readonly yieldTo?: (original: Member) => void
 }
 
 type Handler = (now: number) => void
@@ -86,7 +88,7 @@ export class SuccessorGuard {
   /** Calls `handle` once the sender of the message is accepted, which may be immediately or never. */
   screen(now: number, peer: Peer, { kind, member, mark }: Returned | JoinAsk, handle: Handler): void {
     const { self } = this.#components
-    if (member.storeId === self.storeId && member.id !== self.id) return this.#refuse(peer, runningTwinReason(self))
+    if (member.storeId === self.storeId && member.id !== self.id) return this.#meetTwin(peer, member)
     if (this.#isRolledBack(member, mark)) return this.#refuse(peer, rolledBackReason(self.address))
     const former = this.#successors.formerOf(member)
     if (former === undefined) return handle(now)
@@ -98,6 +100,17 @@ export class SuccessorGuard {
     // A join takes effect only with the predecessor's removal (rule M3), so only its observers need to delay it.
     if (kind === 'join-ask' && this.#options.standingOf(predecessor.id) === 'unknown') handle(now)
     else held.handlers.set(kind, handle)
+  }
+
+  /**
+   * Called when a member itself responds. If a newcomer at another address was accepted for it, that was a copy, and the
+   * member counts again. Returns true in that case.
+   */
+  reinstate({ id, address }: Member): boolean {
+    if ((this.#accepted.get(id)?.address ?? address) === address) return false
+    this.#accepted.delete(id)
+    this.#successors.forget(id)
+    return true
   }
 
   /** False for a consensus message from a process that is not accepted as the voter that it claims to be. */
@@ -147,6 +160,14 @@ export class SuccessorGuard {
     let next = Infinity
     for (const { nextProbeMs } of this.#held.values()) next = Math.min(next, nextProbeMs)
     return next
+  }
+
+  /** Of two restarted processes of one store, the one at the address in the configuration is the original. */
+  #meetTwin(peer: Peer, twin: Member): void {
+    const { self } = this.#components
+    const isAtOwnPlace = twin.address !== self.address && this.#successors.formerOf(self)?.address === twin.address
+    if (isAtOwnPlace && this.#options.yieldTo !== undefined) this.#options.yieldTo(twin)
+    else this.#refuse(peer, runningTwinReason(self))
   }
 
   /** Whether the predecessor is known to be gone. An address leads to only one process. */

@@ -71,6 +71,11 @@ export class Successors {
     return 'new'
   }
 
+  /** Forgets a member's successor. */
+  forget(id: MemberId): void {
+    this.#successors.delete(id)
+  }
+
   /** Records that a successor responded at its advertised address. */
   answered(now: number, member: Member): void {
     const former = this.formerOf(member)

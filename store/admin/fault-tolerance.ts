@@ -20,7 +20,7 @@ export interface FaultTolerance {
    * one.
    */
   readonly machine?: boolean
-  /** Whether any one zone can fail. A node without a zone is its own zone. Absent unless the cluster has several zones. */
+  /** Whether any one zone can fail. A node without a zone is its own zone. Absent unless there are several zones. */
   readonly zone?: boolean
   /** The same in words, such as `any 1 node can fail, but not a whole machine`. */
   readonly summary: string
@@ -215,7 +215,9 @@ function remedy(kind: DomainKind, domains: number, replicas: number, losesPartit
   const steps: string[] = []
   if (domains < SPREAD_MIN)
     steps.push(
-      kind === 'zone' ? 'add nodes in a third zone with --zone' : `add nodes on a third machine, and ${zonePerMachine}`
+      kind === 'zone'
+        ? 'add nodes in a third zone with --zone, until no zone has half of the voters'
+        : `add nodes on a third machine, and ${zonePerMachine}`
     )
   else if (!losesPartitions)
     steps.push(`add voters elsewhere, or restart some with --role agent, until no ${kind} has half of the voters`)

@@ -25,8 +25,8 @@ const LOST_WARNING = [
 ]
 
 const RESTORED_WARNING = [
-  'First make sure that the nodes from which the file-system snapshots were taken are stopped. ' +
-    'Add --accept-loss to proceed.'
+  'First make sure that the nodes from which the file-system snapshots were taken are stopped, ' +
+    'or in a network that these nodes can never reach, as in a rehearsal. Add --accept-loss to proceed.'
 ]
 
 const TORN_TRANSACTIONS =

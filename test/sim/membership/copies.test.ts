@@ -277,6 +277,59 @@ describe('an original that pauses is not replaced', () => {
   })
 })
 
+describe('a clone that starts while an observer has briefly lost its original', () => {
+  const [original, observer, third, place] = [0, 1, 2, 100].map(addressOf) as [string, string, string, string]
+
+  async function startDuringCut(cluster: MembershipCluster): Promise<Clone[]> {
+    const { simulation } = cluster
+    simulation.network.faults.setCut(original, observer, true)
+    simulation.host(observer).breakLinks(original)
+    await simulation.runFor(20)
+    const clone = startClone(cluster, snapshotOf(cluster, original), place)
+    await simulation.runFor(700)
+    simulation.network.faults.setCut(original, observer, false)
+    return [clone]
+  }
+
+  test('waits for a distant original, even if no other member could object', async () => {
+    for (const seed of seedsToRun(4)) {
+      const cluster = await formed(seed, 2)
+      const { faults } = cluster.simulation.network
+      faults.setLink(original, place, { latencyMs: 30 })
+      faults.setLink(place, original, { latencyMs: 30 })
+      await expectRefused(cluster, () => startDuringCut(cluster))
+    }
+  })
+
+  test('leaves no trace at that observer if it cannot reach the original', async () => {
+    for (const seed of seedsToRun(4)) {
+      const cluster = await formed(seed, 3)
+      separate(cluster, original, place)
+      const [clone] = await startDuringCut(cluster)
+      await cluster.simulation.runFor(120_000)
+      expect(clone!.error).toMatchObject(COPY_ERROR)
+      expect(clone!.sent).toContain('returned')
+      cluster.crash(third)
+      await cluster.converge(2)
+      cluster.finish()
+    }
+  })
+})
+
+test('a clone that waits for its stopped cluster yields to its original', async () => {
+  const cluster = await formed(1, 3)
+  const snapshot = snapshotOf(cluster, addressOf(0))
+  for (const index of range(3)) cluster.crash(addressOf(index))
+  const clone = startClone(cluster, snapshot, addressOf(100))
+  await cluster.simulation.runFor(3000)
+  cluster.start(addressOf(0), { seeds: [addressOf(100)] }, true)
+  await cluster.simulation.runFor(3000)
+  expect(clone.error).toMatchObject(COPY_ERROR)
+  for (const index of [1, 2]) cluster.start(addressOf(index), {}, true)
+  await cluster.converge(3)
+  cluster.finish()
+})
+
 describe('a process that is no copy', () => {
   describe.each([3, 24])('among %i members', size => {
     test.each([
@@ -292,7 +345,8 @@ describe('a process that is no copy', () => {
         if (index !== 2) cluster.move(addressOf(2), addressOf(index))
         await simulation.runFor(50)
         cluster.start(addressOf(index), {}, true)
-        expect(await cluster.converge(size)).toBeLessThan(LAN.probeTimeoutMs)
+        // A silent address gets half a timeout, because the observers' links to it may be broken.
+        expect(await cluster.converge(size)).toBeLessThan(LAN.probeTimeoutMs * (isSilent ? 1.5 : 1))
         expect(cluster.epoch).toBe(epoch + 1)
         cluster.finish()
       }

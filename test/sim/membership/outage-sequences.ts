@@ -35,7 +35,7 @@ function endings<Fault extends string>(steps: readonly Step<Fault>[]): Step<Faul
   ])
 }
 
-/** Every sequence whose last fault is at most its `length`-th step. Nodes are numbered in the order of their first fault. */
+/** Every sequence whose last fault is at most its `length`-th step. Nodes first fail in numerical order. */
 export function allSequences<Fault extends string>(faults: readonly Fault[], length: number): Step<Fault>[][] {
   const all: Step<Fault>[][] = []
   const extend = (steps: readonly Step<Fault>[]): void => {

@@ -16,7 +16,15 @@ export const COPY_MUTANTS: readonly Mutant[] = [
   mutant('a clone announces itself during its check', PENDING, 'if (this.#copyGuard.isHolding) return', ''),
   mutant('an adopted configuration is not checked', PENDING, 'this.#copyGuard.enter(now, configuration)', ''),
   mutant('a clone ignores its original', JOINER, 'if (isFromTwin(reply, this.#self, configuration))', 'if (false)'),
-  mutant('a restart waits for a silent address', JOINER, '(isWitness && reply.lost === true)', 'false'),
+  mutant('a restart waits for a silent address', JOINER, 'lost ? PATIENCE.lost :', 'lost ? PATIENCE.alone :'),
+  mutant('a clone trusts an observer with a broken link', JOINER, 'lost: 0.5,', 'lost: 0,'),
+  mutant(
+    'a refused clone stays the successor',
+    { ...COPIES, file: 'membership/member/inbox.ts' },
+    'if (reply.member.id === reply.to && joinHandler.guard.reinstate(member))',
+    'if (false)'
+  ),
+  mutant('a waiting clone refuses its original', MEMBER, 'if (isAtOwnPlace && ', 'if (false && '),
   mutant(
     "a clone may advertise its original's address",
     { ...COPIES, file: 'membership/lifecycle.ts' },
@@ -42,7 +50,12 @@ export const COPY_MUTANTS: readonly Mutant[] = [
   ),
   mutant('a short pause counts as a crash', MONITOR, "'shielded' : 'observed'", "'shielded' : 'lost'"),
   mutant('a stand-in is no protection', MONITOR, "? 'shielded'", "? 'observed'"),
-  mutant('a clone relies on members of earlier releases', JOINER, 'reply.lost === false ?', 'true ?'),
+  mutant(
+    'a clone relies on members of earlier releases',
+    JOINER,
+    'if (lost === undefined) return PATIENCE.unguarded',
+    ''
+  ),
   mutant('a closed connection is no evidence', MONITOR, 'if (hasClosed ||', 'if ('),
   mutant('a vanished predecessor is awaited forever', MEMBER, "if (standing === 'lost' || (", 'if (false && ('),
   mutant('any process may vote for a member', VOTES, 'voter.address === sender.address &&', ''),

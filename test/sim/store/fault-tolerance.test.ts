@@ -89,7 +89,7 @@ describe.each(seedsToRun(1))('seed %i', seed => {
       state: 'healthy',
       faultTolerance: { nodes: 1, zone: false },
       findings: expect.arrayContaining([
-        expect.objectContaining({ next: 'add nodes in a third zone with --zone' })
+        expect.objectContaining({ next: 'add nodes in a third zone with --zone, until no zone has half of the voters' })
       ]) as unknown
     })
   })

@@ -59,7 +59,7 @@ export class Core {
     return this.#cluster.simulation.nowMs - (this.#troubledAtMs.get(index) ?? -Infinity) > AFTERMATH_MS
   }
 
-  /** Picks as many sick nodes as is fair. Unless any two of three will do, it prefers those that have a fault already. */
+  /** Picks as many sick nodes as is fair. Unless any two of three will do, it prefers those with a fault. */
   pickSick(): void {
     const { simulation, nodes, options } = this.#cluster
     const { replicas = 3, zones = Infinity } = options

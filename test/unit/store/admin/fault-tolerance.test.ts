@@ -138,7 +138,12 @@ describe('the warning', () => {
   test.each([
     ['a a b b c c', 3, /machine: without \w, \d+ of 16 partitions would have/, /^start each node with --zone/],
     ['a a b', 3, /without a, 16 of 16 partitions and the voters would/, /^add nodes on a third machine, .*--zone/],
-    ['a/x b/x c/y d/y', 3, /zone: without \w, \d+ of 16 partitions and the voters/, /third zone with --zone$/],
+    [
+      'a/x b/x c/y d/y',
+      3,
+      /zone: without \w, \d+ of 16 partitions and the voters/,
+      /third zone with --zone, until no zone has half of the voters$/
+    ],
     ['a/x b/x c/y d/z', 3, /zone: without x, the voters would have no majority$/, /no zone has half of the voters$/],
     ['a/x b/y c/z', 1, /zone: without \w, 6 of 16 partitions/, /^run coterie replicas 3$/],
     ['a/x b/x c/x d/y e/z', 5, /zone: without x, 16 of 16 partitions/, /^add nodes in other zones with --zone/]

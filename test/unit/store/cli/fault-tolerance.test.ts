@@ -37,7 +37,7 @@ test('status warns without --verbose, and the cluster stays healthy', async () =
   expect(out.slice(0, 4)).toEqual([
     'healthy, 3 of 3 nodes, 16 partitions on 3 replicas',
     `${WARNING}.`,
-    '  next: add nodes in a third zone with --zone',
+    '  next: add nodes in a third zone with --zone, until no zone has half of the voters',
     `fault tolerance: ${SUMMARY}`
   ])
   expect(await json('status')).toHaveProperty('health.faultTolerance', { nodes: 1, zone: false, summary: SUMMARY })
