@@ -12,6 +12,7 @@ import { EventEmitter } from 'node:events'
 import type { Optional } from './base/validation.ts'
 import { MembershipError } from './base/errors.ts'
 import { optionChecks } from './base/option-validation.ts'
+import { listAddresses } from './environment/address.ts'
 import { recordListenerContexts } from './environment/async-context.ts'
 import { openDespiteFakeTimers } from './environment/system.ts'
 import { emitGuarded } from './environment/user-callbacks.ts'
@@ -31,6 +32,7 @@ import {
 import { checkMetadata, type MembershipOptions, type ResolvedOptions, resolveOptions } from './model/options.ts'
 import { recoveredConfiguration, type RecoveryOrder } from './model/recovery.ts'
 import type { StartMarks } from './model/start-marks.ts'
+import { Electorate } from './model/voters.ts'
 import type { MembershipStatus } from './protocol/effects.ts'
 import { validateConfiguration } from './protocol/fields.ts'
 import type { DecodedConfigurationSnapshot } from './protocol/snapshot.ts'
@@ -531,8 +533,9 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
 
   #isolated(): void {
     const hasStorage = this.#hasStorage
+    const { classicQuorum, voters } = Electorate.withAbsent(this.configuration)
     this.#environment.log.warn(
-      { hasStorage },
+      { hasStorage, quorum: `${classicQuorum} of ${listAddresses(voters.map(({ address }) => address).sort())}` },
       hasStorage
         ? 'a majority of the members is unreachable: the membership cannot change until it is reachable again; restart any crashed members with their existing data'
         : 'a majority of the members is unreachable: the membership cannot change until it is reachable again; if those processes have exited, the cluster cannot recover, because they have no storage'

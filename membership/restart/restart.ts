@@ -240,7 +240,7 @@ export class Restart<State> {
     return quorum.configuration.members.length - quorum.missing(now).length
   }
 
-  /** Lists the members that this process is waiting for, without a full stop. Undefined if all are present. */
+  /** Lists the members and voters that this process is waiting for, without a full stop. Undefined if there are none. */
   waitsFor(now: number): string | undefined {
     if (this.#current === undefined) return undefined
     const {
@@ -250,10 +250,10 @@ export class Restart<State> {
       }
     } = this.#current
     const missing = quorum.missing(now)
-    if (missing.length === 0) return undefined
-    const addresses = (of: readonly Member[]): string => listAddresses(of.map(({ address }) => address))
-    const text = `waiting for ${missing.length} of ${plainCount(members.length, 'member')}: ${addresses(missing)}`
     const { count, among } = quorum.needed(now)
+    const addresses = (of: readonly Member[]): string => listAddresses(of.map(({ address }) => address))
+    if (missing.length === 0) return count === 0 ? undefined : `waiting for ${count} of the voters ${addresses(among)}`
+    const text = `waiting for ${missing.length} of ${plainCount(members.length, 'member')}: ${addresses(missing)}`
     if (count === 0) return text
     const isSame = among.length === missing.length && among.every(voter => missing.includes(voter))
     return `${text}; a quorum needs ${count} of ${isSame ? 'them' : `the voters ${addresses(among)}`}`

@@ -168,6 +168,33 @@ test('the default join timeout lets a quorum finish that has just become complet
   }
 })
 
+test('a sole voter with two absent voters is isolated, confirms nothing, and names them', async () => {
+  const cluster = await formed(1, 8, 3)
+  const { simulation } = cluster
+  await crashInTurn(cluster, [A, C])
+  start(cluster, A)
+  await simulation.run({ untilMs: simulation.nowMs + SETTLED_MS, until: () => absentAt(cluster, B)!.length === 2 })
+  cluster.crash(A)
+  const { membership } = cluster.processes.get(B)!
+  let isConfirmed = false
+  membership.confirm().then(
+    () => (isConfirmed = true),
+    (error: unknown) => cluster.expectCode('confirm', error)
+  )
+  await simulation.runFor(SETTLED_MS)
+  expect([absentAt(cluster, B)!.sort(), membership.status, isConfirmed]).toEqual([[A, C], 'isolated', false])
+
+  cluster.crash(B)
+  const restarted = start(cluster, B).membership
+  await simulation.runFor(SETTLED_MS)
+  expect([`${A}, ${C}`, `${C}, ${A}`].map(voters => `waiting for 1 of the voters ${voters}`)).toContain(
+    restarted.waitsFor
+  )
+  start(cluster, C)
+  await cluster.converge()
+  cluster.finish()
+})
+
 test('an absent voter with an empty disk has no vote', async () => {
   const cluster = await formed(1)
   await crashInTurn(cluster, [A, C])

@@ -111,6 +111,14 @@ export const ABSENT_VOTER_MUTANTS: readonly Mutant[] = [
     test: STORE
   },
   {
+    name: 'a sole voter confirms its configuration beside two absent voters',
+    rule: 'M19',
+    file: 'membership/view-change/confirmation.ts',
+    find: 'Electorate.withAbsent(configuration)',
+    replace: 'Electorate.of(configuration)',
+    test: MEMBERSHIP
+  },
+  {
     name: 'a voter keeps its vote at level 3',
     rule: 'M19',
     file: 'store/protocol/agreed-state.ts',
