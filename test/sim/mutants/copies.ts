@@ -17,7 +17,12 @@ export const COPY_MUTANTS: readonly Mutant[] = [
   mutant('an adopted configuration is not checked', PENDING, 'this.#copyGuard.enter(now, configuration)', ''),
   mutant('a clone ignores its original', JOINER, 'if (isFromTwin(reply, this.#self, configuration))', 'if (false)'),
   mutant('a restart waits for a silent address', JOINER, 'lost ? PATIENCE.lost :', 'lost ? PATIENCE.alone :'),
-  mutant('a clone trusts an observer with a broken link', JOINER, 'lost: 0.5,', 'lost: 0,'),
+  mutant(
+    'a clone trusts an observer with a broken link',
+    JOINER,
+    'this.#self.id) this.#release()',
+    'this.#self.id || reply.lost) this.#release()'
+  ),
   mutant(
     'a refused clone stays the successor',
     { ...COPIES, file: 'membership/member/inbox.ts' },
