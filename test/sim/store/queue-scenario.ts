@@ -50,7 +50,7 @@ class QueueScenario {
   readonly #presence: PresenceWorkload
   readonly #actors: Actor[] = []
   #error: Error | undefined
-  #isQuiet = false
+  #phase: 'faults' | 'quiet' | 'closing' = 'faults'
   /** Until then, the disk of the first node is nearly full. */
   #fullUntilMs = 0
 
@@ -131,7 +131,7 @@ class QueueScenario {
     }
     this.#faults.heal()
     this.#fullUntilMs = 0
-    this.#isQuiet = true
+    this.#phase = 'quiet'
     for (const actor of this.#actors) actor.isQuiet = true
     await simulation.run({ untilMs: simulation.nowMs + 120_000, until: () => victims.busy.size === 0, everyMs: 100 })
     await cluster.rest()
@@ -152,8 +152,10 @@ class QueueScenario {
   }
 
   #startActor(): void {
+    // A handler that outlives its job may still kill its process, and nothing would close the replacement.
+    if (this.#phase === 'closing') return
     const actor = new Actor(this.#cluster, this.#fail)
-    actor.isQuiet = this.#isQuiet
+    actor.isQuiet = this.#phase === 'quiet'
     this.#actors.push(actor)
     actor.start(async () => {
       // Under faults, no seed may respond in time.
@@ -221,6 +223,7 @@ class QueueScenario {
     ])
     const { db } = new Actor(cluster, this.#fail)
     await simulation.settle(db.open().then(() => this.#jobs.checkAtRest(db)))
+    this.#phase = 'closing'
     for (const actor of this.#actors) if (actor.isLive) actor.close()
     await this.#expectNone(() => busy(() => 0))
     await simulation.settle(this.#presence.checkAtEnd(db))
