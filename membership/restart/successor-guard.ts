@@ -165,8 +165,8 @@ export class SuccessorGuard {
   /** Of two restarted processes of one store, the one at the address in the configuration is the original. */
   #meetTwin(peer: Peer, twin: Member): void {
     const { self } = this.#components
-    const isAtOwnPlace = twin.address !== self.address && this.#successors.formerOf(self)?.address === twin.address
-    if (isAtOwnPlace && this.#options.yieldTo !== undefined) this.#options.yieldTo(twin)
+    const isOriginal = twin.address !== self.address && this.#successors.formerOf(self)?.address === twin.address
+    if (isOriginal && this.#options.yieldTo !== undefined) this.#options.yieldTo(twin)
     else this.#refuse(peer, runningTwinReason(self))
   }
 

@@ -185,7 +185,7 @@ test('a clone in a crash loop leaves no trace, so its original can still restart
   }
 })
 
-test("a clone that advertises its original's address contacts nobody", async () => {
+test("a clone that advertises its original's address contacts no other process", async () => {
   const cluster = await formed(1, 3)
   const wrap = (transport: Transport): Transport => ({
     ...transport,

@@ -127,7 +127,7 @@ test('an absent voter that is removed again and again still backs off while the 
 })
 
 test.each([[[]], [[B]], [[B, C]]])(
-  'a joiner that was admitted and removed unawares still votes after restarts of %j',
+  'a joiner that was admitted and removed without noticing still votes after restarts of %j',
   async restarted => {
     for (const seed of seedsToRun(3)) {
       const cluster = await formed(seed)

@@ -29,7 +29,7 @@ export const COPY_MUTANTS: readonly Mutant[] = [
     'if (reply.member.id === reply.to && joinHandler.guard.reinstate(member))',
     'if (false)'
   ),
-  mutant('a waiting clone refuses its original', MEMBER, 'if (isAtOwnPlace && ', 'if (false && '),
+  mutant('a waiting clone refuses its original', MEMBER, 'if (isOriginal && ', 'if (false && '),
   mutant(
     "a clone may advertise its original's address",
     { ...COPIES, file: 'membership/lifecycle.ts' },

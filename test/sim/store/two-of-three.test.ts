@@ -7,6 +7,7 @@ import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import type { StoreId } from '../../../membership/model/configuration.ts'
 import { planForce } from '../../../store/admin/force.ts'
 import type { NodeStatus } from '../../../store/admin/status.ts'
+import { StoreError } from '../../../store/base/errors.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { seedsToRun } from '../../effort.ts'
 import { allSequences, describeSteps, randomGapMs, randomSequence, type Step } from '../membership/outage-sequences.ts'
@@ -49,7 +50,9 @@ class Trio {
     for (const [index, step] of steps.entries()) {
       if (index > 0) await this.cluster.simulation.runFor(gapMs())
       // The write races with the step, and may fail.
-      this.#write(KEYS[index % KEYS.length]!, ++this.#round, 2000).catch(() => {})
+      this.#write(KEYS[index % KEYS.length]!, ++this.#round, 2000).catch((error: unknown) => {
+        if (!(error instanceof StoreError)) throw error
+      })
       await this.#take(step)
     }
   }
