@@ -9,7 +9,14 @@
 import { type Database, readRecord } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import { decodeIdentity, identityKey } from '../database/layout.ts'
-import { lockName, tryLockName, type Unlock } from './socket-lock.ts'
+import { isNameLocked, lockName, tryLockName, type Unlock } from './socket-lock.ts'
+
+/** Releases up to 0.4.0 know only this name. */
+const oldName = (storeId: string): string => `coterie-store-${storeId}`
+
+/** True if a node on this machine runs as the store. */
+export const isStoreLocked = async (storeId: string): Promise<boolean> =>
+  (await isNameLocked(lockName(storeId))) || (await isNameLocked(oldName(storeId)))
 
 /**
  * Reads the store ID from an open database. Returns undefined if it is missing or unreadable, which `openStore` deals
@@ -35,8 +42,7 @@ export async function lockStore(database: Database, directory: string): Promise<
   const unlock = await tryLockName(lockName(storeId))
   let unlockOld: Unlock | undefined
   try {
-    // Releases up to 0.4.0 know only this name.
-    if (unlock !== undefined) unlockOld = await tryLockName(`coterie-store-${storeId}`)
+    if (unlock !== undefined) unlockOld = await tryLockName(oldName(storeId))
   } finally {
     if (unlockOld === undefined) await unlock?.()
   }
