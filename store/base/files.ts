@@ -2,7 +2,7 @@
  * Creates files and directories with the modes of file-modes.ts, and makes them durable. The modes of existing files
  * and directories are never changed.
  */
-import { closeSync, existsSync, fsyncSync, mkdirSync, openSync, readSync, writeSync } from 'node:fs'
+import { closeSync, existsSync, fsyncSync, mkdirSync, openSync, readSync, rmdirSync, writeSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { modesIn } from './file-modes.ts'
@@ -69,13 +69,42 @@ export function rewriteFile(path: string): void {
   }
 }
 
-/** Durably creates a directory and its parents, unless they exist. */
+/** A new directory could not be made durable. */
+export class DirectorySyncError extends Error {
+  readonly code: string | undefined
+
+  constructor(parent: string, cause: unknown) {
+    super(`cannot sync ${parent}: ${(cause as Error).message}`, { cause })
+    this.code = codeOf(cause)
+  }
+}
+
+/**
+ * Durably creates a directory and its parents, unless they exist.
+ * @throws {DirectorySyncError} after removing them again, because the next call would take them for durable
+ */
 export function createDirectory(directory: string): void {
   const path = resolve(directory)
   const first = mkdirSync(path, { recursive: true, mode: existsSync(path) ? undefined : modesIn(path).directory })
   if (first === undefined) return
-  for (let created = path; created.length >= first.length; created = dirname(created))
-    syncDirectorySync(dirname(created))
+  const created: string[] = []
+  for (let next = path; next.length >= first.length; next = dirname(next)) created.push(next)
+  for (const parent of created.map(dirname)) {
+    try {
+      syncDirectorySync(parent)
+    } catch (cause) {
+      removeEmpty(created)
+      throw new DirectorySyncError(parent, cause)
+    }
+  }
+}
+
+function removeEmpty(directories: readonly string[]): void {
+  try {
+    for (const directory of directories) rmdirSync(directory)
+  } catch {
+    // Another node has begun to use the directory, or the disk has failed. The caller reports the earlier error.
+  }
 }
 
 /** Durably creates an empty file, unless it exists. A library that opens it later keeps its mode. */

@@ -107,9 +107,12 @@ const hasMarkedData = (names: readonly string[]): boolean =>
 
 const hasStore = async (database: Database): Promise<boolean> => (await readRecord(database, identityKey)) !== undefined
 
-async function changeMarker(directory: string, change: (path: string) => Promise<void>): Promise<void> {
+const changeMarker = (directory: string, change: (path: string) => Promise<void>): Promise<void> =>
+  writeTo(directory, () => change(join(directory, ENGINE_MARKER)))
+
+async function writeTo(directory: string, write: () => Promise<void>): Promise<void> {
   try {
-    await change(join(directory, ENGINE_MARKER))
+    await write()
   } catch (cause) {
     throw new StoreError('STORE_DIRECTORY_INVALID', `cannot write to ${directory}: ${diskMessage(cause as Error)}`, {
       cause
@@ -126,20 +129,13 @@ async function removeStaleMarker(directory: string, names: readonly string[]): P
     await changeMarker(directory, path => rm(path, { force: true }))
 }
 
-/**
- * Restricts the mode of the directory or file that a plugin has just created, and makes it durable. Failures are
- * ignored, because a plugin need not use the path at all, and some file systems have no modes.
- */
-async function adoptNewPath(path: string): Promise<void> {
-  const stats = await lstat(path).catch(() => undefined)
-  if (stats === undefined) return
-  const restrict = async (): Promise<void> => {
-    // A user who is not in the group loses the setgid bit with any chmod.
-    if ((stats.mode & SETGID) !== 0 && ((await stat(dirname(path))).mode & OTHERS_ENTER) === 0) return
-    const { directory, file } = modesIn(dirname(path))
-    await chmod(path, stats.mode & (stats.isDirectory() ? directory | SETGID : file))
-  }
-  await Promise.allSettled([restrict(), syncDirectory(dirname(path))])
+/** Restricts the mode of the directory or file that a plugin has just created. */
+async function restrictNewPath(path: string): Promise<void> {
+  const stats = await lstat(path)
+  // A user who is not in the group loses the setgid bit with any chmod.
+  if ((stats.mode & SETGID) !== 0 && ((await stat(dirname(path))).mode & OTHERS_ENTER) === 0) return
+  const { directory, file } = modesIn(dirname(path))
+  await chmod(path, stats.mode & (stats.isDirectory() ? directory | SETGID : file))
 }
 
 /**
@@ -178,9 +174,12 @@ export async function guardPluginDirectory(directory: string): Promise<EngineGua
   let atCheck = atStart
   return {
     async check(database) {
-      if (isNew) await adoptNewPath(path)
+      // A plugin need not use the path at all, and some file systems have no modes.
+      if (isNew) await Promise.allSettled([restrictNewPath(path)])
       atCheck = await stampsIn(path)
       if (await hasStore(database)) return
+      // The plugin may have created the path in an earlier start that failed here.
+      if (existsSync(path)) await writeTo(dirname(path), () => syncDirectory(dirname(path)))
       // Only the default storage creates segment files. Changes to its other files prove nothing, since it may be
       // running.
       const segment = names.includes('CURRENT')

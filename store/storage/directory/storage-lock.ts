@@ -5,7 +5,9 @@
  * The caller owns the lock.
  */
 import type { Log, StorageFactory } from '../../../membership/environment/index.ts'
-import { createDirectory, USES_DIRECTORY } from '../../base/files.ts'
+import { StoreError } from '../../base/errors.ts'
+import { createDirectory, DirectorySyncError, USES_DIRECTORY } from '../../base/files.ts'
+import { diskMessage } from '../disk-errors.ts'
 import { DirectoryLock } from './directory-lock.ts'
 import { storeFilesIn } from './engine-guard.ts'
 
@@ -26,8 +28,10 @@ function canCreate(directory: string): boolean {
   try {
     createDirectory(directory)
     return true
-  } catch {
-    // The engine meets the same error, and explains it.
+  } catch (cause) {
+    if (cause instanceof DirectorySyncError)
+      throw new StoreError('STORE_DIRECTORY_INVALID', `cannot create ${directory}: ${diskMessage(cause)}`, { cause })
+    // The engine meets any other error too, and explains it.
     return false
   }
 }
