@@ -34,7 +34,7 @@ import type { VerifiesTables } from '../storage/leveldb/level-tables.ts'
 import { translateReadErrors, openDatabase, type OpenedStore, openStore } from '../storage/directory/open.ts'
 import { checkDatabase, claimDatabase, releaseDatabase } from '../storage/directory/self-test.ts'
 import type { Unlock } from '../storage/directory/socket-lock.ts'
-import { needsCopyCheck, refuseCopy } from './dev-copy.ts'
+import { CopyCheck } from './dev-copy.ts'
 import type { ResolvedNodeOptions } from './options.ts'
 import type { StorageHooks } from './plugins.ts'
 import type { StartNotices } from './start-notices.ts'
@@ -56,6 +56,7 @@ interface Resources {
   watch?: DirectoryWatch | undefined
   database?: Database
   unlock?: Unlock | undefined
+  copyCheck?: CopyCheck
   engine?: StorageEngine
   identity?: IdentityRecord
 }
@@ -79,6 +80,8 @@ export interface DataDirectory {
   readonly keyBytesMax: number
   /** Since this time on the monotonic clock, no other process has had the directory open. */
   readonly lockedAt: number
+  /** Call it once the node is a member. */
+  joined(): Promise<void>
   /** @param isClean false after a failure: the next start then recovers as it does after a crash */
   close(isClean: boolean): Promise<void>
 }
@@ -120,16 +123,16 @@ export async function openDataDirectory(
     checkDatabase(database, directory)
     claimDatabase(database, directory)
     resources.database = database
-    const checkCopy = needsCopyCheck(options)
-      ? (records: Database) => refuseCopy(records, options, homeOf(resources, options), levels)
-      : undefined
-    ;(database as Partial<Previews>).previewWith?.(checkCopy)
+    const copyCheck = (resources.copyCheck = new CopyCheck({ here: () => homeOf(resources, options), levels }, options))
+    ;(database as Partial<Previews>).previewWith?.(copyCheck.preview)
     const verified = (): unknown => (database as Partial<VerifiesTables>).bytesVerifiedAtOpen
     await onEngine('open', openDatabase(database, directory), verified)
     await lock()
     throwIfCancelled()
-    if (checkCopy !== undefined) await read(() => checkCopy(database))
+    await read(() => copyCheck.claim(database))
+    await read(() => copyCheck.refuseCopy(database))
     resources.unlock = await onEngine('read', lockStore?.(database, directory))
+    await copyCheck.refuseOriginal()
     const traits = await onEngine(
       'finish its self-test in',
       checkStorage && translateReadErrors(directory, () => checkStorage(database, directory))
@@ -183,6 +186,7 @@ export async function openDataDirectory(
       home: homeOf(resources, options),
       watch,
       lockedAt,
+      joined: () => copyCheck.joined(),
       close: isClean => release(environment, resources, isClean)
     }
   } catch (error) {
@@ -228,13 +232,14 @@ async function readRebalanceStats(database: Database): Promise<RebalanceStats> {
 }
 
 async function release(environment: Environment, resources: Resources, isClean: boolean): Promise<void> {
-  const { database, identity, unlock, lock, watch } = resources
+  const { database, identity, unlock, copyCheck, lock, watch } = resources
   const isLost = watch?.isLost() === true
   watch?.stop()
   await closeEngine(environment, resources, isClean && !isLost && database?.status === 'open')
   await identity?.settled()
   if (database?.status === 'open') await database.close()
   await unlock?.()
+  await copyCheck?.close()
   if (lock !== undefined) await lock.release()
   if (database !== undefined) releaseDatabase(database)
 }

@@ -5,67 +5,166 @@
  * place of the original. The first node of a development cluster that has grown restarts in just that way, however. The
  * two differ in whether the directory is still where it was when it last was a member.
  *
- * Changes nothing.
+ * The copy of a development cluster on this machine does start, unless the original runs (copy-claims.ts).
+ *
+ * Changes no file. Owns the claims, until `close`.
  */
 import { statSync } from 'node:fs'
 import {
   areStaticSeeds,
   type Database,
+  isAddress,
   isLoopback,
   parseAddress,
   readRecord
 } from '../../membership/environment/index.ts'
 import { MemberStorage } from '../../membership/internal.ts'
-import type { Configuration } from '../../membership/model/index.ts'
+import type { Configuration, Member } from '../../membership/model/index.ts'
 import { StoreError } from '../base/errors.ts'
 import { parseListenAddress } from '../protocol/address.ts'
 import { decodeIdentity, type Home, type Identity, identityKey } from '../storage/database/layout.ts'
 import { membershipRecords } from '../storage/database/membership-records.ts'
 import { checkLevel, membershipStorageError } from '../storage/directory/open.ts'
 import type { LevelRange } from '../protocol/levels.ts'
+import type { Unlock } from '../storage/directory/socket-lock.ts'
+import { claimCluster, claimCopy, isClusterClaimed, runsAsOriginal } from './copy-claims.ts'
 import { DEFAULT_PARTITIONS, DEV_PARTITIONS, type ResolvedNodeOptions } from './options.ts'
 
 /** True for a development node whose seeds, if any, are known in advance. A `restored` node joins nothing by itself. */
-export const needsCopyCheck = ({ dev, restored, seeds }: ResolvedNodeOptions): boolean =>
+const needsCopyCheck = ({ dev, restored, seeds }: ResolvedNodeOptions): boolean =>
   dev && !restored && areStaticSeeds(seeds)
 
-/**
- * Call it for a node that `needsCopyCheck`.
- * @param here undefined if the storage has no directory
- * @throws {StoreError} STORE_INVALID_OPTIONS for a copy; STORE_DIRECTORY_INVALID, STORE_DIRECTORY_DAMAGED
- */
-export async function refuseCopy(
-  database: Database,
-  options: ResolvedNodeOptions,
-  here: Home | undefined,
-  levels: LevelRange
-): Promise<void> {
-  const { directory } = options
-  const record = await readRecord(database, identityKey)
-  if (record === undefined) return
-  const identity = decodeIdentity(record)
-  if (identity.home !== undefined && here !== undefined && isOriginal(identity.home, here)) return
-  const seeds = (options.seeds as readonly string[]).filter(
-    seed => seed !== options.listen && seed !== options.advertise
-  )
-  // Seeds may name the members in other ways, so they are doubted only if the directory has not had `dev` before.
-  if (seeds.some(seed => identity.home?.dev !== false || identity.addresses.includes(seed))) return
-  checkLevel(directory, identity, levels)
-  const configuration = await readConfiguration(database, identity, directory)
-  // The identity gets its addresses only after the configuration is stored.
-  const peer =
-    identity.addresses[0] ?? configuration?.members.find(({ storeId }) => storeId !== identity.storeId)?.address
-  if (peer === undefined) return
-  const createdAt = here === undefined ? 0 : statSync(here.path).birthtimeMs
-  const hasNoHome = identity.home === undefined || here === undefined
-  if (hasNoHome && configuration !== undefined && mayHaveGrown(configuration, identity, options, createdAt)) return
-  throw new StoreError(
+const isLocal = (address: string): boolean => isAddress(address) && isLoopback(parseAddress(address).host)
+
+const storesOf = (configuration: Configuration | undefined): Member[] => [
+  ...(configuration?.members ?? []),
+  ...(configuration?.absent ?? [])
+]
+
+export interface CopyCheckComponents {
+  /** Returns undefined if the storage has no directory. */
+  readonly here: () => Home | undefined
+  readonly levels: LevelRange
+}
+
+/** Call `claim`, then `refuseCopy`, then lock the store ID, and then call `refuseOriginal`. */
+export class CopyCheck {
+  readonly #components: CopyCheckComponents
+  readonly #options: ResolvedNodeOptions
+  #releaseCopy: Unlock | undefined
+  #releaseCluster: Unlock | undefined
+  /** Set for an original whose cluster is on this machine. */
+  #localClusterId: string | undefined
+
+  constructor(components: CopyCheckComponents, options: ResolvedNodeOptions) {
+    this.#components = components
+    this.#options = options
+  }
+
+  /** `refuseCopy`, for a look at the database before it opens. Undefined if it would refuse nothing. */
+  get preview(): ((database: Database) => Promise<void>) | undefined {
+    return needsCopyCheck(this.#options) ? database => this.refuseCopy(database) : undefined
+  }
+
+  /** @throws {StoreError} STORE_DIRECTORY_INVALID, STORE_DIRECTORY_DAMAGED */
+  async claim(database: Database): Promise<void> {
+    const here = this.#components.here()
+    const identity = here && (await readIdentity(database))
+    if (identity?.clusterId === undefined || identity.addresses.length === 0 || !identity.addresses.every(isLocal))
+      return
+    if (this.#isOriginal(identity)) return void (this.#localClusterId = identity.clusterId)
+    // Unlike the identity's incarnation, that of the configuration stays the same through starts that fail.
+    const self = storesOf(await this.#configuration(database, identity)).find(one => one.storeId === identity.storeId)
+    this.#releaseCopy = await claimCopy(self ?? identity)
+    if (identity.home?.dev !== false && this.#isDoubtful(identity))
+      this.#releaseCluster = await claimCluster(identity.clusterId)
+  }
+
+  /** @throws {StoreError} STORE_INVALID_OPTIONS for a copy; STORE_DIRECTORY_INVALID, STORE_DIRECTORY_DAMAGED */
+  async refuseCopy(database: Database): Promise<void> {
+    const options = this.#options
+    const identity = needsCopyCheck(options) ? await readIdentity(database) : undefined
+    if (identity === undefined || !this.#isDoubtful(identity)) return
+    const here = this.#components.here()
+    const configuration = await this.#configuration(database, identity)
+    const members = storesOf(configuration)
+    const peers = members.filter(({ storeId }) => storeId !== identity.storeId)
+    // The identity gets its addresses only after the configuration is stored.
+    const peer = identity.addresses[0] ?? peers[0]?.address
+    if (peer === undefined) return
+    if (configuration === undefined) throw copyError(options.directory, peer)
+    const createdAt = here === undefined ? 0 : statSync(here.path).birthtimeMs
+    const hasNoHome = identity.home === undefined || here === undefined
+    if (hasNoHome && mayHaveGrown(configuration, identity, options, createdAt)) return
+    const wasDev = identity.home?.dev ?? mayHaveGrown(configuration, identity, options, 0)
+    if (here === undefined || !wasDev || !members.every(({ address }) => isLocal(address)))
+      throw copyError(options.directory, peer)
+    const original = peers[(await Promise.all(peers.map(runsAsOriginal))).indexOf(true)]
+    if (original !== undefined)
+      throw copyError(options.directory, original.address, 'To run a copy of the whole cluster, stop the original. ')
+  }
+
+  /** @throws {StoreError} STORE_DIRECTORY_LOCKED if a copy is waiting for this node's cluster */
+  async refuseOriginal(): Promise<void> {
+    if (this.#localClusterId === undefined || !(await isClusterClaimed(this.#localClusterId))) return
+    throw new StoreError(
+      'STORE_DIRECTORY_LOCKED',
+      `a development node on this machine runs on a copy of a directory of the cluster of ${this.#options.directory}, ` +
+        "and would join this node: stop it first, or start copies of all the cluster's directories"
+    )
+  }
+
+  /** Called when the node is a member, after which its peers' directories count as originals. */
+  async joined(): Promise<void> {
+    const release = this.#releaseCluster
+    this.#releaseCluster = undefined
+    await release?.()
+  }
+
+  async close(): Promise<void> {
+    await Promise.all([this.joined(), this.#releaseCopy?.()])
+  }
+
+  #isOriginal({ home }: Identity): boolean {
+    const here = this.#components.here()
+    return home !== undefined && here !== undefined && isOriginal(home, here)
+  }
+
+  /** True if the node would dial the addresses in a copied directory, although its options name none of them. */
+  #isDoubtful(identity: Identity): boolean {
+    const options = this.#options
+    if (!needsCopyCheck(options) || this.#isOriginal(identity)) return false
+    const seeds = (options.seeds as readonly string[]).filter(
+      seed => seed !== options.listen && seed !== options.advertise
+    )
+    // Seeds may name the members in other ways, so they are doubted only if the directory has not had `dev` before.
+    return !seeds.some(seed => identity.home?.dev !== false || identity.addresses.includes(seed))
+  }
+
+  async #configuration(database: Database, identity: Identity): Promise<Configuration | undefined> {
+    const { directory } = this.#options
+    checkLevel(directory, identity, this.#components.levels)
+    const records = membershipRecords(database, identity.clusterId !== undefined, call => call)
+    try {
+      return (await new MemberStorage(records as unknown as Database, undefined).load())?.configuration
+    } catch (error) {
+      throw membershipStorageError(directory, error as Error)
+    }
+  }
+}
+
+const copyError = (directory: string, peer: string, advice = ''): StoreError =>
+  new StoreError(
     'STORE_INVALID_OPTIONS',
     `${directory} appears to be a copy of a cluster member's directory: with the option dev, this node would still join ` +
-      `that cluster at ${peer}, replace the member and change the real data. For a private copy of the data, run ` +
-      'coterie backup on the cluster, and coterie restore on a dev node with an empty directory. If this is the member ' +
-      'itself, give it that address as a seed'
+      `that cluster at ${peer}, replace the member and change the real data. ${advice}For a private copy of the data, ` +
+      'run coterie backup on the cluster, and coterie restore on a dev node with an empty directory. If this is the ' +
+      'member itself, give it that address as a seed'
   )
+
+async function readIdentity(database: Database): Promise<Identity | undefined> {
+  const record = await readRecord(database, identityKey)
+  return record && decodeIdentity(record)
 }
 
 /**
@@ -88,24 +187,11 @@ export function mayHaveGrown(
   createdAt: number
 ): boolean {
   const former = members.find(member => member.storeId === storeId)?.address
-  const isLocal = isLoopback(parseListenAddress(options.advertise ?? options.listen).host)
-  if (isLocal && former !== undefined && !isLoopback(parseAddress(former).host)) return false
+  const listensLocally = isLoopback(parseListenAddress(options.advertise ?? options.listen).host)
+  if (listensLocally && former !== undefined && !isLocal(former)) return false
   if (settings.expect !== 1 && settings.expect !== options.expect) return false
   if (options.partitions !== undefined || options.expect !== undefined || settings.partitions === DEV_PARTITIONS)
     return true
   // Only the first start needs the option `partitions`, but a directory that is newer than its contents is a copy.
   return settings.partitions !== DEFAULT_PARTITIONS && createdAt <= viewChangedAt
-}
-
-async function readConfiguration(
-  database: Database,
-  { clusterId }: Identity,
-  directory: string
-): Promise<Configuration | undefined> {
-  const records = membershipRecords(database, clusterId !== undefined, call => call)
-  try {
-    return (await new MemberStorage(records as unknown as Database, undefined).load())?.configuration
-  } catch (error) {
-    throw membershipStorageError(directory, error as Error)
-  }
 }

@@ -1,9 +1,11 @@
-/** Rule S23: a development node joins no cluster through a copy of a directory. */
+/** Rule S23: a development node never joins the original cluster through a copy of a directory. */
+import { once } from 'node:events'
 import { renameSync } from 'node:fs'
-import { afterEach, beforeEach, expect, test } from 'vitest'
+import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { readRecord } from '../../membership/environment/index.ts'
 import { mayHaveGrown } from '../../store/node/dev-copy.ts'
 import { type NodeOptions, resolveNodeOptions } from '../../store/node/options.ts'
+import type { CoterieNode } from '../../store/start.ts'
 import { decodeIdentity, type Identity, identityKey } from '../../store/storage/database/layout.ts'
 import { writeIdentity } from '../../store/storage/directory/identity.ts'
 import { failure, Nodes } from '../bad-input/nodes.ts'
@@ -23,7 +25,7 @@ async function cluster(options: Partial<NodeOptions>, storage = STORAGES.level) 
   const others = await Promise.all([1, 2].map(() => nodes.start({ seeds: [first.address] })))
   await expect.poll(() => [first, ...others].map(node => node.status().members)).toEqual([3, 3, 3])
   await first.close()
-  return { directory, seeds: others.map(node => node.address) }
+  return { directory, others, seeds: others.map(node => node.address) }
 }
 
 async function editIdentity(directory: string, edit: (identity: Identity) => Identity): Promise<void> {
@@ -83,6 +85,114 @@ test('a development cluster that has grown restarts, also after a move or an upg
   await forgetHome(moved)
   await expectRefusal(await nodes.copyOf(moved))
   await expectRejoin(moved)
+})
+
+describe('the copy of a whole development cluster', () => {
+  /** Returns the directories of a stopped cluster with one key, and a function that starts a node with its options. */
+  async function stoppedCluster(stop: 'together' | 'in turn' = 'together') {
+    const addresses = [await freeAddress(), await freeAddress(), await freeAddress()]
+    const create = (directories: string[], index: number, options: Partial<NodeOptions> = {}) =>
+      nodes.create({
+        directory: directories[index]!,
+        listen: addresses[index]!,
+        ...(index === 0 ? { dev: true, partitions: 4 } : { seeds: [addresses[0]!] }),
+        ...options
+      })
+    const start = (directories: string[], indexes: number[], options?: Partial<NodeOptions>) =>
+      Promise.all(
+        indexes.map(async index => {
+          const node = create(directories, index, options)
+          await node.start()
+          return node
+        })
+      )
+    const original = addresses.map(() => nodes.directory())
+    const members = [...(await start(original, [0])), ...(await start(original, [1, 2]))]
+    await using db = await members[0]!.connect()
+    await db.put('greeting', 'hello')
+    await db.waitFor('balanced')
+    if (stop === 'in turn') for (const node of members.toReversed()) await node.close()
+    await Promise.all(members.map(node => node.close()))
+    const copy = () => Promise.all(original.map(directory => nodes.copyOf(directory)))
+    return { addresses, original, copy, create, start }
+  }
+
+  async function expectGreeting(node: CoterieNode, greeting: string, next: string) {
+    await using db = await node.connect()
+    await db.waitFor('balanced')
+    expect(await db.get('greeting')).toBe(greeting)
+    await db.put('greeting', next)
+  }
+
+  test.each(['together', 'in turn'] as const)('starts, and leaves the original alone (stopped %s)', async stop => {
+    const { original, copy, start } = await stoppedCluster(stop)
+    const copied = await copy()
+    for (const [directories, greeting] of [
+      [copied, 'hello'],
+      [copied, 'changed'],
+      [original, 'hello']
+    ] as const) {
+      const members = await start(directories, [0, 1, 2])
+      await expectGreeting(members[0]!, greeting, 'changed')
+      await Promise.all(members.map(node => node.close()))
+    }
+  })
+
+  test('starts with its first node last, and is then an original', async () => {
+    const { copy, start } = await stoppedCluster()
+    const copied = await copy()
+    const others = await start(copied, [1, 2])
+    const [first] = await start(copied, [0])
+    await expectGreeting(first!, 'hello', 'changed')
+    await others[0]!.close()
+    await start(copied, [1])
+    await first!.close()
+    await expectRefusal(await nodes.copyOf(copied[0]!))
+  })
+
+  test('starts if it has no recorded homes', async () => {
+    const { copy, start } = await stoppedCluster()
+    const copied = await copy()
+    for (const directory of copied) await forgetHome(directory)
+    const [first] = await start(copied, [0, 1, 2])
+    await expectGreeting(first!, 'hello', 'changed')
+  })
+
+  test('is refused while an original runs at any address, or another process has its address', async () => {
+    const { addresses, original, copy, create } = await stoppedCluster()
+    const copied = await copy()
+    const waiting = create(original, 2, { listen: '127.0.0.1:0' })
+    const started = failure(waiting.start())
+    await once(waiting, 'opened')
+    await expectRefusal(copied[0]!)
+    await waiting.close()
+    await started
+    await nodes.found({ listen: addresses[1]! })
+    await expectRefusal(copied[0]!)
+  })
+
+  test('keeps the originals from starting while it waits for its peers', async () => {
+    const { original, copy, create, start } = await stoppedCluster()
+    const copied = await copy()
+    const first = create(copied, 0)
+    const started = first.start()
+    await once(first, 'opened')
+    expect(await failure(start(original, [1]))).toEqual({
+      code: 'STORE_DIRECTORY_LOCKED',
+      message: expect.stringContaining('runs on a copy')
+    })
+    const [second] = await start(copied, [1, 2])
+    await started
+    await expectGreeting(first, 'hello', 'changed')
+    await second!.close()
+    await start(copied, [1])
+  })
+})
+
+test('the copy of a stopped cluster that ran without dev is refused', async () => {
+  const { directory, others } = await cluster({ found: true })
+  await Promise.all(others.map(node => node.close()))
+  await expectRefusal(await nodes.copyOf(directory))
 })
 
 test('a directory of 0.4.0 whose cluster began with three nodes is refused', async () => {

@@ -35,6 +35,30 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     test: 'test/process/dev-copy.test.ts'
   },
   {
+    name: 'directory: the copy of a development cluster ignores a running original',
+    rule: 'S23',
+    file: 'store/node/dev-copy.ts',
+    find: 'if (original !== undefined)',
+    replace: 'if (false)',
+    test: 'test/process/dev-copy.test.ts'
+  },
+  {
+    name: 'directory: an original starts beside a waiting copy',
+    rule: 'S23',
+    file: 'store/node/data-directory.ts',
+    find: 'await copyCheck.refuseOriginal()',
+    replace: '',
+    test: 'test/process/dev-copy.test.ts'
+  },
+  {
+    name: 'directory: a socket file counts as the lock although a rival listens',
+    rule: 'S22',
+    file: 'store/storage/directory/socket-files.ts',
+    find: ' && !(await hasRival(stem, own))',
+    replace: '',
+    test: 'test/process/socket-files.test.ts'
+  },
+  {
     name: 'storage: the writer continues after a failed write',
     rule: 'S8',
     file: 'store/storage/wal/writer.ts',
