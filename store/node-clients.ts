@@ -5,9 +5,11 @@
  */
 import { JointSignal } from '../membership/base/index.ts'
 import type { Clock, Log, Transport } from '../membership/environment/index.ts'
+import type { NodeStatus } from './admin/status.ts'
 import type { Client } from './client/client.ts'
-import { connect, type ConnectOptions, KEEPS_WAITING } from './client/connect.ts'
+import { connect, type ConnectOptions, OWN_NODE } from './client/connect.ts'
 import { CLOCK, DetachableClock } from './client/detachable-clock.ts'
+import type { OwnNode } from './client/first-view.ts'
 import { INTERNALS } from './client/internals.ts'
 import { StoreError } from './base/errors.ts'
 import { callSignal } from './base/validation.ts'
@@ -28,6 +30,7 @@ interface SeedNode {
   readonly stopped: AbortSignal
   /** Resolves with the node's address once it listens. */
   readonly address: (signal: AbortSignal) => Promise<string>
+  readonly status: () => NodeStatus | Promise<NodeStatus>
 }
 
 export class NodeClients {
@@ -70,6 +73,11 @@ export class NodeClients {
     this.#onClosed.clear()
   }
 
+  async #state(): ReturnType<OwnNode['state']> {
+    const { epoch } = await this.#node.status()
+    return this.#node.stopped.aborted ? 'stopped' : epoch === 0 ? 'joining' : 'joined'
+  }
+
   async #open<K, V, C>(options: Omit<ConnectOptions<K, V>, 'tls'>, signal: AbortSignal): Promise<Client<K, V, C>> {
     const { tls, hasAccessControl, createOwnTransport } = this.#access
     const address = await this.#node.address(signal)
@@ -81,7 +89,7 @@ export class NodeClients {
       ...(hasOwnRights ? { transport: () => createOwnTransport(clock) } : tls && { tls }),
       signal,
       [CLOCK]: clock,
-      [KEEPS_WAITING]: () => !this.#node.stopped.aborted
+      [OWN_NODE]: { isAwaitedUntilJoined: options.deadlineMs === undefined, state: () => this.#state() }
     })
     const notify = (): void => client[INTERNALS]().runner.nodeClosed(address)
     this.#onClosed.add(notify)

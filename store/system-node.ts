@@ -29,10 +29,11 @@ import { waitOnNode } from './node-wait.ts'
 export interface CoterieNode extends StoreNode {
   /**
    * Connects a client to the cluster, with this node as its seed and with this node's TLS settings. The client has
-   * the rights of the node, unless you pass a `token`. If the node is joining or busy, the call waits for as long as
-   * the node runs; pass a `signal` to limit that.
-   * @throws {StoreError} the codes of the `connect` function, except STORE_NO_SEED; STORE_CLOSED if the node has not
-   * been started or is closed; STORE_FAILED; STORE_INVALID_OPTIONS if TLS rejects the node's own certificate;
+   * the rights of the node, unless you pass a `token`. The call waits while the node opens its directory or is busy. It
+   * also waits until the node has joined, but with a `deadlineMs` only for that long, or for 2 s if that is longer.
+   * @throws {StoreError} the codes of the `connect` function; STORE_NO_SEED if the node has not joined in time, or if
+   * it has and cannot reach its advertised address within 2 s after the deadline; STORE_CLOSED if the node has not been
+   * started or is closed; STORE_FAILED; STORE_INVALID_OPTIONS if TLS rejects the node's own certificate;
    * STORE_NOT_SUPPORTED if the node has a `transport` plugin and `options.transport` is missing
    */
   connect<K = string, V = string, C = AnyCommands>(
@@ -116,7 +117,7 @@ export class SystemNode extends StoreNode implements CoterieNode {
       () => this.checkDisk()
     )
     this.#clients = new NodeClients(
-      { log, stopped: this.stopped, address: signal => this.#addressOnceOpened(signal) },
+      { log, stopped: this.stopped, address: signal => this.#addressOnceOpened(signal), status: () => this.status() },
       setup
     )
     this.#http = setup.createHttpServer({ node: this, client, readiness: this.#readiness })

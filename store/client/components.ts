@@ -3,6 +3,7 @@ import { checkEnvironment } from '../../membership/base/index.ts'
 import type { Clock, HostLookup, Log, Random, Transport } from '../../membership/environment/index.ts'
 import type { ReportOfNode } from '../admin/reach.ts'
 import { optionChecks } from '../base/validation.ts'
+import type { OwnNode } from './first-view.ts'
 
 export interface ClientComponents {
   /**
@@ -21,10 +22,10 @@ export interface ClientComponents {
   /** Aborts `open()`. It has no effect once the client is open. */
   readonly signal?: AbortSignal | undefined
   /**
-   * While this returns true, `open()` waits for its seed beyond the deadline.
+   * Lets `open()` wait beyond the deadline for a seed that is joining or busy.
    * @internal
    */
-  readonly keepsWaiting?: (() => boolean) | undefined
+  readonly ownNode?: OwnNode | undefined
   /**
    * Fetches a node's own report of its cluster, for `waitFor`. Absent with a custom transport.
    * @internal

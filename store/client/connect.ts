@@ -24,11 +24,12 @@ import { Client, type ClientOptions } from './client.ts'
 import type { AnyCommands } from './commands.ts'
 import { type ClientComponents, validateTransport } from './components.ts'
 import { CLOCK, type DetachableClock } from './detachable-clock.ts'
+import type { OwnNode } from './first-view.ts'
 import { fetchReportOfNode } from './node-report.ts'
 import { type EncodingOptions, type GivenEncoding, refuseUnknownOptions, type TypeOfEncoding } from './options.ts'
 
-/** The option of `connect` by which a node provides `ClientComponents.keepsWaiting`. */
-export const KEEPS_WAITING = Symbol('keeps waiting')
+/** The option of `connect` by which a node provides `ClientComponents.ownNode`. */
+export const OWN_NODE = Symbol('own node')
 
 export interface ConnectOptions<K = string, V = string> extends ClientOptions<K, V> {
   /**
@@ -60,7 +61,7 @@ export interface ConnectOptions<K = string, V = string> extends ClientOptions<K,
   /** @internal */
   readonly [CLOCK]?: DetachableClock
   /** @internal */
-  readonly [KEEPS_WAITING]?: () => boolean
+  readonly [OWN_NODE]?: OwnNode
 }
 
 /**
@@ -101,7 +102,7 @@ export function clientArguments<K, V>(
     signal: _,
     log: given,
     [CLOCK]: clock = createRealClock(),
-    [KEEPS_WAITING]: keepsWaiting,
+    [OWN_NODE]: ownNode,
     ...rest
   } = options
   if (own !== undefined) validateTransport(own)
@@ -119,7 +120,7 @@ export function clientArguments<K, V>(
   const fetchReport: ClientComponents['fetchReport'] =
     own === undefined ? (node, ended) => fetchReportOfNode(node, { token, ...certificates }, ended) : undefined
   return [
-    { transport, clock, random, log, signal, keepsWaiting, fetchReport },
+    { transport, clock, random, log, signal, ownNode, fetchReport },
     { ...rest, seeds: bindContext(seeds) }
   ]
 }

@@ -1,4 +1,11 @@
-/** Fetches the view that a client needs in order to open. */
+/**
+ * Fetches the view that a client needs in order to open.
+ *
+ * A client from `node.connect()` knows more about its seed than other clients do, so it may wait beyond its deadline.
+ * It then tries in short steps, and asks the node for its state between two of them. A step therefore costs the same
+ * however long this thread or the node's thread was blocked, and a busy node is not mistaken for an unreachable one.
+ */
+import { whenAborted } from '../../membership/base/index.ts'
 import type { Log } from '../../membership/environment/index.ts'
 import { mentionsTlsRejection } from '../../membership/transport/client.ts'
 import { StoreError } from '../base/errors.ts'
@@ -6,32 +13,65 @@ import type { ClusterView } from '../protocol/client-messages.ts'
 import { optionChecks } from '../base/validation.ts'
 import type { Runner } from './calls/runner.ts'
 
-/**
- * The length of each further attempt. The client's deadline suits its operations, and may be too short for a handshake.
- */
-const ATTEMPT_MS = 10_000
+/** The node that has created a client, and is its only seed. */
+export interface OwnNode {
+  /** False if the caller has given a deadline. */
+  readonly isAwaitedUntilJoined: boolean
+  /** Resolves on the node's thread, so it takes as long as that is blocked. */
+  readonly state: () => Promise<'joining' | 'joined' | 'stopped'>
+}
 
-/**
- * @param keepsWaiting true while the seed is known to be alive. The deadline then does not end the wait.
- * @throws as `Runner.refresh`; STORE_INVALID_OPTIONS if waiting for such a seed cannot help
- */
+interface Opening {
+  readonly log: Log
+  readonly ownNode: OwnNode | undefined
+  readonly signal: AbortSignal | undefined
+}
+
+const STEP_MS = 100
+/** The time for an ordinary join, or for a handshake. The client's deadline suits its operations, and may be shorter. */
+const GRACE_MS = 2000
+const WARN_AFTER_MS = 10_000
+
+/** @throws as `Runner.refresh`; STORE_INVALID_OPTIONS if TLS rejects the client's own node */
 export async function firstView(
-  runner: Runner,
-  { log, keepsWaiting }: { readonly log: Log; readonly keepsWaiting: (() => boolean) | undefined },
+  runner: Pick<Runner, 'refresh'>,
+  { log, ownNode, signal }: Opening,
   deadlineMs: number
 ): Promise<ClusterView> {
+  let joinedMs = 0
   let hasWarned = false
-  for (let attemptMs = deadlineMs; ; attemptMs = ATTEMPT_MS) {
+  for (let waitedMs = deadlineMs; ; waitedMs += STEP_MS) {
     try {
-      return await runner.refresh(attemptMs)
+      return await runner.refresh(waitedMs === deadlineMs ? deadlineMs : STEP_MS)
     } catch (error) {
-      if (!(error instanceof StoreError) || error.code !== 'STORE_NO_SEED' || keepsWaiting?.() !== true) throw error
+      if (ownNode === undefined || !(error instanceof StoreError) || error.code !== 'STORE_NO_SEED') throw error
       if (mentionsTlsRejection(error.message))
         optionChecks.fail(`this node cannot connect to itself with its TLS options: ${error.message}`, error)
-      if (hasWarned || attemptMs < ATTEMPT_MS) continue
-      hasWarned = true
-      const next = 'unless the node is joining or overloaded, check its advertised address and its TLS options'
-      log.warn({ reason: error.message, next }, 'connect() is still waiting for its own node')
+      const state = await stateOf(ownNode, signal)
+      const noSeed = (problem: string): StoreError =>
+        new StoreError('STORE_NO_SEED', problem + error.message.replace(` within ${STEP_MS} ms`, ''), { cause: error })
+      if (state === 'stopped') throw noSeed('this node has stopped: ')
+      if (state === 'joined') {
+        if (joinedMs >= GRACE_MS)
+          throw noSeed('this node cannot reach its own address, so check its advertise option: ')
+        joinedMs += STEP_MS
+      } else if (!ownNode.isAwaitedUntilJoined) {
+        if (waitedMs >= GRACE_MS) throw noSeed(`this node has not joined a cluster within ${waitedMs} ms: `)
+      } else if (waitedMs >= WARN_AFTER_MS && !hasWarned) {
+        hasWarned = true
+        const next = 'pass a deadlineMs or a signal to limit the wait'
+        log.warn({ reason: error.message, next }, 'connect() is still waiting for its own node')
+      }
     }
   }
+}
+
+/** An aborted client does not wait for a blocked node. */
+function stateOf(node: OwnNode, signal: AbortSignal | undefined): ReturnType<OwnNode['state']> {
+  if (signal === undefined) return node.state()
+  signal.throwIfAborted()
+  return new Promise((resolve, reject) => {
+    const unlisten = whenAborted(signal, () => reject(signal.reason as Error))
+    node.state().then(resolve, reject).finally(unlisten)
+  })
 }

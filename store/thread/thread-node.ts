@@ -117,7 +117,10 @@ class Handle extends EventEmitter<Events> implements ThreadNode {
     // Either may have happened while the result was on its way.
     for (const ended of [signal, stopped]) if (ended?.aborted === true) throw ended.reason as Error
     const access = { ...hostAccess(options, { tls, log }, this.#credentials), hasTransportPlugin }
-    this.#clients = new NodeClients({ log, stopped, address: async () => status.address }, access)
+    this.#clients = new NodeClients(
+      { log, stopped, address: async () => status.address, status: () => this.status() },
+      access
+    )
   }
 
   get address(): string {

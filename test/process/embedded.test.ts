@@ -56,7 +56,7 @@ describe.each(Object.entries({ startNode, startNodeInThread }))('%s', (_name, st
     await expect(reader.put('key', 'other')).rejects.toMatchObject({ code: 'STORE_FORBIDDEN' })
   })
 
-  test('connect outlasts its deadline, but not its signal or its node', async () => {
+  test('connect outlasts a deadline that is too short for a handshake, but not its signal or its node', async () => {
     const { start, keep } = setUp()
     const node = await start('a', {}, { tls: { ...CLUSTER, ca: CLUSTER.cert } })
     expect(keep(await node.connect({ deadlineMs: 1 })).status).toBe('open')
@@ -67,6 +67,14 @@ describe.each(Object.entries({ startNode, startNodeInThread }))('%s', (_name, st
     })
     await unreachable.close()
     expect(await waiting).toMatchObject({ code: 'STORE_CLOSED' })
+  })
+
+  test.each([{}, { deadlineMs: 200 }])('connect(%j) fails if the node cannot reach its own address', async options => {
+    const node = await setUp().start('a', { listen: await freeAddress(), advertise: await freeAddress() })
+    await expect(node.connect(options)).rejects.toMatchObject({
+      code: 'STORE_NO_SEED',
+      message: expect.stringContaining('check its advertise option')
+    })
   })
 
   test.each([
@@ -130,12 +138,16 @@ describe.each(Object.entries({ startNode, startNodeInThread }))('%s', (_name, st
   })
 })
 
-test('connect waits for a node that has no port yet, and then no cluster, and says so', async () => {
+test('connect waits for a node that has no port yet, and then no cluster, unless it has a deadline', async () => {
   const { start, keep, optionsOf, log, lines } = embedded(startNode)
   const seed = await freeAddress()
   const node = keep(createNode(optionsOf('a', { seeds: [seed] }), { log }))
   expect(await node.readiness()).toEqual({ ok: false, reason: 'The node has not joined a cluster yet.' })
   const pending = Promise.all([node.start(), node.connect()])
+  await expect(node.connect({ deadlineMs: 1000 })).rejects.toMatchObject({
+    code: 'STORE_NO_SEED',
+    message: expect.stringContaining('has not joined a cluster within 2000 ms')
+  })
   await until(() => lines.some(({ message }) => message.startsWith('connect() is still waiting')))
   await start('seed', { listen: seed })
   expect(await keep((await pending)[1]).get('key')).toBeUndefined()
