@@ -14,6 +14,7 @@
 import { DeadlineQueue } from '../../../membership/base/index.ts'
 import { CallSet } from './call-collections.ts'
 import type { Call } from './call.ts'
+import { shareOfRound } from './rounds.ts'
 import type { FilledSessionOptions } from '../options.ts'
 
 type Limits = Pick<FilledSessionOptions, 'operationsInFlightMax' | 'bytesInFlightMax' | 'operationsWaitingMax'>
@@ -21,8 +22,8 @@ type Limits = Pick<FilledSessionOptions, 'operationsInFlightMax' | 'bytesInFligh
 /** More scans would exceed the number that a node queues. */
 const SCANS_IN_FLIGHT_MAX = 512
 /**
- * More batch writes would add no throughput, and would delay the small requests behind them on the connection. They
- * count by weight, because fewer partitions make fewer and larger writes.
+ * More batch writes would add no throughput, and would delay the small requests behind them on the connection. Those of
+ * wide batches have their own lane and count by weight, because fewer partitions make fewer and larger writes.
  */
 const BATCH_WRITES_IN_FLIGHT_MAX = 2048
 /** More transactions would mostly wait for each other's locks, and delay the messages that release them. */
@@ -43,13 +44,23 @@ class Lane {
   inFlight = 0
   /** The total weight of the calls in flight. */
   weight = 0
+  waitingWeight = 0
+  #weightMax: number
 
   constructor(windowMax = Infinity) {
-    this.window = this.windowMax = windowMax
+    this.window = this.windowMax = this.#weightMax = windowMax
   }
 
   get isFull(): boolean {
-    return this.inFlight >= this.window || this.weight >= this.windowMax
+    return this.inFlight >= this.window || this.weight >= this.#weightMax
+  }
+
+  /** Returns the call to start next, and allows as much weight in flight as its deadline requires. */
+  head(now: number): Call | undefined {
+    const call = this.waiting.peek(now)
+    const needed = call === undefined ? 0 : shareOfRound(this.weight + this.waitingWeight, call.deadline - now)
+    this.#weightMax = Math.max(this.windowMax, needed)
+    return call
   }
 }
 
@@ -64,10 +75,19 @@ export class CallLimiter {
   readonly #reads = new Lane()
   readonly #writes = new Lane()
   readonly #batches = new Lane(BATCH_WRITES_IN_FLIGHT_MAX)
+  readonly #wideBatches = new Lane(BATCH_WRITES_IN_FLIGHT_MAX)
   readonly #scans = new Lane(SCANS_IN_FLIGHT_MAX)
   readonly #commands = new Lane()
   readonly #transactions = new Lane(TRANSACTIONS_IN_FLIGHT_MAX)
-  readonly #lanes = [this.#reads, this.#writes, this.#commands, this.#transactions, this.#scans, this.#batches]
+  readonly #lanes = [
+    this.#reads,
+    this.#writes,
+    this.#commands,
+    this.#transactions,
+    this.#scans,
+    this.#batches,
+    this.#wideBatches
+  ]
   /**
    * The writes that wait for a slot after a backoff, and that later writes depend on. They go first, because those
    * writes back off until these are resent, and could take all the room (rule S19).
@@ -102,7 +122,8 @@ export class CallLimiter {
   #laneOf({ payload }: Call): Lane {
     switch (payload.kind) {
       case 'write':
-        return payload.isBatch === true ? this.#batches : this.#writes
+        if (payload.isBatch !== true) return this.#writes
+        return payload.weight === undefined ? this.#batches : this.#wideBatches
       case 'scan':
         return this.#scans
       case 'run':
@@ -138,7 +159,7 @@ export class CallLimiter {
     const resend = this.#resends.size > 0 ? this.#resends.values().next().value : undefined
     if (resend !== undefined && this.#fits(this.#laneOf(resend), resend)) return this.#dequeue(resend)
     for (const lane of this.#lanes) {
-      const call = lane.waiting.peek(now)
+      const call = lane.head(now)
       if (call !== undefined && this.#fits(lane, call) && this.#mayOvertake(lane)) return this.#dequeue(call)
     }
     return undefined
@@ -190,8 +211,7 @@ export class CallLimiter {
   end(call: Call, succeeded: boolean): void {
     const lane = this.#laneOf(call)
     if (!this.#running.delete(call)) {
-      if (lane.waiting.delete(call)) this.#waiting--
-      this.#resends.delete(call)
+      this.#stopWaiting(lane, call)
     } else if (isExempt(call)) this.#exempt--
     else if (!this.#inBackoff.delete(call)) this.#release(lane, call)
     if (!succeeded || lane.window === lane.windowMax || call.isRenewal) return
@@ -208,14 +228,20 @@ export class CallLimiter {
 
   #enqueue(now: number, lane: Lane, call: Call): void {
     lane.waiting.add(call, now, call.deadline)
+    lane.waitingWeight += callWeight(call)
     this.#waiting++
+  }
+
+  #stopWaiting(lane: Lane, call: Call): void {
+    if (!lane.waiting.delete(call)) return
+    lane.waitingWeight -= callWeight(call)
+    this.#waiting--
+    if (this.#resends.size > 0) this.#resends.delete(call)
   }
 
   #dequeue(call: Call): Call {
     const lane = this.#laneOf(call)
-    lane.waiting.delete(call)
-    this.#waiting--
-    if (this.#resends.size > 0) this.#resends.delete(call)
+    this.#stopWaiting(lane, call)
     this.#start(lane, call)
     return call
   }

@@ -59,8 +59,8 @@ export type CallPayload =
       readonly kind: 'write'
       readonly operations: readonly Operation[]
       readonly isBatch?: true
-      /** How many batch writes this one counts as (`weightOf`). @default 1 */
-      readonly weight?: number
+      /** In a wide batch, how many batch writes this one counts as (`weightOf`). */
+      readonly weight?: number | undefined
       /** Shared by the writes of a batch that is not atomic, which may travel in one `load` request per node. */
       readonly load?: symbol | undefined
       /** The deletions of `clear`, which has taken one turn for all of them (write-order.ts). */

@@ -293,7 +293,10 @@ export class Session {
         return this.#attempts.start(now, call)
       case 'waiting':
         call.state = 'waiting'
-        return this.#wakeCall(call, call.deadline)
+        this.#wakeCall(call, call.deadline)
+        // A longer backlog of wide batches may allow more of them in flight.
+        if (call.payload.kind === 'write' && call.payload.weight !== undefined) this.#startWaiting(now)
+        return
       case 'refused':
         return this.#fail(
           call,

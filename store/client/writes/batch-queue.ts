@@ -3,7 +3,10 @@
  *
  * Such a batch takes two round trips, and costs two log entries per partition. Sent all at once, large batches would
  * time out together. So a batch whose turn has come (write-order.ts) waits until the batches in flight weigh little
- * enough (`weightOf`).
+ * enough (`weightOf`). Narrow and wide batches wait in separate lanes, so neither kind can hold up the other.
+ *
+ * With few partitions and distant nodes, these turns leave the cluster idle most of the time. A batch with its own
+ * deadline cannot afford that, so it may go out of turn (`Lane.mayHurry`).
  *
  * Waiting behind batches that succeed is backpressure, not an outage. The client's default deadline therefore starts
  * again whenever a batch commits, until a batch times out. A `deadlineMs` that was given to the call always counts from
@@ -16,10 +19,13 @@ import type { Clock } from '../../../membership/environment/index.ts'
 import { callSignal } from '../../base/validation.ts'
 import { hasTrait } from '../../base/error-traits.ts'
 import { StoreError } from '../../base/errors.ts'
+import { shareOfRound } from '../calls/rounds.ts'
 import { callDeadlineMs, type CallOptions, CLIENT_LIMITS, type FilledSessionOptions } from '../options.ts'
 
-/** Maximum weight of all batches in flight. A single batch may weigh more. */
+/** Maximum weight of the batches of a lane that have had their turn. A single batch may weigh more. */
 const WEIGHT_IN_FLIGHT_MAX = 1024
+/** A batch goes out of turn only while the batches of its lane in flight have at most this many parts. */
+const PARTS_IN_FLIGHT_MAX = 1024
 
 /** A batch in many partitions is about three times the work of plain writes, so its default deadline is longer. */
 const WIDE_BATCH = Object.freeze({ freeWeight: 64, msPerWeight: 20 })
@@ -28,21 +34,72 @@ export const isWide = (weight: number): boolean => weight > WIDE_BATCH.freeWeigh
 
 type Limits = Pick<FilledSessionOptions, 'deadlineMs' | 'operationsWaitingMax'>
 
-interface QueuedBatch {
+export interface BatchSize {
   readonly weight: number
-  readonly start: () => void
+  /** The number of its partitions. */
+  readonly parts: number
+}
+
+/** How a batch got its place among those in flight. */
+type Admission = 'inTurn' | 'outOfTurn'
+
+interface QueuedBatch extends BatchSize {
+  readonly remainingMs: () => number
+  readonly start: (admission: Admission) => void
+}
+
+class Lane {
+  /** In order of arrival. */
+  readonly waiting = new Set<QueuedBatch>()
+  /** The waiting batches that have their own deadline. */
+  readonly hurried = new Set<QueuedBatch>()
+  /** The weight of all batches, waiting or in flight. */
+  backlog = 0
+  /** The two admissions count separately, so that batches out of turn cannot starve the others. */
+  readonly inFlight = { inTurn: 0, outOfTurn: 0, parts: 0 }
+  /** How long the last successful batch was in flight. */
+  commitMs = 0
+
+  /** A batch that has less time left than this would probably not commit. */
+  get marginMs(): number {
+    return 2 * this.commitMs
+  }
+
+  fits({ weight }: BatchSize): boolean {
+    return this.inFlight.inTurn === 0 || this.inFlight.inTurn + weight <= WEIGHT_IN_FLIGHT_MAX
+  }
+
+  /** True while less is in flight than it takes to clear the backlog by the batch's deadline. */
+  mayHurry({ weight, parts, remainingMs }: QueuedBatch): boolean {
+    const { inTurn, outOfTurn, parts: partsInFlight } = this.inFlight
+    if (partsInFlight + parts > PARTS_IN_FLIGHT_MAX) return false
+    return inTurn + outOfTurn + weight / 2 <= shareOfRound(this.backlog, remainingMs() - this.marginMs)
+  }
+
+  count({ weight, parts }: BatchSize, admission: Admission, sign: 1 | -1): void {
+    this.inFlight[admission] += sign * weight
+    this.inFlight.parts += sign * parts
+  }
+
+  startWaiting(): void {
+    for (const next of this.waiting) {
+      if (!this.fits(next)) break
+      next.start('inTurn')
+    }
+    for (const next of this.hurried) {
+      if (!this.mayHurry(next)) break
+      next.start('outOfTurn')
+    }
+  }
 }
 
 export class BatchQueue {
   readonly #clock: Clock
   readonly #limits: Limits
-  /** In order of arrival. */
-  readonly #waiting = new Set<QueuedBatch>()
-  #weightInFlight = 0
+  readonly #narrow = new Lane()
+  readonly #wide = new Lane()
   #committedAt = -Infinity
   #timedOutAt = -Infinity
-  /** How long the last successful batch was in flight. */
-  #commitMs = 0
 
   constructor(clock: Clock, limits: Limits) {
     this.#clock = clock
@@ -55,12 +112,12 @@ export class BatchQueue {
    * @throws {StoreError} STORE_DEADLINE_EXCEEDED; STORE_ABORTED; STORE_OVERLOADED; STORE_INVALID_OPTIONS
    */
   async run<T>(
-    weight: number,
+    size: BatchSize,
     calledAt: number,
     options: CallOptions | undefined,
     send: (options: CallOptions) => Promise<T>
   ): Promise<T> {
-    const extraMs = Math.max(0, weight - WIDE_BATCH.freeWeight) * WIDE_BATCH.msPerWeight
+    const extraMs = Math.max(0, size.weight - WIDE_BATCH.freeWeight) * WIDE_BATCH.msPerWeight
     const deadlineMs = callDeadlineMs(options, Math.min(CLIENT_LIMITS.deadlineMaxMs, this.#limits.deadlineMs + extraMs))
     const signal = callSignal(options)
     const remainingMs = (): number => {
@@ -68,65 +125,65 @@ export class BatchQueue {
       const from = isExtended ? Math.max(calledAt, this.#committedAt) : calledAt
       return Math.min(deadlineMs, Math.ceil(from + deadlineMs - this.#clock.now()))
     }
-    const mustWait = this.#waiting.size > 0 || !this.#fits(weight)
-    if (mustWait) await this.#wait(weight, remainingMs, signal)
-    else this.#weightInFlight += weight
+    const lane = isWide(size.weight) ? this.#wide : this.#narrow
+    const mustWait = lane.waiting.size > 0 || !lane.fits(size)
+    let admission: Admission | undefined
+    lane.backlog += size.weight
     try {
+      if (mustWait) admission = await this.#wait(lane, { ...size, remainingMs }, options)
+      else lane.count(size, (admission = 'inTurn'), 1)
       const leftMs = remainingMs()
       // In a long queue, every batch would otherwise be sent just before its deadline, and none would commit.
-      const isTooLate = leftMs <= Math.min(2 * this.#commitMs, deadlineMs / 2)
+      const isTooLate = leftMs <= Math.min(lane.marginMs, deadlineMs / 2)
       if (isTooLate && (mustWait || leftMs < deadlineMs)) throw new StoreError('STORE_DEADLINE_EXCEEDED', STILL_WAITING)
       const sentAt = this.#clock.now()
       const result = await send({ deadlineMs: Math.max(1, leftMs), signal })
       this.#committedAt = this.#clock.now()
-      this.#commitMs = this.#committedAt - sentAt
+      lane.commitMs = this.#committedAt - sentAt
       return result
     } catch (error) {
-      if (options?.deadlineMs === undefined && hasTrait(error, 'timeout')) this.#timedOutAt = this.#clock.now()
+      if (admission !== undefined && options?.deadlineMs === undefined && hasTrait(error, 'timeout'))
+        this.#timedOutAt = this.#clock.now()
       throw error
     } finally {
-      this.#weightInFlight -= weight
-      this.#startWaiting()
+      lane.backlog -= size.weight
+      if (admission !== undefined) lane.count(size, admission, -1)
+      lane.startWaiting()
     }
-  }
-
-  #fits(weight: number): boolean {
-    return this.#weightInFlight === 0 || this.#weightInFlight + weight <= WEIGHT_IN_FLIGHT_MAX
   }
 
   /** Resolves once the batch counts as in flight. */
-  #wait(weight: number, remainingMs: () => number, signal: AbortSignal | undefined): Promise<void> {
+  #wait(lane: Lane, waiter: Omit<QueuedBatch, 'start'>, options: CallOptions | undefined): Promise<Admission> {
+    const signal = callSignal(options)
     const aborted = (): StoreError =>
       new StoreError('STORE_ABORTED', 'the batch was aborted before it was sent', { cause: signal?.reason })
     if (signal?.aborted === true) throw aborted()
-    if (this.#waiting.size >= this.#limits.operationsWaitingMax)
+    if (this.#narrow.waiting.size + this.#wide.waiting.size >= this.#limits.operationsWaitingMax)
       throw new StoreError('STORE_OVERLOADED', 'too many batches are waiting in this client: await some of them first')
     return new Promise((resolve, reject) => {
-      const stop = (error?: StoreError): void => {
+      const stop = (outcome: Admission | StoreError): void => {
         cancelTimer()
         unlisten?.()
-        this.#waiting.delete(batch)
-        if (error === undefined) return resolve()
-        reject(error)
-        this.#startWaiting()
+        lane.waiting.delete(batch)
+        lane.hurried.delete(batch)
+        if (outcome instanceof StoreError) return reject(outcome)
+        lane.count(batch, outcome, 1)
+        resolve(outcome)
       }
+      const batch = { ...waiter, start: stop }
       const onTimer = (): void => {
-        if (remainingMs() > 0) cancelTimer = this.#clock.setTimer(remainingMs(), onTimer)
+        if (batch.remainingMs() > 0) cancelTimer = this.#clock.setTimer(batch.remainingMs(), onTimer)
         else stop(new StoreError('STORE_DEADLINE_EXCEEDED', STILL_WAITING))
       }
-      let cancelTimer = this.#clock.setTimer(remainingMs(), onTimer)
+      let cancelTimer = this.#clock.setTimer(batch.remainingMs(), onTimer)
       const unlisten = signal === undefined ? undefined : whenAborted(signal, () => stop(aborted()))
-      const batch = { weight, start: stop }
-      this.#waiting.add(batch)
+      lane.waiting.add(batch)
+      if (options?.deadlineMs === undefined) return
+      lane.hurried.add(batch)
+      lane.startWaiting()
+      // It does not wait behind batches that have more time.
+      if (lane.hurried.has(batch) && lane.mayHurry(batch)) stop('outOfTurn')
     })
-  }
-
-  #startWaiting(): void {
-    for (const next of this.#waiting) {
-      if (!this.#fits(next.weight)) break
-      this.#weightInFlight += next.weight
-      next.start()
-    }
   }
 }
 

@@ -126,7 +126,7 @@ export class Batches {
     const startedAt = startTime(this.#clock)
     const keys = steps.map(({ key }) => key)
     const logIndexes = await runner.order.run(keys, options, since =>
-      this.#queue.run(weightOf(parts), since, options, call => send(startedAt, call))
+      this.#queue.run({ weight: weightOf(parts), parts: parts.length }, since, options, call => send(startedAt, call))
     )
     const versions = options?.[VERSIONS]
     if (versions === undefined) return
@@ -168,13 +168,14 @@ async function writeParts(
 ): Promise<void> {
   if (parts.length === 0) return
   const load = parts.length > 1 || options?.atomic === false ? Symbol('load') : undefined
-  const calls = parts.map(part => {
-    const { partition, steps } = part
+  // A call's own deadline may be too short for waiting behind wide batches.
+  const weights = options?.deadlineMs === undefined ? parts.map(part => weightOf([part])) : []
+  const isWeighed = isWide(weights.reduce((sum, weight) => sum + weight, 0))
+  const calls = parts.map(({ partition, steps }, position) => {
     const operations: Operation[] = steps.filter(isWrite)
     const bytes = stepsBytes(operations)
     checkPart(operations, bytes)
-    // A call's own deadline may be too short for more waiting.
-    const weight = options?.deadlineMs === undefined ? weightOf([part]) : 1
+    const weight = isWeighed ? weights[position] : undefined
     const payload = { kind: 'write', operations, isBatch: true, load, weight } as const
     return { payload, partition, bytes }
   })

@@ -153,10 +153,51 @@ describe('logs', () => {
   })
 })
 
-describe.each([1, 32, 256])('batches in %i partitions', partitions => {
-  const puts = (prefix: string, length: number) =>
-    Array.from({ length }, (_, at) => ({ type: 'put' as const, key: `${prefix}/${at}`, value: 'v'.repeat(100) }))
+const puts = (prefix: string, length: number) =>
+  Array.from({ length }, (_, at) => ({ type: 'put' as const, key: `${prefix}/${at}`, value: 'v'.repeat(100) }))
 
+describe('at a distance, with 16 partitions', () => {
+  type Batch = (prefix: string, length: number, options?: object) => Promise<void>
+  const several = (batch: Batch, count: number, length: number, options?: object) =>
+    Array.from({ length: count }, (_, at) => batch(`${at}`, length, options))
+
+  test.each<[string, (batch: Batch) => Promise<void>[]]>([
+    ['large batches meet their own deadline', batch => several(batch, 10, 800, { deadlineMs: 800 })],
+    ['small batches meet their own deadline', batch => several(batch, 60, 60, { deadlineMs: 800 })],
+    ["a load meets the client's deadline", batch => several(batch, 30, 500, { atomic: false })],
+    [
+      'three keys do not wait for an import',
+      batch => [...several(batch, 6, 800), batch('a', 3, { deadlineMs: 500 }), batch('b', 200, { deadlineMs: 500 })]
+    ],
+    [
+      'three keys do not wait for an import that is not atomic',
+      batch => [...several(batch, 30, 500, { atomic: false }), batch('a', 3, { atomic: false, deadlineMs: 250 })]
+    ]
+  ])('%s', async (_name, start) => {
+    const world = createTestWorld(1, { network: { latencyMs: 40 } })
+    await world.run(async () => {
+      await sceneOf(world, ['a', 'b', 'c'], { partitions: 16 })
+      const db = await world.connect({ deadlineMs: 1000 })
+      await world.sleep(2000)
+      await Promise.all(puts('warm', 100).map(({ key, value }) => db.put(key, value)))
+      const batches = start((prefix, length, options = {}) => db.batch(puts(prefix, length), options))
+      expect(new Set(await Promise.all(batches.map(outcomeOf)))).toEqual(new Set(['ok']))
+    })
+  })
+
+  test('a small batch that passes an import still follows its write to the same key', async () => {
+    const world = createTestWorld(1, { network: { latencyMs: 40 } })
+    await world.run(async () => {
+      const { db } = await sceneOf(world, ['a'], { partitions: 16 })
+      const batches = Array.from({ length: 4 }, (_, at) => db.batch(puts(`${at}`, 800)))
+      const later = puts('3', 3).map(put => ({ ...put, value: 'later' }))
+      await Promise.all([...batches, db.batch(later, { deadlineMs: 3000 })])
+      expect(await db.getMany(later.map(({ key }) => key))).toEqual(['later', 'later', 'later'])
+    })
+  })
+})
+
+describe.each([1, 32, 256])('batches in %i partitions', partitions => {
   test('take turns, and all commit although together they need several deadlines', async () => {
     const world = createTestWorld(1)
     await world.run(async () => {

@@ -1,5 +1,6 @@
 /** The concurrency and the deadlines of a client's atomic batches. */
-import { expect, test } from 'vitest'
+import { describe, expect, test } from 'vitest'
+import { SeededRandom } from '../../../../../membership/environment/index.ts'
 import { BatchQueue } from '../../../../../store/client/writes/batch-queue.ts'
 import type { CallOptions } from '../../../../../store/client/options.ts'
 import { StoreError } from '../../../../../store/base/errors.ts'
@@ -10,12 +11,12 @@ function setUp(operationsWaitingMax = 10) {
   const queue = new BatchQueue(clock, { deadlineMs: 100, operationsWaitingMax })
   const sent = new Map<string, { deadlineMs: number | undefined; settle: (error?: Error) => void }>()
   const outcomes: Record<string, string> = {}
-  const submit = (name: string, options?: CallOptions, parts = 64): void => {
+  const submit = (name: string, options?: CallOptions, weight = 64, parts = weight): void => {
     const send = ({ deadlineMs }: CallOptions): Promise<void> =>
       new Promise((resolve, reject) => {
         sent.set(name, { deadlineMs, settle: error => (error === undefined ? resolve() : reject(error)) })
       })
-    queue.run(parts, clock.now(), options, send).then(
+    queue.run({ weight, parts }, clock.now(), options, send).then(
       () => (outcomes[name] = 'committed'),
       (error: StoreError) => (outcomes[name] = error.code)
     )
@@ -25,21 +26,23 @@ function setUp(operationsWaitingMax = 10) {
     await new Promise(resolve => setImmediate(resolve))
   }
   /** Leaves room for one batch of the default size. */
-  const fill = (): void => submit('wide', undefined, 960)
+  const fill = (): void => {
+    for (let index = 0; index < 15; index++) submit(`filler ${index}`)
+  }
   return { clock, fill, sent, outcomes, submit, settle }
 }
 
 test('sends a batch once there is room, in order', async () => {
   const { sent, submit, settle } = setUp()
-  for (const name of ['ab', 'cd']) submit(name)
+  for (const name of ['ab', 'cd']) submit(name, undefined, 65)
   submit('xy', undefined, 5000)
-  submit('bc')
+  submit('bc', undefined, 65)
   await settle('ab')
   expect([...sent.keys()]).toEqual(['ab', 'cd'])
   await settle('cd', new StoreError('CONDITION_FAILED', ''))
   expect([...sent.keys()]).toEqual(['ab', 'cd', 'xy'])
   await settle('xy')
-  expect([sent.get('bc')!.deadlineMs, sent.get('xy')!.deadlineMs]).toEqual([100, 100 + 20 * (5000 - 64)])
+  expect([sent.get('bc')!.deadlineMs, sent.get('xy')!.deadlineMs]).toEqual([120, 100 + 20 * (5000 - 64)])
 })
 
 test('restarts the default deadline while batches commit, but not the deadline of a call', async () => {
@@ -78,5 +81,49 @@ test('rejects a waiting batch that is aborted, and batches beyond the limit', as
   await settle('a1')
   submit('a4')
   expect(outcomes).toEqual({ a1: 'committed', a2: 'STORE_ABORTED', a3: 'STORE_OVERLOADED' })
-  expect([...sent.keys()]).toEqual(['wide', 'a1', 'a4'])
+  expect([...sent.keys()].slice(15)).toEqual(['a1', 'a4'])
+})
+
+test('lets a narrow batch pass wide ones, and a stream of narrow or hurried ones cannot starve them', async () => {
+  const { sent, submit, settle } = setUp()
+  for (const name of ['w1', 'w2']) submit(name, undefined, 1024, 16)
+  submit('narrow', undefined, 3)
+  submit('hurried', { deadlineMs: 1000 }, 500, 16)
+  await settle('w1')
+  expect([...sent.keys()]).toEqual(['w1', 'narrow', 'hurried', 'w2'])
+})
+
+/** Runs batches against a cluster that commits one at a time, and whose responses take `latencyMs`. */
+async function runTogether(count: number, weight: number, serviceMs: number, latencyMs: number, deadlineMs: number) {
+  const clock = new ManualClock()
+  const queue = new BatchQueue(clock, { deadlineMs: 10_000, operationsWaitingMax: 1000 })
+  const startedAt = clock.now()
+  let [freeAt, backlogMsMax, doneAt] = [0, 0, 0]
+  const send = (): Promise<void> => {
+    freeAt = Math.max(freeAt, clock.now()) + serviceMs
+    backlogMsMax = Math.max(backlogMsMax, freeAt - clock.now())
+    doneAt = freeAt + latencyMs
+    return new Promise(resolve => clock.setTimer(doneAt - clock.now(), resolve))
+  }
+  const batches = Array.from({ length: count }, () => queue.run({ weight, parts: 4 }, startedAt, { deadlineMs }, send))
+  await Promise.all([clock.advance(0).then(() => clock.advance(10 * deadlineMs)), ...batches])
+  return { tookMs: doneAt - startedAt, backlogMsMax }
+}
+
+describe.each(Array.from({ length: 60 }, (_, seed) => seed))('seed %i: batches with their own deadline', seed => {
+  const random = new SeededRandom(seed)
+  const between = (min: number, max: number): number => Math.round(min * (max / min) ** random.next())
+  const [count, weight, deadlineMs] = [between(10, 250), between(30, 1024), between(300, 200_000)]
+
+  test('meet it at any distance', async () => {
+    const latencyMs = Math.min(between(50, 1200), Math.floor(deadlineMs * 0.9))
+    expect((await runTogether(count, weight, 0, latencyMs, deadlineMs)).tookMs).toBeLessThan(deadlineMs)
+  })
+
+  test('meet it on a slow cluster, and give that only a few seconds of work at a time', async () => {
+    const serviceMs = (0.8 * deadlineMs) / count
+    const { tookMs, backlogMsMax } = await runTogether(count, weight, serviceMs, 1, deadlineMs)
+    expect(tookMs).toBeLessThan(deadlineMs)
+    expect(backlogMsMax).toBeLessThan(10_000 + (Math.ceil(1024 / weight) + 1) * serviceMs)
+  })
 })
