@@ -5,7 +5,7 @@
  * Inputs are applied in arrival order, and records are written in the order requested. A machine has one member ID. A
  * rejoining process gets a new machine, and anything addressed to the old machine is dropped.
  *
- * Owns: the transport's membership channel, one timer, and the disk writes.
+ * Owns: the transport's membership channel, its timers, and the disk writes.
  */
 import { ADVICE } from './base/advice.ts'
 import type { MemberStorage } from './view-change/storage.ts'
@@ -16,6 +16,7 @@ import type { DurableRecord, MembershipEffect } from './protocol/effects.ts'
 import type { DecodedConfigurationSnapshot } from './protocol/snapshot.ts'
 import { CHANNELS, type Address, type CancelTimer, type Environment, type Remote } from './environment/environment.ts'
 import { LogThrottle } from './environment/log-throttle.ts'
+import { ResolutionMeter, timerResolutionMs } from './environment/timer-resolution.ts'
 import { MembershipError } from './base/errors.ts'
 import { type MembershipMessage, validateMessage, toWire } from './protocol/messages.ts'
 
@@ -44,6 +45,8 @@ export class MachineRunner<State> {
   readonly #storage: MemberStorage<State> | undefined
   readonly #host: MachineRunnerHost<State>
   readonly #lines: LogThrottle
+  /** Also serves the other users of the clock. */
+  readonly #resolution: ResolutionMeter
   #machine: MembershipMachine<State> | undefined
   /** Pending inputs. A listener that calls back during an input appends here instead of re-entering the machine. */
   readonly #inputs: { machine: MembershipMachine<State>; input: MachineInput }[] = []
@@ -65,6 +68,7 @@ export class MachineRunner<State> {
     this.#storage = storage
     this.#host = host
     this.#lines = new LogThrottle(environment)
+    this.#resolution = new ResolutionMeter(environment.clock)
   }
 
   /** The current machine. Undefined before the start and while waiting to rejoin. */
@@ -118,6 +122,7 @@ export class MachineRunner<State> {
   stop(): void {
     this.#stopped = true
     this.drop()
+    this.#resolution.stop()
     this.#removeLinkListener()
   }
 
@@ -201,7 +206,10 @@ export class MachineRunner<State> {
       case 'wake':
         this.#cancelWake()
         this.#cancelWake = clock.setTimer(Math.max(0, effect.atMs - clock.now()), () => {
-          if (this.#machine === machine) this.apply({ kind: 'tick' })
+          if (this.#machine !== machine) return
+          this.#resolution.fired(clock.now() - effect.atMs)
+          machine.timerResolutionMs = timerResolutionMs(clock)
+          this.apply({ kind: 'tick' })
         })
         break
       default:

@@ -31,12 +31,15 @@ export class LocalClock {
     return this.#lostMs
   }
 
-  /** Converts real time, which must be monotonic, to local time. */
-  read(realMs: number): number {
+  /**
+   * Converts real time, which must be monotonic, to local time.
+   * @param resolutionMs how late a timer may be although the process is idle
+   */
+  read(realMs: number, resolutionMs = 0): number {
     const lastMs = this.#lastMs ?? realMs
     this.#lastMs = realMs
     const lateMs = realMs - Math.max(this.#dueMs, lastMs)
-    if (lateMs > TOLERANCE_MS) {
+    if (lateMs > TOLERANCE_MS + resolutionMs) {
       const lostBeforeMs = this.#lostMs
       this.#lostMs += Math.min(lateMs, (realMs - lastMs) * (1 - RATE_MIN))
       if (this.#stalls.push({ endMs: realMs - this.#lostMs, lostBeforeMs }) > STALLS_MAX) this.#stalls.shift()

@@ -35,6 +35,8 @@ export interface Clock {
    * batch. Without this method, a node starts writing after the first message.
    */
   afterTurn?(callback: () => void): void
+  /** @internal The total time in which the event loop was not waiting for events. */
+  busyMs?(): number
 }
 
 /** A source of randomness. {@link createSystemRandom} creates the production source. */

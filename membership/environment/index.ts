@@ -42,6 +42,7 @@ export {
   afterMicrotasks,
   silentLog
 } from './system.ts'
+export { latenessBeyondResolution } from './timer-resolution.ts'
 export { TimerSet } from './timer-set.ts'
 export { LinkProgress } from './link-progress.ts'
 export { LogThrottle } from './log-throttle.ts'

@@ -5,6 +5,7 @@
  * Owns real timers.
  */
 import { randomBytes } from 'node:crypto'
+import { performance as realPerformance } from 'node:perf_hooks'
 import { plainCount } from '../base/words.ts'
 import { type Optional, describeValue } from '../base/validation.ts'
 import { optionChecks } from '../base/option-validation.ts'
@@ -83,6 +84,7 @@ function clockOn(timers: Timers, unref: boolean): Clock {
     now: timers.now,
     wallNow: () => Date.now(),
     afterTurn: onNextTurn,
+    busyMs: () => realPerformance.eventLoopUtilization().active,
     setTimer(delayMs, callback, slackMs = 0) {
       if (typeof delayMs !== 'number' || Number.isNaN(delayMs))
         optionChecks.fail(`delayMs must be a number, not ${describeValue(delayMs)}`)

@@ -66,6 +66,8 @@ export interface MachineComponents<State>
 }
 
 export class MembershipMachine<State> {
+  /** How late a `wake` may be although the process is idle. */
+  timerResolutionMs = 0
   readonly #components: MachineComponents<State>
   readonly #out: MembershipEffectQueue<State>
   readonly #clock = new LocalClock()
@@ -91,7 +93,7 @@ export class MembershipMachine<State> {
   apply(clockMs: number, input: MachineInput): MembershipEffect<State>[] {
     if (this.#isOver) return []
     const { lostMs } = this.#clock
-    let now = this.#clock.read(clockMs)
+    let now = this.#clock.read(clockMs, this.timerResolutionMs)
     this.#out.counters.lateMs += this.#clock.lostMs - lostMs
     if (input.kind === 'tick') {
       // If rounding made the timer fire early, treat the work as due anyway. Otherwise the timer would spin.

@@ -7,7 +7,7 @@
  *
  * Owns its timer.
  */
-import type { CancelTimer, Clock } from '../../membership/environment/index.ts'
+import { type CancelTimer, type Clock, latenessBeyondResolution } from '../../membership/environment/index.ts'
 
 /** Maximum number of ticks that run at once while no replica is active. */
 const TICKS_AT_REST = 10
@@ -41,7 +41,7 @@ export class Ticker {
     return this.#lateRuns >= 2
   }
 
-  /** How late the timer last fired, in milliseconds. */
+  /** How late the timer last fired, in milliseconds, beyond its resolution. */
   get lateMs(): number {
     return this.#lateMs
   }
@@ -79,8 +79,9 @@ export class Ticker {
       () => {
         const now = this.#clock.now()
         const passed = Math.min(ticks, Math.max(1, Math.round((now - this.#lastMs) / this.#tickMs)))
-        this.#lateRuns = now - this.#lastMs >= (ticks + LATE_TICKS) * this.#tickMs ? this.#lateRuns + 1 : 0
-        this.#lateMs = Math.max(0, now - dueMs)
+        const behindMs = latenessBeyondResolution(this.#clock, now - this.#lastMs - ticks * this.#tickMs)
+        this.#lateRuns = behindMs >= LATE_TICKS * this.#tickMs ? this.#lateRuns + 1 : 0
+        this.#lateMs = latenessBeyondResolution(this.#clock, now - dueMs)
         this.#planned = 0
         this.#lastMs = now
         const isBusy = this.#work(passed)

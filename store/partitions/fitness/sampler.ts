@@ -7,7 +7,7 @@
  *
  * Owns its timer, and at most one test read and one test write.
  */
-import type { CancelTimer, Clock } from '../../../membership/environment/index.ts'
+import { type CancelTimer, type Clock, latenessBeyondResolution } from '../../../membership/environment/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { Contacts } from '../../peers/contacts.ts'
 import type { HungDisk } from '../../protocol/slow-status.ts'
@@ -171,8 +171,8 @@ export class Sampler {
   }
 
   #sample(now: number, waitMs: number): void {
-    const { meter, disk, answered, sampled } = this.#components
-    const loopMs = now - this.#dueAt
+    const { clock, meter, disk, answered, sampled } = this.#components
+    const loopMs = latenessBeyondResolution(clock, now - this.#dueAt)
     this.ticked(now, loopMs)
     if (loopMs >= STALL_MS.network && loopMs < STALL_MS.pauses) meter.hiccuped(now, now - loopMs - waitMs)
     this.#diskWaited(now, Math.min(disk.writingSince(), this.#testReadSince))

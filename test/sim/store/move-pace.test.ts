@@ -4,6 +4,7 @@ import { expect, test } from 'vitest'
 import { CHANNELS } from '../../../membership/environment/index.ts'
 import type { Client } from '../../../store/index.ts'
 import { createTestWorld, type TestWorld, type TestWorldOptions } from '../../../store/testing/index.ts'
+import { coarsenTimers, WINDOWS_TICK_MS } from '../coarse-timers.ts'
 
 const [OLD, NEW] = [
   ['a', 'b', 'c'],
@@ -18,18 +19,21 @@ const put: Request = (db, key) => db.put(key, 'x')
 interface Scene {
   readonly options?: TestWorldOptions
   readonly rate?: number
+  /** The resolution of the nodes' timers. */
+  readonly tickMs?: number | undefined
   /** Called once the data is loaded. */
   readonly prepare?: (world: TestWorld) => void
 }
 
 /** Grows a cluster from three nodes to five beside 10 requests per second. Returns the time and the median latency. */
 function grow(
-  { options, rate = 65_536, prepare }: Scene,
+  { options, rate = 65_536, tickMs, prepare }: Scene,
   request?: Request
 ): Promise<{ ms: number; latencyMs: number }> {
   const world = createTestWorld(1, options)
   const replication = { transferBytesPerSecondMax: rate, chunkBytes: 8192 }
   return world.run(async () => {
+    if (tickMs !== undefined) for (const name of [...OLD, ...NEW]) coarsenTimers(world.environment(name), tickMs)
     await Promise.all(OLD.map(name => world.startNode(name, { replication, ...(name === 'a' && { expect: 3 }) })))
     const db = await world.connect()
     await Promise.all(Array.from({ length: KEYS }, (_, key) => db.put(`key ${key}`, 'x'.repeat(8192))))
@@ -59,6 +63,13 @@ function grow(
 test.each<Scene & { name: string; request: Request }>([
   { name: 'reads across regions', request: get, options: { network: { latencyMs: 20 } } },
   { name: 'writes with distant joiners', request: put, prepare: world => void world.link(OLD, NEW, { latencyMs: 50 }) },
+  {
+    name: 'reads on Windows',
+    request: get,
+    rate: 2 ** 26,
+    tickMs: WINDOWS_TICK_MS,
+    options: { network: { latencyMs: 15 } }
+  },
   { name: 'writes on slow disks', request: put, options: { disk: { syncMs: 20 } } }
 ])('beside light $name, a move takes at most 1.5 times as long as alone', async scene => {
   const [alone, loaded] = [await grow(scene), await grow(scene, scene.request)]
@@ -88,8 +99,12 @@ function chargeChunks(world: TestWorld, resource: string, ms: number): void {
   }
 }
 
-test.each(['CPU', 'disk'])('clients are protected from a move that saturates the %s', async resource => {
+test.each([
+  ['CPU', undefined],
+  ['CPU', WINDOWS_TICK_MS],
+  ['disk', undefined]
+])('clients are protected from a move that saturates the %s (timer resolution: %s)', async (resource, tickMs) => {
   const CHUNK_MS = 60
-  const scene: Scene = { rate: 262_144, prepare: world => chargeChunks(world, resource, CHUNK_MS) }
+  const scene: Scene = { rate: 262_144, tickMs, prepare: world => chargeChunks(world, resource, CHUNK_MS) }
   expect((await grow(scene, put)).latencyMs).toBeLessThan(CHUNK_MS / 4)
 })
