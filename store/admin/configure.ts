@@ -1,14 +1,39 @@
 /** Has the cluster agree on a `ClusterChange` (rule C1, protocol/cluster-change.ts). */
 import { isDeepStrictEqual } from 'node:util'
+import { wire } from '../../membership/base/index.ts'
 import { type Membership, MembershipError } from '../../membership/index.ts'
 import { StoreError } from '../base/errors.ts'
+import { refuseUnknownNames } from '../base/validation.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
-import { type ClusterChange, controlsAfter, encodeProposal, levelRefusal } from '../protocol/cluster-change.ts'
+import { ClusterChange, controlsAfter, encodeProposal, levelRefusal } from '../protocol/cluster-change.ts'
 
 /** How often a change is proposed while competing changes win. */
 const PROPOSALS_MAX = 100
 /** How long a change that seems to be in effect already waits for a majority to confirm that. */
 const CONFIRM_MS = 2000
+
+const { decode: decodeChange } = wire.codec(
+  ClusterChange,
+  problem => new StoreError('STORE_INVALID_OPTIONS', `invalid cluster change: ${problem}`)
+)
+
+/** The changes whose fields may be absent, so that a misspelled field would change their meaning. */
+const STRICT_FIELDS: Partial<Record<ClusterChange['kind'], readonly string[]>> = Object.freeze({
+  announce: ['nodes', 'leaving', 'timeoutMs'],
+  endAnnouncement: ['epoch'],
+  transferRate: ['bytesPerSecond']
+})
+
+/**
+ * Returns a plain copy of an application's change.
+ * @throws {StoreError} STORE_INVALID_OPTIONS
+ */
+export function checkChange(change: ClusterChange): ClusterChange {
+  const checked = decodeChange(change)
+  const fields = STRICT_FIELDS[checked.kind]
+  if (fields !== undefined) refuseUnknownNames(change, ['kind', ...fields], 'field')
+  return checked
+}
 
 type ConfiguredMembership = Pick<Membership<AgreedState>, 'state' | 'configuration' | 'confirm' | 'environment'>
 

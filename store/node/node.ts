@@ -15,6 +15,7 @@ import type { Metadata, StoreId } from '../../membership/model/index.ts'
 import { accessStatus } from '../access/status.ts'
 import { logChange, THIS_PROCESS } from '../admin/admin-log.ts'
 import { CloseCheck } from '../admin/close-check.ts'
+import { checkChange } from '../admin/configure.ts'
 import type { DrainOptions } from '../admin/drain.ts'
 import type { LeaveOrCloseResult } from '../admin/leave-on-stop.ts'
 import type { NodeStatus } from '../admin/status.ts'
@@ -28,7 +29,7 @@ import { StoreError } from '../base/errors.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import { rolledBackErrorOf } from '../peers/write-marks.ts'
 import { type AgreedState, createAgreedStateFold, placementIdOf } from '../protocol/agreed-state.ts'
-import { ClusterChange } from '../protocol/cluster-change.ts'
+import type { ClusterChange } from '../protocol/cluster-change.ts'
 import { ForceOrder } from '../protocol/force-order.ts'
 import { LEVELS } from '../protocol/levels.ts'
 import { membershipStorageError } from '../storage/directory/open.ts'
@@ -43,18 +44,6 @@ import { type ServicePort, type ServiceReceiver, ServiceRouter } from './service
 import { StartNotices } from './start-notices.ts'
 
 const SIGNAL_ONLY = Object.freeze(['signal'])
-
-const { decode: checkChange } = wire.codec(
-  ClusterChange,
-  problem => new StoreError('STORE_INVALID_OPTIONS', `invalid cluster change: ${problem}`)
-)
-
-/** The changes whose fields may be absent, so that a misspelled field would change their meaning. */
-const STRICT_FIELDS: Partial<Record<ClusterChange['kind'], readonly string[]>> = Object.freeze({
-  announce: ['nodes', 'leaving', 'timeoutMs'],
-  endAnnouncement: ['epoch'],
-  transferRate: ['bytesPerSecond']
-})
 
 const { decode: checkOrder } = wire.codec(
   ForceOrder,
@@ -330,8 +319,6 @@ export class StoreNode extends EventEmitter<NodeEvents> {
    */
   async configure(change: ClusterChange): Promise<void> {
     const configure = checkChange(change)
-    const fields = STRICT_FIELDS[configure.kind]
-    if (fields !== undefined) refuseUnknownNames(change, ['kind', ...fields], 'field')
     const running = this.#requireMember()
     logChange(this.#environment.log, THIS_PROCESS, { configure })
     await running.configure(configure)

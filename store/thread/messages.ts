@@ -22,7 +22,16 @@ export interface ThreadSetup {
 /** Stands for the reason of the caller's signal, which stays in the host. */
 export const ABORT_REASON = 'aborted by the host'
 
-export type Method = 'start' | 'status' | 'readiness' | 'leave' | 'leaveOrClose' | 'close'
+/** The methods that ask the cluster to agree on a change. */
+export type ChangeMethod = 'drain' | 'undrain' | 'update' | 'configure' | 'upgrade' | 'force'
+export type Method = ChangeMethod | 'start' | 'status' | 'readiness' | 'survey' | 'leave' | 'leaveOrClose' | 'close'
+
+/** The arguments of a call, except for its signal. */
+export interface CallArguments {
+  /** The first argument of `update`, `configure` or `force`. */
+  readonly subject?: unknown
+  readonly options?: object
+}
 
 /** The current TLS options and secret, as far as they come from the user's module. The host's clients need them. */
 export interface Credentials {
@@ -50,7 +59,7 @@ export type ToThread =
       readonly kind: 'call'
       readonly call: number
       readonly method: Method
-      readonly options: object
+      readonly args: CallArguments
       readonly isAborted: boolean
     }
   | { readonly kind: 'abort'; readonly call: number }

@@ -12,7 +12,15 @@ import { StoreError } from '../base/errors.ts'
 import { encodeAgreedState } from '../protocol/agreed-state.ts'
 import { type CoterieNode, createNode } from '../start.ts'
 import { shareCredentials } from './credentials.ts'
-import { ABORT_REASON, type Method, type Started, type ThreadSetup, type ToHost, type ToThread } from './messages.ts'
+import {
+  ABORT_REASON,
+  type CallArguments,
+  type Method,
+  type Started,
+  type ThreadSetup,
+  type ToHost,
+  type ToThread
+} from './messages.ts'
 import { NoticeWindow } from './notice-window.ts'
 import { pack } from './packing.ts'
 import { loadPluginModule } from './plugin-module.ts'
@@ -42,13 +50,13 @@ export class NodeServer {
     else if (message.kind === 'acknowledge') this.#notices.acknowledge(message.topic)
   }
 
-  async #respond({ call, method, options, isAborted }: ToThread & { kind: 'call' }): Promise<void> {
+  async #respond({ call, method, args, isAborted }: ToThread & { kind: 'call' }): Promise<void> {
     const { post } = this.#components
     const controller = new AbortController()
     if (isAborted) controller.abort(ABORT_REASON)
     this.#calls.set(call, controller)
     try {
-      post({ kind: 'result', call, value: await this.#perform(method, options, controller.signal) })
+      post({ kind: 'result', call, value: await this.#perform(method, args, controller.signal) })
     } catch (error) {
       post({ kind: 'error', call, error: pack(error) })
     }
@@ -56,9 +64,23 @@ export class NodeServer {
     await this.#exitIfClosed()
   }
 
-  #perform(method: Method, options: object, signal: AbortSignal): unknown {
+  #perform(method: Method, { subject, options }: CallArguments, signal: AbortSignal): unknown {
     if (method === 'start') return this.#start(signal)
-    return method === 'leave' ? this.#node!.leave({ ...options, signal }) : this.#node![method]()
+    const node = this.#node!
+    switch (method) {
+      case 'drain':
+      case 'undrain':
+      case 'upgrade':
+      case 'leave':
+        return node[method]({ ...options, signal })
+      case 'update':
+      case 'force':
+        return node[method](subject as never, { signal })
+      case 'configure':
+        return node.configure(subject as never)
+      default:
+        return node[method]()
+    }
   }
 
   async #start(signal: AbortSignal): Promise<Started> {

@@ -9,7 +9,15 @@ import { createRealClock, delay } from '../../membership/environment/index.ts'
 import { StoreError } from '../base/errors.ts'
 import { codeOf } from '../base/files.ts'
 import { recountInNewThreads } from '../storage/thread-pool.ts'
-import { ABORT_REASON, type Method, type Notice, type ThreadSetup, type ToHost, type ToThread } from './messages.ts'
+import {
+  ABORT_REASON,
+  type CallArguments,
+  type Method,
+  type Notice,
+  type ThreadSetup,
+  type ToHost,
+  type ToThread
+} from './messages.ts'
 import { unpack } from './packing.ts'
 
 /** How long `close` waits for a thread whose event loop is blocked, as by an endless loop in a command. */
@@ -52,6 +60,10 @@ export class NodeThread {
     })
   }
 
+  get hasExited(): boolean {
+    return this.#hasExited
+  }
+
   /**
    * Calls a method of the node, and throws what it throws.
    * @param ifExited provides the result if the thread exits without one
@@ -59,11 +71,11 @@ export class NodeThread {
   async call<Result>(
     method: Method,
     ifExited: () => Result | Promise<Result>,
-    { signal, ...options }: { readonly signal?: AbortSignal | undefined } = {}
+    { signal, ...args }: CallArguments & { readonly signal?: AbortSignal | undefined } = {}
   ): Promise<Result> {
     if (this.#hasExited) return await ifExited()
     const call = ++this.#lastCall
-    this.#post({ kind: 'call', call, method, options, isAborted: signal?.aborted === true })
+    this.#post({ kind: 'call', call, method, args, isAborted: signal?.aborted === true })
     const unlisten = signal && whenAborted(signal, () => this.#post({ kind: 'abort', call }))
     const outcome = await new Promise<Outcome | undefined>(resolve => this.#calls.set(call, resolve))
     this.#calls.delete(call)

@@ -4,6 +4,7 @@
  * Owns the thread (node-thread.ts).
  */
 import { EventEmitter } from 'node:events'
+import type { Optional } from '../../membership/base/index.ts'
 import {
   createJsonLog,
   createRealClock,
@@ -13,12 +14,16 @@ import {
   nextTurn,
   recordListenerContexts
 } from '../../membership/environment/index.ts'
-import type { Configuration, ViewChange } from '../../membership/index.ts'
-import { difference } from '../../membership/internal.ts'
-import type { StoreId } from '../../membership/model/index.ts'
+import { type Configuration, MembershipError, type ViewChange } from '../../membership/index.ts'
+import { difference, membershipChecks } from '../../membership/internal.ts'
+import { checkMetadata, type Metadata, type StoreId } from '../../membership/model/index.ts'
 import type { Health } from '../admin/cluster-health.ts'
+import { checkChange } from '../admin/configure.ts'
+import type { DrainOptions } from '../admin/drain.ts'
 import type { LeaveOrCloseResult } from '../admin/leave-on-stop.ts'
 import type { NodeStatus } from '../admin/status.ts'
+import type { Survey } from '../admin/survey.ts'
+import type { UpgradeOptions, UpgradePlan } from '../admin/upgrade.ts'
 import type { WaitGoal } from '../admin/wait.ts'
 import { forCaller, nameCallers } from '../base/caller-stack.ts'
 import type { Client } from '../client/client.ts'
@@ -32,27 +37,38 @@ import type { NodeOptions } from '../node/options.ts'
 import { NodeClients } from '../node-clients.ts'
 import { waitOnNode } from '../node-wait.ts'
 import { decodeAgreedState } from '../protocol/agreed-state.ts'
+import type { ClusterChange } from '../protocol/cluster-change.ts'
+import type { ForceOrder } from '../protocol/force-order.ts'
 import type { CoterieNode } from '../system-node.ts'
-import { callSignal, refuseUnknownNames } from '../base/validation.ts'
+import { callSignal, optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import { hostAccess } from './credentials.ts'
-import type { Credentials, Notice, Started, ThreadSetup } from './messages.ts'
+import type { CallArguments, ChangeMethod, Credentials, Notice, Started, ThreadSetup } from './messages.ts'
 import { NodeThread } from './node-thread.ts'
 import { unpack } from './packing.ts'
 import { plainCopy, type ThreadPlugins, threadSetup } from './setup.ts'
 
-type SharedMember = 'address' | 'storeId' | 'connect' | 'waitFor' | 'readiness' | 'leave' | 'leaveOrClose' | 'close'
+type SharedMember =
+  ChangeMethod | 'address' | 'storeId' | 'connect' | 'waitFor' | 'readiness' | 'leave' | 'leaveOrClose' | 'close'
 type Events = Omit<NodeEvents, 'opened'>
 
 /**
- * A node that runs in a worker thread, as returned by `startNodeInThread`. It has the events of a node, and these
- * members of {@link CoterieNode}: `address`, `storeId`, `connect`, `waitFor`, `readiness`, `leave`, `leaveOrClose` and
- * `close`. It also emits `failed` if the thread throws or runs out of heap.
+ * A node that runs in a worker thread, as returned by `startNodeInThread`. It has the members and events of a
+ * {@link CoterieNode}, except for `start`, `kill`, `membership` and the event `opened`. `status` and `survey` return
+ * promises. It also emits `failed` if the thread throws or runs out of heap.
+ *
+ * Once the thread has ended, `drain`, `undrain`, `update`, `configure`, `upgrade` and `force` reject with
+ * MEMBERSHIP_CLOSED. That error is not `definite` if the thread crashed during the call.
  */
 export interface ThreadNode extends EventEmitter<Events>, Pick<CoterieNode, SharedMember | typeof Symbol.asyncDispose> {
   /**
    * Returns the node's current state and its view of the cluster. After the thread has ended, only `state` is current.
    */
   status(): Promise<NodeStatus>
+  /**
+   * Reports the state of each partition on this node, for a forced recovery.
+   * @throws {StoreError} NOT_READY if the cluster is still forming; STORE_CLOSED or STORE_FAILED if the thread has ended
+   */
+  survey(): Promise<Survey>
 }
 
 /**
@@ -152,9 +168,41 @@ class Handle extends EventEmitter<Events> implements ThreadNode {
     return await this.#thread.call('readiness', () => liveness(this.#finalStatus()))
   }
 
+  // The node's own checks run here first. They throw the same errors for values that cannot be posted, and read getters.
+  async drain(options: DrainOptions = {}): Promise<void> {
+    await this.#change('drain', { signal: onlySignal(options) })
+  }
+
+  async undrain(options: DrainOptions = {}): Promise<void> {
+    await this.#change('undrain', { signal: onlySignal(options) })
+  }
+
+  async update(metadata: Optional<Metadata>, options: DrainOptions = {}): Promise<void> {
+    await this.#change('update', { signal: onlySignal(options), subject: checkMetadata(metadata) })
+  }
+
+  async configure(change: ClusterChange): Promise<void> {
+    await this.#change('configure', { subject: checkChange(change) })
+  }
+
+  async upgrade(options: UpgradeOptions = {}): Promise<UpgradePlan> {
+    refuseUnknownNames(options, ['dryRun', 'signal'])
+    const dryRun = optionChecks.boolean(options.dryRun ?? false, 'dryRun')
+    return await this.#change('upgrade', { signal: callSignal(options), options: { dryRun } })
+  }
+
+  async survey(): Promise<Survey> {
+    return await this.#thread.call('survey', () => this.#throwStop())
+  }
+
+  async force(order: ForceOrder, options: DrainOptions = {}): Promise<void> {
+    refuseUnknownNames(options, ['signal'])
+    await this.#change('force', { signal: callSignal(options), subject: plainCopy(order, 'order') })
+  }
+
   async leave(options: Parameters<CoterieNode['leave']>[0] = {}): Promise<void> {
     refuseUnknownNames(options, ['drain', 'deadlineMs', 'signal'])
-    const checked = { ...plainCopy({ ...options, signal: undefined }, 'options'), signal: callSignal(options) }
+    const checked = { options: plainCopy({ ...options, signal: undefined }, 'options'), signal: callSignal(options) }
     await this.#thread.call('leave', () => (this.#hasLeft ? undefined : this.#throwStop()), checked)
     await this.close()
   }
@@ -176,6 +224,20 @@ class Handle extends EventEmitter<Events> implements ThreadNode {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close()
+  }
+
+  /** Without a thread, it rejects as a closed or failed node on the main thread does. */
+  async #change<Result>(method: ChangeMethod, args: CallArguments & DrainOptions): Promise<Result> {
+    const wasPosted = !this.#thread.hasExited
+    const ifExited = async (): Promise<never> => {
+      await this.#ended
+      const crash = await this.#thread.exited
+      const cause = crash ?? closedError()
+      // A thread that ends in an orderly way responds to every call that it has read.
+      const definite = !wasPosted || crash === undefined
+      throw new MembershipError('MEMBERSHIP_CLOSED', cause.message, { cause, definite })
+    }
+    return await this.#thread.call<Result>(method, ifExited, args)
   }
 
   #notified(notice: Notice, skipped: number): void {
@@ -252,12 +314,18 @@ class Handle extends EventEmitter<Events> implements ThreadNode {
 
   static {
     recordListenerContexts(this.prototype)
-    nameCallers(this.prototype, ['connect', 'waitFor', 'leave', 'close'])
+    nameCallers(this.prototype, ['connect', 'waitFor', 'survey', 'leave', 'close'])
+    nameCallers(this.prototype, ['drain', 'undrain', 'update', 'configure', 'upgrade', 'force'])
   }
 
   #emit(name: keyof Events, ...values: readonly unknown[]): void {
     emitGuarded(this as EventEmitter, name, values, this.#log)
   }
+}
+
+function onlySignal(options: DrainOptions): AbortSignal | undefined {
+  refuseUnknownNames(options, ['signal'])
+  return membershipChecks.signal(options.signal)
 }
 
 const closedError = (): StoreError => new StoreError('STORE_CLOSED', 'the node is closed')

@@ -1,12 +1,14 @@
-/** What a node on the main thread and a node in a worker thread have in common: readiness, connecting and leaving. */
+/** What a node on the main thread and a node in a worker thread have in common: their methods and errors. */
 import { once } from 'node:events'
 import { describe, expect, test } from 'vitest'
-import { TransportError } from '../../membership/index.ts'
+import { MembershipError, TransportError, type ViewChange } from '../../membership/index.ts'
 import {
+  type AgreedState,
   type CoterieNode,
   createNode,
   createSecret,
   createToken,
+  planForce,
   startNode,
   startNodeInThread,
   StoreError,
@@ -122,6 +124,65 @@ describe.each(Object.entries({ startNode, startNodeInThread }))('%s', (_name, st
     const error = await start('a', { seeds: [await freeAddress()] }, { signal }).catch((error: unknown) => error)
     expect(error).toBe(signal.reason)
     expect(await (await start('a')).status()).toMatchObject({ state: 'ready' })
+  })
+
+  test('updates, configures, upgrades and drains', async () => {
+    const { start } = setUp()
+    const first = await start('a', { replicas: 1 })
+    const node = await start('b', { seeds: [first.address] })
+    let latest: ViewChange<AgreedState> | undefined
+    node.on('view-change', change => {
+      latest = change
+    })
+    const metadata = () => latest!.configuration.members.find(({ storeId }) => storeId === node.storeId)!.metadata
+    await node.update(Object.create({ weight: 2, zone: 'b', tags: new Proxy({ rack: '7' }, {}) }))
+    expect(metadata()).toMatchObject({ weight: 2, zone: 'b', tags: { rack: '7' } })
+    await Promise.all([
+      node.configure({ kind: 'revoke', name: 'shop' }),
+      node.configure({ kind: 'revoke', name: 'till' }),
+      node.configure({ kind: 'unrevoke', name: 'shop' })
+    ])
+    const { revoked, level } = latest!.state.controls
+    expect(revoked).toEqual(['till'])
+    expect(await node.upgrade()).toEqual({ from: level, to: level, olderNodes: [] })
+
+    await node.drain()
+    expect((await node.status()).drain).toMatchObject({ state: 'drained', copies: 0 })
+    await expect(first.drain()).rejects.toMatchObject({ code: 'STORE_TOO_FEW_STORES', definite: true })
+    await node.undrain()
+    expect(metadata().weight).toBe(2)
+  })
+
+  test('surveys its partitions, and forces their recovery', async () => {
+    const { start, keep, optionsOf, log } = setUp()
+    const node = await start('a', { replicas: 1 })
+    const lost = keep(await startNode(optionsOf('b', { seeds: [node.address] }), { log }))
+    await node.waitFor('balanced')
+    await lost.leave({ drain: false })
+    await expect.poll(async () => (await node.status()).members).toBe(1)
+    await node.force(planForce([await node.survey()], [lost.storeId]).order)
+    expect((await node.survey()).abandoned).toEqual([lost.storeId])
+  })
+
+  test('a change without a quorum waits until its signal fires or the node closes', async () => {
+    const { start, keep, optionsOf, log } = setUp()
+    const node = await start('a', { replicas: 1 })
+    await keep(await startNode(optionsOf('b', { seeds: [node.address] }), { log })).kill()
+    const controller = new AbortController()
+    const { signal } = controller
+    const outcomes = (...calls: Promise<unknown>[]) => Promise.all(calls.map(call => call.catch(error => error)))
+    const aborted = outcomes(node.update({ zone: 'b' }, { signal }), node.drain({ signal }), node.undrain({ signal }))
+    const pending = outcomes(node.update({ zone: 'c' }), node.configure({ kind: 'revoke', name: 'shop' }), node.drain())
+    controller.abort(new Error('enough'))
+    const [update, drain, undrain] = await aborted
+    for (const reason of [update, (drain as Error).cause, undrain]) expect(reason).toBe(signal.reason)
+    expect(drain).toMatchObject({ code: 'STORE_ABORTED', definite: false })
+    await node.close()
+    const after = await outcomes(node.update({ zone: 'd' }), node.configure({ kind: 'pauseRebalance' }), node.drain())
+    for (const error of [...(await pending), ...after]) {
+      expect(error).toBeInstanceOf(MembershipError)
+      expect(error).toMatchObject({ code: 'MEMBERSHIP_CLOSED', definite: after.includes(error) })
+    }
   })
 
   test('leaves, unless its signal is aborted', async () => {

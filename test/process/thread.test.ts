@@ -4,9 +4,9 @@ import { type EventEmitter, once } from 'node:events'
 import { existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import { promisify } from 'node:util'
+import { inspect, promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { createWebSocketTransport, type ViewChange } from '../../membership/index.ts'
+import { createWebSocketTransport, MembershipError, type ViewChange } from '../../membership/index.ts'
 import {
   type AgreedState,
   createSecret,
@@ -157,6 +157,64 @@ test('emits the same events as a node on the main thread, and ends when an opera
   await node.waitFor('balanced')
   await Promise.all([once(node, 'left'), run(built('store/cli/main.js'), 'leave', '--node', node.address)])
   await expect.poll(() => node.readiness()).toEqual({ ok: false, reason: 'The node is closed.' })
+})
+
+test('refuses a change with the same error as a node on the main thread', async () => {
+  const { start, keep, optionsOf, log } = setUp()
+  const nodes = [keep(await startNode(optionsOf('a'), { log })), await start('b')]
+  const signal = AbortSignal.abort(new Error('enough'))
+  const order = { epoch: 1000, abandoned: ['lost'], survivors: [] }
+  const calls: [method: 'drain' | 'undrain' | 'update' | 'configure' | 'upgrade' | 'force', ...unknown[]][] = [
+    ['drain'],
+    ['drain', 'now'],
+    ['undrain', { singal: signal }],
+    ['update'],
+    ['update', { weight() {} }],
+    ['update', { tags: { 'coterie.mine': '' } }],
+    ['update', { weight: 2 }, { signal: 1 }],
+    ['configure', { kind: 'replicas', replicas: Symbol('five') }],
+    ['configure', { kind: 'transferRate', bytesPerSecnod: 1 }],
+    ['configure', { kind: 'upgrade', level: 1000 }],
+    ['upgrade', { dryRun: 'yes' }],
+    ['upgrade', { signal }],
+    ['force', null],
+    ['force', order]
+  ]
+  async function applicationHandler(node: object, method: string, args: unknown[]): Promise<void> {
+    await Reflect.get(node, method).apply(node, args)
+  }
+  for (const [method, ...args] of calls) {
+    const [expected, actual] = await Promise.all(
+      nodes.map(async node => {
+        const error = await applicationHandler(node, method, args).catch(error => error)
+        expect(error?.stack, inspect([method, args])).toEqual(expect.stringContaining('applicationHandler'))
+        return {
+          ...error,
+          class: error.constructor,
+          message: error.message.replace(node.address, ''),
+          cause: error.cause
+        }
+      })
+    )
+    expect(actual).toEqual(expected)
+  }
+})
+
+test('a change may have taken effect if the thread crashes during the call, but not if it has crashed before', async () => {
+  const { start, write } = setUp()
+  const module = write(
+    'exit.mjs',
+    `const ignore = () => {}
+    const crash = ({ action }) => action === 'revoke' && process.exit(1)
+    export const log = { debug: ignore, info: crash, warn: crash, error: ignore }`
+  )
+  const node = await start('a', {}, { module, log: undefined })
+  for (const definite of [false, true]) {
+    const error = await node.configure({ kind: 'revoke', name: 'shop' }).catch((error: unknown) => error)
+    expect(error).toBeInstanceOf(MembershipError)
+    expect(error).toMatchObject({ code: 'MEMBERSHIP_CLOSED', definite, cause: { code: 'STORE_FAILED' } })
+  }
+  await expect(node.survey()).rejects.toMatchObject({ code: 'STORE_FAILED' })
 })
 
 test('serves its cluster while the host is blocked, and then reports the view changes with a gap', async () => {
