@@ -33,7 +33,7 @@ export const needsCluster = ({ code }: Sample): boolean =>
   /(?<!\.)\b(?:connect|CoterieLevel)[<(]/.test(code) && !/\b(?:startNode|createNode)\(/.test(code)
 
 /** Strips the types, and points relative imports of sources at the build. */
-function toJavaScript(code: string, page: string): string {
+export function toJavaScript(code: string, page: string): string {
   const compilerOptions = { target: ts.ScriptTarget.ES2023, module: ts.ModuleKind.ESNext, verbatimModuleSyntax: true }
   const built = (path: string): string => pathToFileURL(join(ROOT, 'dist', dirname(page), `${path}.js`)).href
   return ts

@@ -1,10 +1,11 @@
 /** Runs the samples of every Markdown page against the build. CONTRIBUTING.md describes how to write one. */
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, describe, expect, test } from 'vitest'
 import { silentLog } from '../../membership/index.ts'
 import { connect, startNode } from '../../store/index.ts'
 import { firstMissingLine, pages, samplesOf, sessionOf } from './markdown.ts'
-import { needsCluster, Project, withFreePorts } from './project.ts'
+import { needsCluster, Project, toJavaScript, withFreePorts } from './project.ts'
 
 async function startSharedCluster() {
   const project = new Project()
@@ -44,6 +45,26 @@ describe('samples', () => {
       await inProject(project => project.runSample(sample, cluster))
     })
   }
+
+  test('the sample for hot reload opens one node on first use, and tries again after a failure', async () => {
+    const sample = samples.find(({ code }) => code.includes('function getStore'))!
+    const [module] = sample.code.split('const { node, db }')
+    const code = `import assert from 'node:assert'
+      import { existsSync, rmSync, writeFileSync } from 'node:fs'
+      const [first, second] = [await import('./store.mjs?1'), await import('./store.mjs?2')]
+      assert(!existsSync('data'))
+      writeFileSync('data', '')
+      await assert.rejects(first.getStore())
+      rmSync('data')
+      const [store, again] = await Promise.all([first.getStore(), second.getStore()])
+      assert.equal(store, again)
+      await store.db.close()
+      await store.node.close()`
+    await inProject(async project => {
+      writeFileSync(join(project.directory, 'store.mjs'), toJavaScript(module!, sample.page))
+      await project.runSample({ ...sample, code })
+    })
+  })
 
   test.each(['README.md', 'store/docs/getting-started.md'])('the shell session of %s works as written', async page => {
     const script = await withFreePorts(sessionOf(page))
