@@ -14,13 +14,13 @@ const MEMBERS = {
   kill: 'it simulates a crash in tests',
   membership: 'it is a live object with synchronous methods'
 }
-const INTERNAL_MEMBERS = {
-  openService: "services call the application's functions in the node's thread",
-  endServices: 'only kill calls it',
-  replicas: 'live objects, for tests',
-  watchStreams: 'only tests read it',
-  checkDisk: 'only the readiness probe calls it, in the thread',
-  followsCluster: 'only the HTTP server reads it, in the thread',
+interface InternalMembers {
+  openService: "services call the application's functions in the node's thread"
+  endServices: 'only kill calls it'
+  replicas: 'live objects, for tests'
+  watchStreams: 'only tests read it'
+  checkDisk: 'only the readiness probe calls it, in the thread'
+  followsCluster: 'only the HTTP server reads it, in the thread'
   stopped: 'the handle has a signal of its own'
 }
 const EVENTS = { opened: 'it is emitted before the handle exists' }
@@ -30,7 +30,7 @@ type ThreadEvents = ThreadNode extends EventEmitter<infer Events> ? Events : nev
 
 test('a node in a thread has every member and event that is not listed', () => {
   expectTypeOf<Exclude<keyof CoterieNode, keyof ThreadNode>>().toEqualTypeOf<
-    keyof typeof MEMBERS | keyof typeof INTERNAL_MEMBERS
+    keyof typeof MEMBERS | keyof InternalMembers
   >()
   expectTypeOf<Exclude<keyof NodeEvents, keyof ThreadEvents>>().toEqualTypeOf<keyof typeof EVENTS>()
   expectTypeOf<Pick<ThreadNode, Shared>>().toEqualTypeOf<Pick<CoterieNode, Shared>>()
