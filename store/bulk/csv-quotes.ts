@@ -71,6 +71,28 @@ export function evidenceIn(sample: string, width: number): number {
   return evidence
 }
 
+/**
+ * - `needed`: a quoted cell contains a quotation mark, a delimiter or a line break.
+ * - `all`: there are several cells, and each is quoted.
+ * - `needless`: a cell is quoted without need, so its quotation marks may have been text.
+ * - `text`: an unquoted cell contains a quotation mark, which a writer that quotes would have doubled.
+ */
+export type QuoteUse = 'needed' | 'all' | 'needless' | 'text'
+
+/** Returns how a row that was read with quoting uses quotation marks. */
+export function quoteUsesIn({ cells, text }: Pick<SplitRow, 'cells' | 'text'>, delimiter: string): QuoteUse[] {
+  if (!text.includes('"')) return []
+  if (cells.some(cell => cell.includes(delimiter) || /[\r\n]/.test(cell))) return ['needed']
+  const written = text.split(delimiter, cells.length)
+  const uses = cells.map((cell, index): QuoteUse | undefined => {
+    const isQuoted = written[index]!.trim() !== cell.trim()
+    if (cell.includes('"')) return isQuoted ? 'needed' : 'text'
+    return isQuoted ? 'needless' : undefined
+  })
+  if (uses.length > 1 && uses.every(use => use === 'needless')) return ['all']
+  return [...new Set(uses)].filter(use => use !== undefined)
+}
+
 /** The rows of a file end alike, so another kind of line break, such as Excel's LF before CR LF, is inside a cell. */
 const hasMixedLineBreaks = (text: string): boolean =>
   [/\r\n/, /\r(?!\n)/, /(?<!\r)\n/].filter(kind => kind.test(text)).length > 1

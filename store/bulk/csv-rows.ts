@@ -7,10 +7,16 @@
 import { count } from '../../membership/base/index.ts'
 import { columnNames, renamingNote } from './csv-columns.ts'
 import { isComment, type Layout, layoutOf, SEP_LINE } from './csv-layout.ts'
+import { type QuoteUse, quoteUsesIn } from './csv-quotes.ts'
 import { type ScannedRow, scanRows } from './csv-scanner.ts'
 import { isNumber, widthOf } from './csv-syntax.ts'
 import { InputError, quoted, quotedList } from './input-error.ts'
 import type { Row } from './row.ts'
+
+/** Brackets are counted in this many characters of a cell, to bound the memory. */
+const BRACKETS_EXAMINED = 1024
+
+const COMMENT_HINT = 'remove comments before the import, such as with grep -v "^#"'
 
 /** Notes about things that may occur in many rows, given their number. */
 const FINDINGS = Object.freeze({
@@ -22,7 +28,12 @@ const FINDINGS = Object.freeze({
   text: (rows: number) =>
     `read an opening quotation mark as text in ${count(rows, 'row')} (use --quoting on if it starts a quoted field)`,
   joined: (rows: number) =>
-    `read what may be several fields or rows as one quoted field in ${count(rows, 'row')} (use --quoting off if quotation marks are ordinary text)`
+    `read what may be several fields or rows as one quoted field in ${count(rows, 'row')} (use --quoting off if quotation marks are ordinary text)`,
+  unquoted: (rows: number) =>
+    `removed the quotation marks around a field in ${count(rows, 'row')} (use --format tsv --quoting off to keep them, or --quoting on to confirm)`,
+  hash: (rows: number) => `read ${count(rows, 'line')} starting with # as data (${COMMENT_HINT})`,
+  brackets: (rows: number) =>
+    `read what may be JSON as CSV, and cut it at the commas, in ${count(rows, 'row')} (use --format json, with --columns only if the rows are arrays)`
 })
 
 const HEADERLESS_HINT = 'if the file has no header, name its columns with --columns (the option columns)'
@@ -33,6 +44,8 @@ export interface CsvOptions {
   /** The start of the text, used to detect the layout. */
   readonly sample: string
   readonly delimiter: string | undefined
+  /** Whether the file is named like TSV. A single column has no tab that would show it. */
+  readonly hasTsvName: boolean
   /** Whether quotation marks enclose cells. Undefined means that they do in CSV, and may in TSV. */
   readonly quoting: boolean | undefined
   /** The column names, if the file has no header. */
@@ -59,6 +72,7 @@ export async function* csvRows(texts: AsyncIterable<string>, options: CsvOptions
   const findings = new Map<Finding, { readonly line: number; rows: number }>()
   let table: Table | undefined
   let last: ScannedRow | undefined
+  const habits = new Habits(layout, options)
   const found = (finding: Finding, { line }: ScannedRow): void => {
     if (!findings.has(finding)) findings.set(finding, { line, rows: 0 })
     findings.get(finding)!.rows++
@@ -70,6 +84,7 @@ export async function* csvRows(texts: AsyncIterable<string>, options: CsvOptions
       if (table === undefined) {
         table = new Table(row, layout)
         noteHeader(row, table, options)
+        habits.addHeader(row, table)
         continue
       }
       const skipped = table.reasonToSkip(row)
@@ -82,22 +97,39 @@ export async function* csvRows(texts: AsyncIterable<string>, options: CsvOptions
       if (widthOf(row.cells) > table.header.length) found('unnamed', row)
       if (row.doubt !== undefined) found(row.doubt, row)
       if (table.hasOnlyNames(row)) found('otherHeader', row)
-      if (last === undefined && columns !== undefined && mayBeTitle(row, columns))
-        note(`line ${row.line} may be a title or a comment, but was read as a record like any other`)
+      if (layout.delimiter === ',' && isCutJson(row)) found('brackets', row)
+      for (const finding of habits.add(row, table)) found(finding, row)
+      const kind = last === undefined ? doubtAboutFirst(row, columns) : undefined
+      if (kind !== undefined)
+        note(`line ${row.line} may be ${kind}, but was read as a record like any other (if it is one, remove it)`)
       last = row
       yield record
     }
   } finally {
     for (const [finding, { line, rows }] of findings)
-      note(`${FINDINGS[finding](rows)}, ${rows === 1 ? 'on' : 'the first on'} line ${line}`)
+      if (!habits.explains(finding))
+        note(`${FINDINGS[finding](rows)}, ${rows === 1 ? 'on' : 'the first on'} line ${line}`)
   }
   if (table !== undefined) checkEnd(table, last, layout, options)
 }
 
-const mayBeTitle = ({ cells, text }: ScannedRow, columns: readonly string[]): boolean =>
-  text.startsWith('# ') || (columns.length > 1 && widthOf(cells) === 1)
+/** Returns what else the first record may be. Lines that start with # have a note of their own. */
+function doubtAboutFirst({ cells, text }: ScannedRow, columns: readonly string[] | undefined): string | undefined {
+  // Markdown, PowerShell and SQL shells draw such a line.
+  if (cells.every(cell => /^(:?--+:?)?$/.test(cell.trim()))) return 'a rule below a header'
+  if (columns === undefined || isComment(text)) return undefined
+  return /^(\/\/|--) /.test(text) || (columns.length > 1 && widthOf(cells) === 1) ? 'a title or a comment' : undefined
+}
 
-function noteHeader({ line }: ScannedRow, table: Table, { names, isOptional, note }: CsvOptions): void {
+/** True if a bracket encloses several cells, or has a line to itself. Rows that Python or SQL print look like that too. */
+function isCutJson({ cells, text }: ScannedRow): boolean {
+  if (!/^\s*[[{(]/.test(text)) return false
+  const line = text.trim()
+  const bracketsIn = (kind: RegExp): number => cells[0]!.slice(0, BRACKETS_EXAMINED).match(kind)?.length ?? 0
+  return line === '[' || (widthOf(cells) > 1 && /[\]})],?$/.test(line) && bracketsIn(/[[{(]/g) > bracketsIn(/[\]})]/g))
+}
+
+function noteHeader({ line, text }: ScannedRow, table: Table, { names, isOptional, note }: CsvOptions): void {
   const { header } = table
   const isConfirmed = names.length > 0 && names.every(name => table.hasColumn(name))
   if (!isConfirmed && header.some(isNumber))
@@ -105,6 +137,8 @@ function noteHeader({ line }: ScannedRow, table: Table, { names, isOptional, not
   // Without this note, a file with no header would silently lose its first record.
   else if (names.length === 0 || (!isOptional && !names.some(name => table.hasColumn(name))))
     note(`line ${line} is used as the header: ${quotedList(header)}; ${HEADERLESS_HINT}`)
+  if (!isConfirmed && isComment(text) && header[0] !== '#')
+    note(`line ${line} starts with #, but is used as the header (${COMMENT_HINT})`)
   const renaming = renamingNote(header, table.columns, names)
   if (renaming !== undefined) note(renaming)
 }
@@ -134,6 +168,49 @@ function checkEnd(
     note(`line ${last.line} is short and has no line ending, so the file may be truncated`)
   else if (last.cells.length === 1 && header.length > 1)
     note(`line ${last.line} has only one field and may be a footer, but was read as a record like any other`)
+}
+
+/** What a file does throughout. That tells whether its `#` signs and quotation marks deserve a note. */
+class Habits {
+  readonly #delimiter: string
+  readonly #options: CsvOptions
+  readonly #quoteUses = new Set<QuoteUse>()
+  /** True while every record starts like `#fff` or `#12`. */
+  #areAllTags = true
+
+  constructor({ delimiter }: Layout, options: CsvOptions) {
+    this.#delimiter = delimiter
+    this.#options = options
+  }
+
+  /** Names are not quotations, so a quoted name shows that the writer quotes. */
+  addHeader(row: ScannedRow, table: Table): void {
+    if (this.#quoteUsesIn(row, table).some(use => use !== 'text')) this.#quoteUses.add('needed')
+  }
+
+  /** Returns the findings in a record, which the rest of the file may explain. */
+  add(row: ScannedRow, table: Table): Finding[] {
+    const findings: Finding[] = isComment(row.text) ? ['hash'] : []
+    this.#areAllTags &&= /^#+[^#\s]/.test(row.text)
+    for (const use of this.#quoteUsesIn(row, table)) {
+      this.#quoteUses.add(use)
+      if (use === 'needless' || use === 'all') findings.push('unquoted')
+    }
+    return findings
+  }
+
+  explains(finding: Finding): boolean {
+    if (finding === 'hash') return this.#areAllTags
+    const uses = this.#quoteUses
+    return finding === 'unquoted' && !uses.has('text') && (uses.has('needed') || !uses.has('needless'))
+  }
+
+  /** CSV has a standard for quoting, but TSV and a plain list of lines do not. */
+  #quoteUsesIn(row: ScannedRow, { header }: Table): QuoteUse[] {
+    const { quoting, hasTsvName } = this.#options
+    if (quoting !== undefined || (this.#delimiter !== '\t' && header.length > 1)) return []
+    return quoteUsesIn(row, hasTsvName && row.cells.length === 1 ? '\t' : this.#delimiter)
+  }
 }
 
 /** The columns of a file, which tell records from other rows. */

@@ -1,5 +1,6 @@
 /**
- * Reads JSON objects from a text stream: JSON Lines, an array of objects, or concatenated objects in any layout.
+ * Reads JSON objects from a text stream: JSON Lines, an array of objects, or concatenated objects in any layout. For
+ * json-arrays.ts, it reads arrays in the same way.
  *
  * The splitter only finds where each object ends; `JSON.parse` validates it. Each object keeps its source text, minus
  * the whitespace between tokens, so that large integers and spellings such as `1.10` are preserved.
@@ -30,14 +31,21 @@ const isBare = (code: number): boolean =>
   code !== OPEN_OBJECT &&
   code !== CLOSE_OBJECT
 
-/** Yields the objects, up to the first malformed one. @throws {InputError} at that object */
-export async function* jsonRows(texts: AsyncIterable<string>): AsyncGenerator<Row> {
-  const splitter = new Splitter()
+/** What the records are. Objects may or may not be inside an array, but for arrays that must be known. */
+export type RecordKind = 'objects' | 'arrays' | 'wrapped arrays'
+
+/**
+ * Yields the records, up to the first malformed one. The `fields` of an array are its elements.
+ * @throws {InputError} at that record
+ */
+export async function* jsonRows(texts: AsyncIterable<string>, kind: RecordKind = 'objects'): AsyncGenerator<Row> {
+  const splitter = new Splitter(kind)
   for await (const text of texts) yield* splitter.read(withUnixLines(text))
   splitter.end()
 }
 
 class Splitter {
+  readonly #kind: RecordKind
   #line = 1
   /** The position between objects: outside any array, after `[`, after an element, or after a comma. */
   #position: 'outside' | 'opened' | 'element' | 'comma' = 'outside'
@@ -57,7 +65,11 @@ class Splitter {
   #escaped = false
   /** The last non-whitespace character outside a string. `#spaced` is true if whitespace followed it. */
   #previous = 0
-  #spaced = false;
+  #spaced = false
+
+  constructor(kind: RecordKind) {
+    this.#kind = kind
+  }
 
   *read(text: string): Generator<Row> {
     for (let at = 0; at < text.length; ) {
@@ -100,23 +112,27 @@ class Splitter {
   #readBetweenObjects(text: string, at: number): number {
     const character = text[at]!
     const place = this.#position
+    const kind = this.#kind
     if (character === '\n') this.#line++
-    else if (character === '{' && place !== 'element') {
+    else if (character === '[' && place === 'outside' && kind !== 'arrays') this.#position = 'opened'
+    else if (character === (kind === 'objects' ? '{' : '[') && place !== 'element') {
       this.#depth = 1
       this.#firstLine = this.#line
-      this.#object = '{'
+      this.#object = character
       this.#size = { bytes: 0, escapeBytes: 0, tokens: 0 }
-      this.#previous = OPEN_OBJECT!
+      this.#previous = character.charCodeAt(0)
       if (place !== 'outside') this.#position = 'element'
-    } else if (character === '[' && place === 'outside') this.#position = 'opened'
-    else if (character === ']' && place !== 'outside') this.#position = 'outside'
+    } else if (character === ']' && place !== 'outside') this.#position = 'outside'
     else if (character === ',' && place === 'element') this.#position = 'comma'
     // Whitespace includes the BOM of a concatenated file. Some Windows programs end a file with Ctrl-Z.
     else if (character.trim() !== '' && character !== '\x1a') {
-      const expected = place === 'element' ? 'a comma or ] after the record' : 'a record, which is a JSON object'
+      const record = `a record, which is a JSON ${kind === 'objects' ? 'object' : 'array'}`
+      const expected = place === 'element' ? 'a comma or ] after the record' : record
+      const hint =
+        kind === 'objects' && place === 'opened' ? '; if the rows are arrays, name their elements with --columns' : ''
       throw new InputError(
         this.#line,
-        `expected ${expected}, but found ${quoted(text.slice(at, at + 100).split('\n')[0]!)}`
+        `expected ${expected}, but found ${quoted(text.slice(at, at + 100).split('\n')[0]!)}${hint}`
       )
     }
     return at + 1
@@ -191,6 +207,22 @@ class Splitter {
   }
 }
 
+/** Returns the source texts of the elements of `json`, a valid array without whitespace that is not empty. */
+export function elementTexts(json: string): string[] {
+  const texts: string[] = []
+  for (let [at, from, depth] = [1, 1, 0]; at < json.length; at++) {
+    const code = json.charCodeAt(at)
+    if (code === QUOTE) at = closingQuote(json, at)
+    else if (code === OPEN_OBJECT || code === OPEN_ARRAY) depth++
+    else if (depth > 0) depth -= code === CLOSE_OBJECT || code === CLOSE_ARRAY ? 1 : 0
+    else if (code === COMMA || code === CLOSE_ARRAY) {
+      texts.push(json.slice(from, at))
+      from = at + 1
+    }
+  }
+  return texts
+}
+
 /** Returns the source text of a member of `json`, a valid object without whitespace. The last duplicate wins. */
 export function memberText(json: string, name: string): string | undefined {
   let found: string | undefined
@@ -199,9 +231,8 @@ export function memberText(json: string, name: string): string | undefined {
   let colon = 0
   for (let at = 1; at < json.length; at++) {
     const code = json.charCodeAt(at)
-    if (code === QUOTE) {
-      for (at++; json.charCodeAt(at) !== QUOTE; at++) if (json.charCodeAt(at) === BACKSLASH) at++
-    } else if (code === OPEN_OBJECT || code === OPEN_ARRAY) depth++
+    if (code === QUOTE) at = closingQuote(json, at)
+    else if (code === OPEN_OBJECT || code === OPEN_ARRAY) depth++
     else if (depth > 0) depth -= code === CLOSE_OBJECT || code === CLOSE_ARRAY ? 1 : 0
     else if (code === COLON) colon = at
     else if ((code === COMMA || code === CLOSE_OBJECT) && colon > from) {
@@ -210,4 +241,10 @@ export function memberText(json: string, name: string): string | undefined {
     }
   }
   return found
+}
+
+function closingQuote(json: string, opening: number): number {
+  let at = opening + 1
+  for (; json.charCodeAt(at) !== QUOTE; at++) if (json.charCodeAt(at) === BACKSLASH) at++
+  return at
 }

@@ -8,7 +8,8 @@ import { isInternalKey } from '../protocol/internal-keys.ts'
 import { asBuffer, count, unawaited } from '../../membership/base/index.ts'
 import { csvRows } from './csv-rows.ts'
 import { decode, encodingNamed, encodingOf, withUnixLines } from './decoding.ts'
-import { InputError, quoted } from './input-error.ts'
+import { quoted } from './input-error.ts'
+import { arrayRows, hasArrayLines } from './json-arrays.ts'
 import { jsonRows } from './json-rows.ts'
 import { KeyTemplate, wrapperHint } from './key-template.ts'
 import { checkSize, type InputRecord, isNative, keyedRecord, nativeRecord, withNativeNames } from './records.ts'
@@ -16,6 +17,9 @@ import type { Row } from './row.ts'
 
 /** Number of leading bytes used to detect the encoding, format, delimiter and header. */
 const HEAD_BYTES = 64 * 1024
+
+/** An object on a line of its own, below nothing but comments or a Markdown code fence. */
+const HIDDEN_JSON = /^(?:(?:#|\/\/|```).*\n|\n)*\{ *"[^\t\n]*\}(?:\n|$)/
 
 const FORMATS: readonly string[] = ['jsonl', 'json', 'csv', 'tsv']
 
@@ -50,7 +54,7 @@ export interface InputOptions {
    */
   readonly delimiter?: string | undefined
   /**
-   * The column names of a CSV or TSV file that has no header, in order.
+   * The column names of a CSV or TSV file that has no header, or of rows that are JSON arrays, in order.
    * @default the file's header names them
    */
   readonly columns?: readonly string[] | undefined
@@ -95,8 +99,6 @@ export function readRecords(
   // Other CSV parsers take `columns: true` to mean that the file has a header.
   const hasHeader = options.columns == null || typeof options.columns === 'boolean'
   const columns = hasHeader ? undefined : checkColumns(options.columns)
-  if (columns !== undefined && format?.startsWith('json') === true)
-    throw new StoreError('STORE_INVALID_OPTIONS', 'column names apply only to CSV and TSV')
   const encoding = options.encoding === undefined ? undefined : encodingNamed(options.encoding)
   const [template, fallback] = [options.key, options.defaultKey].map(text =>
     text === undefined ? undefined : new KeyTemplate(text)
@@ -168,12 +170,16 @@ async function* rowsOf(
       yield* chunks
     })()
     const format = formatOf(sample, options)
-    if (format.startsWith('json')) {
-      if (columns !== undefined)
-        throw new InputError(1, 'the input looks like JSON, which has no columns; if it is CSV or TSV, use --format')
-      yield* jsonRows(decode(all, { encoding, fallBack: undefined }))
+    const isDetected = options.format === undefined && options.delimiter === undefined
+    const isArrays = isDetected && format === 'csv' && hasArrayLines(sample, head.length < HEAD_BYTES, columns ?? [])
+    if (isArrays) note('read the rows as JSON arrays; use --format csv if their brackets are ordinary text')
+    if (isArrays || format.startsWith('json')) {
+      const texts = decode(all, { encoding, fallBack: undefined })
+      yield* columns === undefined ? jsonRows(texts) : arrayRows(texts, { sample, columns, note })
       return
     }
+    if (isDetected && columns?.length !== 1 && HIDDEN_JSON.test(sample))
+      note('the input has JSON objects, but is read as CSV; remove any text above them, and use --format json')
     const fallBack = (line: number): void => {
       note(`line ${line} is not UTF-8, so the file is read as Windows-1252; use --encoding if that is wrong`)
     }
@@ -187,6 +193,7 @@ async function* rowsOf(
     yield* csvRows(decode(all, { encoding, fallBack }), {
       sample: legible,
       delimiter,
+      hasTsvName: /\.tsv$/i.test(options.name ?? ''),
       quoting,
       columns,
       names,

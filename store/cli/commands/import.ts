@@ -47,7 +47,7 @@ export const importCommand: CliCommand = {
     columns: {
       type: 'string',
       value: 'names',
-      help: 'the column names of a CSV or TSV file that has no header, separated by commas'
+      help: 'the column names of a CSV or TSV file that has no header, or of JSON arrays, separated by commas'
     },
     quoting: {
       type: 'string',

@@ -53,6 +53,84 @@ describe('TSV without quoting', () => {
   })
 })
 
+describe('quotation marks that may be text', () => {
+  const columns = ['id', 'name', 'stock']
+
+  test.each<[string, string, InputOptions, number]>([
+    ['one cell of TSV', tsv(rowsOf('1|Hinge|40', '2|"Bolt"|1')), {}, 3],
+    ['a whole column', tsv(rowsOf('1|"a"|1', '2|"b"|2', '3|"c"|3', '4|"d"|4')), {}, 2],
+    ['an empty JSON string', tsv(rowsOf('1|""|1')), {}, 2],
+    ['TSV without a header', '1\t"Bolt"\t1\r\n', { columns }, 1],
+    ['TSV that also has a single mark', tsv(rowsOf('1|"Bolt"|1', '2|5" nail|2', '3|"a ""b"" c"|3')), {}, 2],
+    ['a row beyond the sample', padded(tsv(rowsOf('1|"Bolt"|1'))), {}, 3],
+    ['one column of TSV', 'name\n"Bolt, M8"\n', { name: 'parts.tsv' }, 2],
+    ['a list of lines', 'Hinge\n"Bolt"\n', { columns: ['name'] }, 2]
+  ])('get a note if they are removed from %s', async (_name, file, options, line) => {
+    const { rows, notes } = await read(file, options)
+    expect(notes).toEqual([expect.stringMatching(`^removed the quotation marks.*--quoting off.* line ${line}$`)])
+    expect(await read(file, { ...options, quoting: true })).toEqual({ rows, notes: [] })
+    const kept = await read(file, { ...options, format: 'tsv', quoting: false })
+    expect(kept.notes).toEqual([])
+    expect(kept.rows.flat().join('').split('"')).toHaveLength(file.split('"').length)
+  })
+
+  test.each<[string, string, InputOptions]>([
+    ['CSV', 'id,name,stock\n1,"Bolt",1\n', {}],
+    ['TSV with a quoted header', '"id"\t"name"\t"stock"\n1\t"Bolt"\t1\n', {}],
+    ['TSV that quotes every cell', '"1"\t"Bolt"\t"1"\n', { columns }],
+    ['TSV that doubles a mark later', tsv(rowsOf('1|"Bolt, M8"|1', '2|"5"" nail"|2')), {}],
+    ['TSV that keeps its marks', tsv(rowsOf('1|5" nail|1', '2|"Big" Ben|2')), {}],
+    ['one column of CSV', 'name\n"Bolt"\n"Bolt, M8"\n', {}]
+  ])('get no note in %s', async (_name, file, options) => {
+    expect((await read(file, options)).notes).toEqual([])
+  })
+
+  test('are never removed silently from TSV without quoting', async () => {
+    const cell = fc.constantFrom('web', '"Bolt"', '""', '5" nail', '"Hinge', '"Big" Ben', '"a, b"', '"a \\"b\\""')
+    await fc.assert(
+      fc.asyncProperty(fc.array(fc.tuple(cell, cell), { minLength: 1, maxLength: 6 }), async cells => {
+        const rows = cells.map((row, index) => [`${index}`, ...row])
+        const result = await read(tsv(rows))
+        if (!result.notes.some(note => note.includes('--quoting off'))) expect(result.rows).toEqual(rows)
+      }),
+      { seed: 1, numRuns: 300 }
+    )
+  })
+})
+
+describe('lines that start with #', () => {
+  const columns = ['id', 'name']
+
+  test.each<[string, string, InputOptions, string]>([
+    ['comments with a delimiter', '# Parts, all\n# Monday, noon\n1,Hinge\n', { columns }, '2 lines.* line 1'],
+    ['a header written as a comment', '#id\tname\n1\tHinge\n', { columns }, '1 line .* line 1'],
+    ['a comment above a single column', '#parts\nHinge\n', { columns: ['name'] }, '1 line .* line 1'],
+    ['a comment above tags', '# Colors, all\n#fff,white\n', { columns }, '2 lines.* line 1'],
+    ['a comment below the header', 'id,name\n# number, text\n1,Hinge\n', {}, '1 line .* line 2'],
+    ['a row that is commented out', 'id,name\n1,Hinge\n#2,Pipe\n', {}, '1 line .* line 3']
+  ])('are records, with a note: %s', async (_name, file, options, note) => {
+    const { rows, notes } = await read(file, options)
+    expect(rows).toHaveLength(file.split('\n').length - (options.columns === undefined ? 2 : 1))
+    expect(notes).toEqual([expect.stringMatching(`^read (?=.*starting with # as data.*grep -v)${note}$`)])
+  })
+
+  test('get a note if one is taken for the header', async () => {
+    const notes: string[] = []
+    const records = readRecords(Readable.from([Buffer.from('# Parts, all\nid,name\n')]), {
+      defaultKey: '${#}',
+      note: text => notes.push(text)
+    })
+    await records.next()
+    expect(notes).toEqual([expect.stringMatching(/^line 1 starts with #.*grep -v/)])
+    expect((await read('#,name\n1,Hinge\n')).notes).toEqual([])
+    expect((await read('#id,name\n1,Hinge\n', { key: '${name}' })).notes).toEqual([])
+  })
+
+  test.each(['#fff,white\n#000,black\n', '"#1",Hinge\n2,#2\n'])('get no note in %j', async file => {
+    expect(await read(file, { columns })).toMatchObject({ rows: { length: 2 }, notes: [] })
+  })
+})
+
 describe('a quoted cell whose lines could be rows of TSV', () => {
   const table = ['hosts', 'host\tport\nweb\t80\tpublic\ndb\t5432', 'ben']
   /** Quotes only the cells that need it, as Python's csv module and spreadsheets do. */
@@ -211,7 +289,10 @@ describe('short rows', () => {
   test('are filled with empty cells and counted', async () => {
     expect(await read('a,b,c\n1,2,3\n4\n#fff,5\n')).toEqual({
       rows: rowsOf('1|2|3', '4||', '#fff|5|'),
-      notes: ['read the missing last fields of 2 short rows as empty, the first on line 3']
+      notes: [
+        'read the missing last fields of 2 short rows as empty, the first on line 3',
+        expect.stringMatching(/starting with # as data.* line 4$/)
+      ]
     })
   })
 
@@ -227,6 +308,13 @@ describe('short rows', () => {
     expect((await read(file)).rows).toEqual(rowsOf('AD|Andorra|', 'AE,OM|Dubai|', 'AF|Kabul|'))
   })
 })
+
+test.each(['| id | name |\n|---|:--|\n| 1 | a |\n', 'id\tname\n--\t----\n1\ta\n'])(
+  'the rule below the header of %j is reported',
+  async file => {
+    expect((await read(file)).notes).toEqual([expect.stringMatching(/^line 2 may be a rule.*remove it/)])
+  }
+)
 
 test('the header of an appended file is reported if its columns are in another order', async () => {
   expect((await read('a,b\n1,2\nb,a\n4,3\n')).notes).toEqual([expect.stringMatching(/another order.* line 3$/)])
@@ -280,8 +368,8 @@ describe('files without a header', () => {
     expect(notes).toEqual([expect.stringContaining('--columns')])
   })
 
-  test('notes a first row that may be a title', async () => {
-    expect((await read('Parts,,\n1,Hinge,40\n', { columns })).notes).toEqual([
+  test.each(['Parts,,', '// a, b, c', '-- a, b, c'])('notes that the first row %j may be a title', async first => {
+    expect((await read(`${first}\n1,Hinge,40\n`, { columns })).notes).toEqual([
       expect.stringContaining('may be a title')
     ])
   })
@@ -308,14 +396,10 @@ describe('files without a header', () => {
     await expect(read(file, { columns })).rejects.toThrow(message)
   })
 
-  test.each([
-    { columns: [] },
-    { columns: 'a,b' },
-    { columns: ['a', ' '] },
-    { columns: [1] },
-    { columns: ['a', 'a '] },
-    { columns, format: 'jsonl' }
-  ])('refuses the options %j', async options => {
-    await expect(read('', options as InputOptions)).rejects.toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
-  })
+  test.each([{ columns: [] }, { columns: 'a,b' }, { columns: ['a', ' '] }, { columns: [1] }, { columns: ['a', 'a '] }])(
+    'refuses the options %j',
+    async options => {
+      await expect(read('', options as InputOptions)).rejects.toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
+    }
+  )
 })

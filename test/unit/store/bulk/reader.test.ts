@@ -273,6 +273,86 @@ test.each([
   expect(chunks).toBeLessThan(8)
 })
 
+describe('rows that are JSON arrays', () => {
+  const columns = ['key', 'value']
+  const LINES = '["apple",1]\n["a, b",{"c":[1.10,"]"]}]\n'
+  const PAIRS = [
+    ['apple', '1'],
+    ['a, b', '{"c":[1.10,"]"]}']
+  ]
+  const WRAPPED = `[\n${LINES.replace('\n', ',\n')}]\n`
+  const GUESS = expect.stringMatching(/as JSON arrays; use --format csv/) as string
+
+  test.each<[string, string | Buffer, InputOptions, string[]]>([
+    ['a pipe', LINES, {}, [GUESS]],
+    ['a .txt file', LINES, { name: 'pairs.txt' }, [GUESS]],
+    ['PowerShell', utf16(`\ufeff${LINES.replaceAll('\n', '\r\n\r\n')}`), {}, [GUESS]],
+    ['an array on one line', WRAPPED.replaceAll('\n', ''), {}, [GUESS]],
+    ['a file with a header', `["key", "value"]\n${LINES}`, {}, [GUESS, expect.stringContaining('skipped line 1')]],
+    ['a .jsonl file', LINES, { name: 'pairs.jsonl' }, []],
+    ['pretty-printed arrays', LINES.replaceAll('["', '[\n  "'), { format: 'json' }, []],
+    ['an array on several lines', WRAPPED, { format: 'json' }, []]
+  ])('are read from %s', async (_name, file, options, notes) => {
+    expect(await read(file, { columns, ...options })).toMatchObject({ pairs: PAIRS, notes, error: undefined })
+  })
+
+  test('are detected if the sample ends inside one', async () => {
+    const { pairs } = await read(`${LINES}["long","${'x'.repeat(HEAD_BYTES)}"]`, { columns })
+    expect(pairs).toEqual([...PAIRS, ['long', 'x'.repeat(HEAD_BYTES)]])
+  })
+
+  test('keep any elements', async () => {
+    const rows = fc.array(fc.tuple(fc.oneof(fc.string(), fc.array(fc.jsonValue())), fc.jsonValue()), { minLength: 2 })
+    const property = fc.asyncProperty(rows, async rows => {
+      const file = rows.map(row => JSON.stringify(row)).join('\n')
+      const { pairs } = await read(file, { columns: ['a', 'b'], key: '${#}' })
+      expect(pairs.map(([, value]) => value)).toEqual(rows.map(([a, b]) => JSON.stringify({ a, b })))
+    })
+    await fc.assert(property, { seed: 1, numRuns: 200 })
+  })
+
+  test.each<[string, string, InputOptions]>([
+    ['--format csv', '["apple",1]\n', { format: 'csv' }],
+    ['--delimiter', '["apple",1]\n', { delimiter: ',' }],
+    ['a line of other text', 'loading\n["apple",1]\n', {}],
+    ['an array on several lines', '[\n["apple",1],\n["pear",2]\n]\n', {}],
+    ['pretty-printed arrays', '[\n  "apple",\n  1\n]\n', { key: '${#}' }],
+    ['objects in a .txt file', '{"a":"apple","b":1}\n', { name: 'pairs.txt', quoting: false }],
+    ['lists of Python', "['apple', 1]\n", {}],
+    ['tuples', "('apple', 1),\n", {}]
+  ])('are still cut at the commas with %s, but get a note', async (_name, file, options) => {
+    const { notes, error } = await read(file, { columns, ...options })
+    expect(error).toBeUndefined()
+    expect(notes).toContainEqual(expect.stringMatching(/cut it at the commas.*--format json/))
+  })
+
+  test.each([
+    ['[1],[2]\n', ['[1]', '[2]']],
+    ['[1,2]\t[3,4]\n', ['[1,2]', '[3,4]']],
+    ['(555) 0100,Ada (home)\n', ['(555) 0100', 'Ada (home)']],
+    ['"[1,2]","[3,4]"\n', ['[1,2]', '[3,4]']],
+    ['a,[1]\n', ['a', '[1]']]
+  ])('are not mistaken for the brackets in %j', async (file, pair) => {
+    expect(await read(file, { columns })).toMatchObject({ pairs: [pair], notes: [] })
+  })
+
+  test('stay whole in a single column', async () => {
+    const result = await read('["apple",1]\n', { columns: ['line'], key: '${line}' })
+    expect(result).toMatchObject({ pairs: [['["apple",1]', expect.any(String)]], notes: [] })
+  })
+
+  test.each<[string, InputOptions, RegExp]>([
+    ['["a",1]\n["b",2,3]\n', { columns }, /^line 2: the array has 3 elements, but --columns names 2/],
+    ['["a",1]\n[]\n', { columns, format: 'jsonl' }, /^line 2: the array has 0 elements/],
+    ['["a",1]\n{"key":"b"}\n', { columns, format: 'jsonl' }, /^line 2: expected a record, which is a JSON array/],
+    [GOOD, { columns, format: 'jsonl' }, /^line 1: .*omit --columns/],
+    ['[{"a":1},{"a":2}]', { columns, key: '${#}' }, /^line 1: .*omit --columns/],
+    [LINES, {}, /^line 1: .*name their elements with --columns/]
+  ])('%j is refused with %j', async (file, options, message) => {
+    expect((await read(file, options)).error?.message).toMatch(message)
+  })
+})
+
 describe('mistakes that would go unnoticed', () => {
   test('the native fields may have any letter case', async () => {
     expect((await read('Key,VALUE,TtlMs\na,1,5\n')).records).toMatchObject([
@@ -298,6 +378,15 @@ describe('mistakes that would go unnoticed', () => {
     expect((await read('{"data":[{"id":1},{"id":2}]}', { key: '${#}' })).notes).toEqual([
       expect.stringMatching(/one record\. If the records are in "data"/)
     ])
+  })
+
+  test.each(['# Export\n\n', '// Export\n', '```json\n'])('notes JSON objects below %j', async above => {
+    for (const objects of ['{"id":1}\n{"id":2}\n', JSON_LINES])
+      expect((await read(above + objects, { key: '${#}' })).notes[0]).toMatch(/JSON objects.*remove any text above/)
+  })
+
+  test('does not take a first column of JSON in TSV for JSON Lines', async () => {
+    expect((await read('{"a":1}\t{"b":2}\n', { columns: ['key', 'value'], name: 'a.tsv' })).notes).toEqual([])
   })
 
   test('skips a lock record from an old scan', async () => {
