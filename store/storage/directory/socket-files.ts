@@ -8,10 +8,10 @@
  *
  * Owns: the servers and their files, until they are unlocked.
  */
-import { randomBytes } from 'node:crypto'
 import { accessSync, constants, readdirSync, unlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { createSystemRandom } from '../../../membership/environment/index.ts'
 import { codeOf } from '../../base/files.ts'
 import { isListening, tryListen, type Unlock } from './lock-sockets.ts'
 
@@ -65,7 +65,7 @@ export async function areFilesLocked(name: string): Promise<boolean> {
 
 async function contend(stem: string): Promise<Unlock | undefined> {
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
-    const own = `${stem}.${process.pid}.${randomBytes(4).toString('hex')}.lock`
+    const own = `${stem}.${process.pid}.${createSystemRandom().id().slice(0, 8)}.lock`
     const unlock = await tryListen(join(SHARED_DIRECTORY, own), true)
     let hasWon = false
     try {
