@@ -92,6 +92,7 @@ project "$tools/packed/plugins"
 cp "$here"/plugins/*.ts "$here"/plugins/tsconfig.json .
 # Copies the example adapters, as a user would.
 cp -r ../node_modules/coterie/examples/engines .
+sed 's#\.\./\.\./\.\./examples/#./#' "$here"/plugins/engines.ts > engines.ts
 "$tools"/node_modules/.bin/tsc
 node --test built/*.js
 

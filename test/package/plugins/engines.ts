@@ -4,7 +4,7 @@ import { connect, type CoterieNode, startNode } from 'coterie'
 import { checkStorage } from 'coterie/testing'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ENGINES } from './engines/index.ts'
+import { ENGINES } from '../../../examples/engines/index.ts'
 
 for (const [name, storage] of Object.entries(ENGINES))
   test(`${name} passes the storage suite`, () => checkStorage(storage, { directory: `data/${name}-check` }))
