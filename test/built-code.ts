@@ -5,10 +5,12 @@
  * Use it with `vitest run --mode built`, right after a build.
  */
 import { existsSync, readFileSync } from 'node:fs'
+import { sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type { Plugin } from 'vitest/config'
 
-const ROOT = fileURLToPath(new URL('../', import.meta.url))
+/** Vite's module ids have forward slashes on Windows too. */
+const ROOT = fileURLToPath(new URL('../', import.meta.url)).replaceAll(sep, '/')
 
 /** The modules that Node.js loads directly, bypassing Vitest. */
 export const BUILT = /\/dist\//

@@ -5,7 +5,7 @@
  * Node.js apply the `module-sync` condition in the `exports` of package.json, so `import` and `require()` share one
  * copy.
  */
-import { readFileSync } from 'node:fs'
+import { readFileSync, rmSync } from 'node:fs'
 import { isAbsolute, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { build } from 'rolldown'
@@ -19,6 +19,7 @@ const entries = Object.values(exports).filter(target => target.require !== undef
 /** These exist only as ES modules, so the copy includes them. */
 const INCLUDED = ['#page-texts', '#prom-client']
 
+rmSync(dir, { recursive: true, force: true })
 await build({
   input: Object.fromEntries(entries.map(target => [/([^/]+)\.cjs$/.exec(target.require)[1], target.default])),
   cwd: root,
@@ -26,7 +27,6 @@ await build({
   external: id => !id.startsWith('.') && !isAbsolute(id) && !INCLUDED.includes(id),
   output: {
     dir,
-    cleanDir: true,
     format: 'cjs',
     entryFileNames: '[name].cjs',
     chunkFileNames: 'shared-[hash].cjs',

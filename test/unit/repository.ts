@@ -1,6 +1,6 @@
 /** Lists and reads the files of the repository, for the tests of its structure and its manual. */
 import { readdirSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { join, posix } from 'node:path'
 import ts from 'typescript'
 
 /** Vitest runs in the root of the repository. */
@@ -11,12 +11,12 @@ const IGNORED = new Set(['node_modules', 'dist', 'coverage', '.git'])
 
 function filesIn(folder: string): string[] {
   return readdirSync(join(ROOT, folder), { withFileTypes: true }).flatMap(entry => {
-    const path = join(folder, entry.name)
+    const path = posix.join(folder, entry.name)
     return IGNORED.has(entry.name) ? [] : entry.isDirectory() ? filesIn(path) : [path]
   })
 }
 
-/** Every file of the repository, relative to the root. */
+/** Every file of the repository, relative to the root and with forward slashes. */
 export const paths = filesIn('.').sort()
 export const read = (path: string): string => readFileSync(join(ROOT, path), 'utf8')
 export const parse = (path: string): ts.SourceFile => ts.createSourceFile(path, read(path), ts.ScriptTarget.ESNext)

@@ -2,7 +2,7 @@
  * Checks the structure of the source: which folder may import which, no import cycles, and how files begin and export.
  */
 import { existsSync } from 'node:fs'
-import { basename, dirname, join, normalize } from 'node:path'
+import { basename, dirname, join, normalize } from 'node:path/posix'
 import ts from 'typescript'
 import { describe, expect, test } from 'vitest'
 import { LAYERS, parse, paths, read, ROOT, within } from './repository.ts'
