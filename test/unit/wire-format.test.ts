@@ -79,7 +79,7 @@ function plain(value: unknown): unknown {
 }
 
 beforeAll(async () => {
-  if (process.env['UPDATE_WIRE_FORMAT'] !== '1') return
+  if (process.env['npm_lifecycle_event'] !== 'record-formats') return
   if (LEVELS.max <= RELEASED_LEVEL) throw new Error(`level ${LEVELS.max} is released: raise LEVELS.max first`)
   const samples: string[] = []
   for (const [label, { name, schema, path }] of DERIVED)
