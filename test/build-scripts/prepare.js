@@ -11,7 +11,7 @@ import { execSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { installIfNeeded, isNested, NESTED_ENV } from './dependencies.js'
+import { checkNodeVersion, installIfNeeded, isNested, NESTED_ENV } from './dependencies.js'
 
 const root = resolve(fileURLToPath(new URL('../..', import.meta.url)))
 const dist = join(root, 'dist')
@@ -61,7 +61,8 @@ function buildPublished() {
 }
 
 if (isNested) process.exit()
-if (!hasCompiler() && isPacking) installIfNeeded()
+if (hasCompiler()) checkNodeVersion()
+else if (isPacking) installIfNeeded()
 if (existsSync(BUILT_MARKER)) {
   rmSync(BUILT_MARKER)
 } else if (hasCompiler() && (isPacking || isInGitClone)) {

@@ -1,4 +1,4 @@
-/** Tests how the npm scripts set up a clone, with real npm in a project that has two small local dependencies. */
+/** Tests how the npm scripts set up a clone, with real npm in a project that has a few small local dependencies. */
 import { execFileSync, spawnSync } from 'node:child_process'
 import {
   cpSync,
@@ -11,8 +11,9 @@ import {
   symlinkSync,
   writeFileSync
 } from 'node:fs'
+import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
-import { dirname, join } from 'node:path'
+import { delimiter, dirname, join, resolve } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 
 const { scripts } = JSON.parse(readFileSync('package.json', 'utf8')) as { scripts: Record<string, string> }
@@ -21,6 +22,7 @@ const [clone, installed] = [join(folder, 'clone'), join(folder, 'installed')]
 const at = (path: string): string => join(clone, path)
 const remove = (path: string): void => rmSync(at(path), { recursive: true })
 const COMPILER = 'node_modules/typescript-native'
+const HERE = { os: [process.platform], cpu: [process.arch] }
 
 function write(path: string, content: string | object): void {
   mkdirSync(dirname(at(path)), { recursive: true })
@@ -33,6 +35,19 @@ function run(command: string, variables = {}) {
 }
 
 const setUp = (variables = {}) => run('node test/build-scripts/setup.js', variables)
+
+/** Replaces npm by a script that installs nothing. */
+function withFakeNpm(): Record<string, string> {
+  writeFileSync(at('npm'), '#!/bin/sh\necho "ran npm $1"', { mode: 0o755 })
+  writeFileSync(at('npm.cmd'), '@echo ran npm %1')
+  return { PATH: `${clone}${delimiter}${process.env.PATH}` }
+}
+
+/** Makes the scripts see another version of Node.js. */
+function onNode(version: string, script: string, variables = {}) {
+  write('version.cjs', `Object.defineProperty(process.versions, 'node', { value: '${version}' })`)
+  return run(`node --require ./version.cjs test/build-scripts/${script}.js`, variables)
+}
 
 function pack(name: string, fields = {}): Record<string, string> {
   write('package/package.json', { name, version: '1.0.0', ...fields })
@@ -47,7 +62,12 @@ beforeAll(() => {
     type: 'module',
     scripts: { ...scripts, bundle: 'exit 0' },
     devDependencies: pack('typescript-native'),
-    optionalDependencies: pack('native', { os: [process.platform], cpu: [process.arch] })
+    optionalDependencies: {
+      ...pack('native', HERE),
+      ...pack('other-native', HERE),
+      ...pack('other-libc', { ...HERE, libc: ['other'] }),
+      ...pack('other-system', { ...HERE, os: ['aix'] })
+    }
   })
   for (const name of ['dependencies', 'prepare', 'setup'])
     cpSync(`test/build-scripts/${name}.js`, at(`test/build-scripts/${name}.js`))
@@ -89,13 +109,60 @@ test.each([
   ['was interrupted', () => remove('node_modules/.package-lock.json')],
   ['is outdated', () => write(`${COMPILER}/package.json`, { version: '0.9.0' })],
   ['omitted the development dependencies', () => remove(COMPILER)],
-  ['was made for another platform', () => remove('node_modules/native')]
+  ['was made for another platform', () => ['native', 'other-native'].forEach(name => remove(`node_modules/${name}`))],
+  ['skipped the executable of one tool', () => remove('node_modules/other-native')]
 ])('repeats an install that %s', (_name, damage) => {
   damage()
   // The install itself is the same as above, so a script stands in for npm.
-  writeFileSync(at('npm'), '#!/bin/sh\necho "ran npm $1"', { mode: 0o755 })
-  const result = setUp({ PATH: `${clone}:${process.env.PATH}` })
+  const result = setUp(withFakeNpm())
   expect(result).toMatchObject({ status: 0, stdout: '', stderr: expect.stringContaining('ran npm ci') })
+})
+
+test('an executable that npm cannot install is reported, and causes no further install', () => {
+  remove('node_modules/native')
+  expect(setUp(withFakeNpm()).stderr).toMatch(/ran npm ci.*npm skipped node_modules\/native\./s)
+  expect(setUp(withFakeNpm())).toMatchObject({ status: 0, stderr: '' })
+  remove('node_modules/other-native')
+  expect(setUp(withFakeNpm()).stderr).toContain('because node_modules/other-native is missing')
+})
+
+test('the set-up accepts exactly the versions of Node.js on which all build tools run', () => {
+  const { satisfies } = createRequire(resolve('package.json'))('semver') as {
+    satisfies: (version: string, range: string) => boolean
+  }
+  const { packages } = JSON.parse(readFileSync('package-lock.json', 'utf8')) as {
+    packages: Record<string, { engines?: { node?: string }; dependencies?: object }>
+  }
+  const tools = new Set(['rolldown', 'typescript-native', 'vite'])
+  const lockOf = (name: string) => packages[`node_modules/${name}`]!
+  for (const name of tools) for (const needed of Object.keys(lockOf(name).dependencies ?? {})) tools.add(needed)
+  const ranges = [...tools].map(name => lockOf(name).engines?.node ?? '*')
+
+  const versions = ['18.20.8', '20.18.3', '20.19.0', '21.7.3', '22.11.0', '22.12.0', '23.0.0', '24.0.0', '26.0.0']
+  expect(versions.filter(version => onNode(version, 'setup').status === 0)).toEqual(
+    versions.filter(version => ranges.every(range => satisfies(version, range)))
+  )
+  for (const page of ['README.md', 'CONTRIBUTING.md'])
+    expect(readFileSync(page, 'utf8')).toContain('20.19, 22.12 or later')
+})
+
+test.each([
+  ['npm start in a fresh clone', 'setup', false, {}],
+  ['npm pack in a fresh clone', 'prepare', false, { npm_command: 'pack' }],
+  ['npm ci', 'prepare', true, {}],
+  ['an install from git', 'prepare', true, { _PACOTE_NO_PREPARE_: 'url' }]
+])('on a Node.js that is too old, %s says so before it installs or builds', (_name, script, isInstalled, variables) => {
+  if (!isInstalled) remove('node_modules')
+  expect(onNode('22.11.0', script, variables)).toMatchObject({
+    status: 1,
+    stderr: expect.stringMatching(/^Building Coterie needs Node.js 20.19, 22.12 or later, but this is 22.11.0\..*\n$/)
+  })
+  expect([existsSync(at('node_modules')), existsSync(at('builds'))]).toEqual([isInstalled, false])
+})
+
+test('an install without the build tools works on any Node.js 20', () => {
+  remove(COMPILER)
+  expect(onNode('20.0.0', 'prepare', { npm_config_omit: 'dev' })).toMatchObject({ status: 0 })
 })
 
 test('a failed install shows its error, and leaves the packages of a linked checkout alone', () => {
