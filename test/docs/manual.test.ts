@@ -1,12 +1,12 @@
 /** Checks the manual against the code: its samples, links, file names, error codes, options and flags. */
 import { existsSync, readdirSync } from 'node:fs'
-import { basename, dirname, join, normalize } from 'node:path'
+import { basename, dirname, join, normalize } from 'node:path/posix'
 import ts from 'typescript'
 import { afterAll, describe, expect, test } from 'vitest'
 import { startCommand } from '../../store/cli/commands/start.ts'
 import { REPLICATION_DEFAULTS } from '../../store/node/options.ts'
 import { LAYERS, parse, paths, read, ROOT, within } from '../unit/repository.ts'
-import { pages, samplesOf } from './markdown.ts'
+import { blocksOf, pages, samplesOf } from './markdown.ts'
 
 /** The sources and libraries that samples import, which every compilation shares. */
 const imported = new Map<string, ts.SourceFile | undefined>()
@@ -169,6 +169,20 @@ describe('the manual', () => {
     const packed = ['README.md', 'docs/a.md', 'docs/a/page.png', 'docs/page-png']
     const excluded = ['docs/page.png', 'docs/a.map', 'docs/a/b/c.map', 'docs/drafts/a.md', 'docs2/a.md']
     expect([...packed, ...excluded].filter(path => isPackedBy(files, path))).toEqual(packed)
+  })
+
+  // `COTERIE_EXPECT=3` from an earlier page would make `coterie start --dev` wait for two more nodes.
+  test("leaves no variable but PATH exported in the reader's shell", () => {
+    const left = pages.flatMap(page => {
+      const exported = new Set<string>()
+      const shell = blocksOf(read(page)).filter(({ language }) => ['sh', 'bash', 'shell'].includes(language))
+      for (const [, command, rest] of shell.flatMap(({ code }) => [...code.matchAll(/\b(export|unset) ([^;\n]*)/g)])) {
+        if (command === 'unset') for (const name of rest!.split(' ')) exported.delete(name)
+        else for (const [, name] of rest!.matchAll(/(?:^| )([A-Z_]+)=/g)) exported.add(name!)
+      }
+      return [...exported].map(name => `${page}: ${name}`)
+    })
+    expect(left).toEqual(['README.md: PATH', 'store/docs/getting-started.md: PATH'])
   })
 
   test('names only npm scripts that exist', () => {

@@ -69,7 +69,7 @@ describe('samples', () => {
   test.each(['README.md', 'store/docs/getting-started.md'])('the shell session of %s works as written', async page => {
     const script = await withFreePorts(sessionOf(page))
     expect(script).toContain('kill -9')
-    await inProject(project => project.runScript(script))
+    await inProject(project => project.runScript(`${script}! env | grep ^COTERIE_`))
   })
 })
 
