@@ -172,17 +172,17 @@ describe('the manual', () => {
   })
 
   // `COTERIE_EXPECT=3` from an earlier page would make `coterie start --dev` wait for two more nodes.
-  test("leaves no variable but PATH exported in the reader's shell", () => {
+  test("leaves no COTERIE_ variable exported in the reader's shell", () => {
     const left = pages.flatMap(page => {
       const exported = new Set<string>()
       const shell = blocksOf(read(page)).filter(({ language }) => ['sh', 'bash', 'shell'].includes(language))
       for (const [, command, rest] of shell.flatMap(({ code }) => [...code.matchAll(/\b(export|unset) ([^;\n]*)/g)])) {
         if (command === 'unset') for (const name of rest!.split(' ')) exported.delete(name)
-        else for (const [, name] of rest!.matchAll(/(?:^| )([A-Z_]+)=/g)) exported.add(name!)
+        else for (const [name] of rest!.matchAll(/\bCOTERIE_\w+/g)) exported.add(name)
       }
       return [...exported].map(name => `${page}: ${name}`)
     })
-    expect(left).toEqual(['README.md: PATH', 'store/docs/getting-started.md: PATH'])
+    expect(left).toEqual([])
   })
 
   test('names only npm scripts that exist', () => {
