@@ -14,6 +14,7 @@ import type { Client } from '../../store/client/client.ts'
 import { connect } from '../../store/client/connect.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { type Exit, NodeProcess } from '../../store/testing/verify/node-process.ts'
+import { LINUX } from '../platform.ts'
 import { freeAddress } from '../real-io.ts'
 import { frame, HELLO, pack, piece, Stranger, tcp } from './stranger.ts'
 import { WIRE_VERSIONS } from '../../membership/base/versions.ts'
@@ -95,7 +96,7 @@ const random = new SeededRandom(1)
 const noise = (bytes: number): Buffer =>
   Buffer.from(Array.from({ length: bytes }, () => Math.floor(random.next() * 256)))
 
-test.each([
+test.runIf(LINUX).each([
   ['random bytes', noise(100_000)],
   ['nothing but zeros', Buffer.alloc(100_000)],
   ['half a request', 'GET /transport HTTP/1.1\r\nHost: x\r\nUpgr'],
@@ -113,7 +114,7 @@ test.each([
   await expectServing()
 })
 
-test('a plain HTTP request is answered', async () => {
+test.runIf(LINUX)('a plain HTTP request is answered', async () => {
   expect((await fetch(`http://${address}/nothing`)).status).toBe(404)
 })
 
@@ -128,7 +129,7 @@ const wsFrame = (opcode: number, bytes: bigint): Buffer => {
 const UPGRADE =
   'GET /transport HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n'
 
-test.each([
+test.runIf(LINUX).each([
   ['a frame of 2^62 bytes', wsFrame(2, 1n << 62n)],
   ['a frame just over the limit', wsFrame(2, BigInt(32 * MIB + 1))],
   ['an unknown opcode', wsFrame(11, 4n)],
@@ -149,7 +150,7 @@ const array = (declared: number, fill: Buffer): Buffer => {
   return Buffer.concat([head, fill])
 }
 
-test.each([
+test.runIf(LINUX).each([
   ['text instead of a hello', 'hello'],
   ['a hello that is a number', pack(7)],
   ['a hello of another version', pack({ ...HELLO, coterie: WIRE_VERSIONS.connection + 1 })],
@@ -164,7 +165,7 @@ test.each([
   await expectServing()
 })
 
-test.each([
+test.runIf(LINUX).each([
   ['a text frame', 'text'],
   ['an unknown channel', frame(9, { kind: 'status', request: 1 })],
   ['a channel without a message', Buffer.from([1])],
@@ -205,7 +206,7 @@ const LONG_MESSAGE = frame(0, 'x'.repeat(1000))
 /** A delta that repeats the previous message, which has 1,003 bytes. */
 const REPEAT = Buffer.of(0x80, 0, 0x80 | (1003 & 0x7f), 1003 >> 7, 0, 0)
 
-test.each([
+test.runIf(LINUX).each([
   ['a million invalid membership messages', () => flood(0)],
   ['a million invalid requests', () => flood(1)],
   ['a million invalid envelopes', () => flood(2)],
@@ -223,7 +224,7 @@ const survivors = Array.from({ length: 65_536 }, (_, partition) => ({
   empty: false
 }))
 
-test.each([
+test.runIf(LINUX).each([
   ['numbered properties', () => ({ list: new Array<unknown>(100_000).fill({ 1000: 1 }) })],
   ['an order that names 65,536 stores', () => ({ force: { epoch: 1, abandoned: ['s65535'], survivors } })]
 ])("a member's request with %s is refused, with bounded CPU and memory", async (_name, create) => {
@@ -234,19 +235,22 @@ test.each([
   await expectServing()
 })
 
-test('survives 100 peers that start a maximum-size message on every channel and never finish', async () => {
-  const strangers = await Promise.all(Array.from({ length: 100 }, () => Stranger.connect(address)))
-  for (const stranger of strangers)
-    for (const channel of [0, 1, 2, 3]) stranger.send(piece(channel, 0, 31 * MIB, 0, PIECE))
-  await expectServing()
-  for (const stranger of strangers) {
-    expect(stranger.closed, 'they have done nothing wrong').toBe(false)
-    stranger.close()
+test.runIf(LINUX)(
+  'survives 100 peers that start a maximum-size message on every channel and never finish',
+  async () => {
+    const strangers = await Promise.all(Array.from({ length: 100 }, () => Stranger.connect(address)))
+    for (const stranger of strangers)
+      for (const channel of [0, 1, 2, 3]) stranger.send(piece(channel, 0, 31 * MIB, 0, PIECE))
+    await expectServing()
+    for (const stranger of strangers) {
+      expect(stranger.closed, 'they have done nothing wrong').toBe(false)
+      stranger.close()
+    }
+    await expectServing()
   }
-  await expectServing()
-})
+)
 
-test('does not block on a peer that never reads', async () => {
+test.runIf(LINUX)('does not block on a peer that never reads', async () => {
   const stranger = await Stranger.connect(address)
   stranger.pause()
   for (let request = 1; request <= 20_000; request++)
@@ -256,7 +260,7 @@ test('does not block on a peer that never reads', async () => {
   await expectServing()
 })
 
-test('survives 1,000 silent connections', async () => {
+test.runIf(LINUX)('survives 1,000 silent connections', async () => {
   const strangers = await Promise.all(Array.from({ length: 1000 }, () => Stranger.connect(address, null)))
   await expectServing()
   for (const stranger of strangers) stranger.close()

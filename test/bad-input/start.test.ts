@@ -16,6 +16,7 @@ import { connect } from '../../store/client/connect.ts'
 import { createNode, startNode } from '../../store/start.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { runCli } from '../../store/testing/verify/node-process.ts'
+import { POSIX } from '../platform.ts'
 import { freeAddress, freeAddresses } from '../real-io.ts'
 import { runInTerminal } from '../unit/store/cli/terminal.ts'
 import { failure, Nodes } from './nodes.ts'
@@ -475,7 +476,7 @@ describe('directories', () => {
     expect(result.stderr).toMatch(/^STORE_DIRECTORY_LOCKED: another process has /m)
   })
 
-  test('fails the node if its directory is deleted while it runs', async () => {
+  test.runIf(POSIX)('fails the node if its directory is deleted while it runs', async () => {
     const directory = nodes.directory()
     const node = await nodes.found({ directory })
     const failed = new Promise<Error>(resolve => {
@@ -503,7 +504,7 @@ describe('directories', () => {
     expect(await failure(node.connect())).toMatchObject({ code: 'STORE_CLOSED', message: 'the node is closed' })
   })
 
-  test("refuses a copy of a running node's directory, and leaves that node running", async () => {
+  test.runIf(POSIX)("refuses a copy of a running node's directory, and leaves that node running", async () => {
     const directory = nodes.directory()
     const node = await nodes.found({ directory })
     const copy = await nodes.copyOf(directory)

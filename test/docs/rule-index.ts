@@ -1,5 +1,5 @@
 /** Builds the index of the manual's numbered rules, which comments and mutants cite. */
-import { relative } from 'node:path'
+import { relative } from 'node:path/posix'
 import { read } from '../unit/repository.ts'
 import { pages } from './markdown.ts'
 

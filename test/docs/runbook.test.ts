@@ -10,6 +10,7 @@ import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { fetchStatuses } from '../../store/cli/connection.ts'
 import { type Client, connect } from '../../store/index.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
+import { POSIX } from '../platform.ts'
 import { read } from '../unit/repository.ts'
 import { blocksOf } from './markdown.ts'
 import { Project, withFreePorts } from './project.ts'
@@ -117,13 +118,13 @@ afterAll(async () => {
   await db.close()
 })
 
-test('replaces a lost disk', async () => {
+test.runIf(POSIX)('replaces a lost disk', async () => {
   await lose('c')
   await runBlock('Replace a disk')
   await expectData()
 })
 
-test('checks the replicas, and repairs a damaged directory', async () => {
+test.runIf(POSIX)('checks the replicas, and repairs a damaged directory', async () => {
   await runBlock('Repair a damaged directory')
   await kill('b')
   for (const file of readdirSync(directoryOf('b')))
@@ -133,14 +134,14 @@ test('checks the replicas, and repairs a damaged directory', async () => {
   await expectData()
 })
 
-test('brings back keys after an accidental clear', async () => {
+test.runIf(POSIX)('brings back keys after an accidental clear', async () => {
   await runBlock('Undo a deletion')
   await db.clear()
   await runBlock('Undo a deletion')
   await expectData()
 })
 
-test('rebuilds a lost cluster from the backup', async () => {
+test.runIf(POSIX)('rebuilds a lost cluster from the backup', async () => {
   await db.close()
   await lose(...NAMES)
   // The procedure begins with a link to this command, which runs on each machine.
@@ -156,7 +157,7 @@ test('rebuilds a lost cluster from the backup', async () => {
   await expectData()
 })
 
-test('continues with one survivor of three, which was restarted', async () => {
+test.runIf(POSIX)('continues with one survivor of three, which was restarted', async () => {
   // The survivor must have the last write, or that write would be lost.
   await eventually(WAIT_TIMEOUT_MS, async () => {
     const reports = await fetchStatuses(Object.values(addresses), { nodes: [], deadlineMs: WAIT_TIMEOUT_MS })
@@ -168,7 +169,7 @@ test('continues with one survivor of three, which was restarted', async () => {
   await expectData()
 })
 
-test('restores file-system snapshots from different moments with higher versions', async () => {
+test.runIf(POSIX)('restores file-system snapshots from different moments with higher versions', async () => {
   for (const name of NAMES) {
     // A stopped process does not change its files, so the copy is as atomic as a snapshot.
     const { child } = processes.get(name)!
@@ -186,7 +187,7 @@ test('restores file-system snapshots from different moments with higher versions
   await expectData()
 })
 
-test('deletes keys to free a disk', async () => {
+test.runIf(POSIX)('deletes keys to free a disk', async () => {
   // test/process/full-disk.test.ts shows that deletions work on a disk that is really full, if it may mount one.
   await db.put('cache/1', 'large')
   await runBlock('Free a full disk')
@@ -194,6 +195,6 @@ test('deletes keys to free a disk', async () => {
   await expectData()
 })
 
-test('has run every procedure of the page', () => {
+test.runIf(POSIX)('has run every procedure of the page', () => {
   expect([...sections.keys()]).toEqual([])
 })

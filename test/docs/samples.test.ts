@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { afterAll, describe, expect, test } from 'vitest'
 import { silentLog } from '../../membership/index.ts'
 import { connect, startNode } from '../../store/index.ts'
+import { POSIX } from '../platform.ts'
 import { firstMissingLine, pages, samplesOf, sessionOf } from './markdown.ts'
 import { needsCluster, Project, toJavaScript, withFreePorts } from './project.ts'
 
@@ -36,7 +37,7 @@ async function inProject(use: (project: Project) => Promise<unknown>): Promise<v
   await use(project).finally(() => project[Symbol.dispose]())
 }
 
-describe('samples', () => {
+describe.runIf(POSIX)('samples', () => {
   const samples = pages.flatMap(page => samplesOf(page)).filter(({ compileOnly }) => !compileOnly)
 
   for (const sample of samples) {

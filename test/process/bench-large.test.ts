@@ -16,6 +16,7 @@ import { EtcdCluster } from '../bench/peers/etcd-cluster.ts'
 import { EtcdDriver } from '../bench/peers/etcd-driver.ts'
 import { mechanismsBench } from '../bench/mechanisms/mechanisms.ts'
 import { cpuTimeMs } from '../bench/store/cpu-time.ts'
+import { LINUX } from '../platform.ts'
 
 const TINY = { partitions: 8, windowMs: 50, putMs: 200 }
 
@@ -23,7 +24,7 @@ const names = (rows: readonly Row[]): unknown[] => rows.map(({ table, workload, 
 const find = (rows: readonly Row[], table: string): Record<string, number> =>
   rows.findLast(row => row.table === table) as Record<string, number>
 
-test.runIf(process.platform === 'linux')('a process with short, rare bursts of work counts as idle', async () => {
+test.runIf(LINUX)('a process with short, rare bursts of work counts as idle', async () => {
   const bursts = `setInterval(() => {
     for (const start = process.cpuUsage(); process.cpuUsage(start).user + process.cpuUsage(start).system < 150_000; );
   }, 3000)`

@@ -13,6 +13,7 @@ import { kvBench } from '../bench/store/kv.ts'
 import { rebalanceBench } from '../bench/store/rebalance.ts'
 import { sessionsBench } from '../bench/store/sessions.ts'
 import { startupBench } from '../bench/store/startup.ts'
+import { LINUX, POSIX } from '../platform.ts'
 
 const KEYS = 2000
 /** Size of one key and value in the rebalance benchmark. */
@@ -46,7 +47,7 @@ describe('benchmarks', () => {
     await expect(compareBench({ against: [`${THIS_CHECKOUT}/test`] })).rejects.toMatchObject({ code: 'USAGE' })
   })
 
-  test.skipIf(process.platform === 'win32')('compare: the probe finds everything that it counts', async () => {
+  test.runIf(POSIX)('compare: the probe finds everything that it counts', async () => {
     const [row] = (await compareBench({ counts: true, warmUpMs: 300, windowMs: 400 })) as CountRow[]
     // System calls need perf.
     expect(Object.entries(row!).filter(([name, count]) => !count && name !== 'systemCalls')).toEqual([])
@@ -73,7 +74,7 @@ describe('benchmarks', () => {
     for (const row of rows) if (row['system'] === 'bullmq') expect(row['promise']).toContain('not replicated')
   })
 
-  test.runIf(process.platform === 'linux')('idle: a node uses more memory than an empty process', async () => {
+  test.runIf(LINUX)('idle: a node uses more memory than an empty process', async () => {
     const [node, empty] = await idleBench(2)
     expect(node!.allocatedMiB).toBeGreaterThan(empty!.allocatedMiB)
     expect(node!.residentMiB).toBeGreaterThan(node!.allocatedMiB)
@@ -96,7 +97,7 @@ describe('benchmarks', () => {
     }
     // The leader serves reads by itself under its lease.
     const [, , , read] = rows
-    if (process.platform === 'linux') expect(read!.leaderCpuUs).toBeGreaterThan(read!.followerCpuUs!)
+    if (LINUX) expect(read!.leaderCpuUs).toBeGreaterThan(read!.followerCpuUs!)
   })
 
   test('engines: one row for each engine and operation, with its ratio to LevelDB', async () => {

@@ -10,6 +10,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { type Client, connect } from '../../store/index.ts'
+import { POSIX } from '../platform.ts'
 
 const PROGRAM = fileURLToPath(new URL('../../dist/test/process/buggy-commands-program.js', import.meta.url))
 
@@ -77,7 +78,7 @@ describe.each([
     await expect.poll(() => log, { timeout: 10_000 }).toContain("a task of the command 'actsLate' failed")
   })
 
-  test('an uncaught error in the application still crashes the process', async () => {
+  test.runIf(POSIX)('an uncaught error in the application still crashes the process', async () => {
     child.kill('SIGUSR2')
     expect((await exited)[0]).toBe(exitCode)
   })

@@ -12,6 +12,7 @@ import { connect } from '../../store/client/connect.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { NodeProcess } from '../../store/testing/verify/node-process.ts'
 import { HELLO, pack, piece } from '../bad-input/stranger.ts'
+import { LINUX } from '../platform.ts'
 
 const KIB = 1024
 const MIB = 1024 * KIB
@@ -20,7 +21,7 @@ const VALUE = Buffer.alloc(8 * MIB, 0xfe)
 const CLIENTS = 120
 const GROWTH_MIB_MAX = 450
 
-describe.runIf(process.platform === 'linux')('a node with 128 MiB of heap', () => {
+describe.runIf(LINUX)('a node with 128 MiB of heap', () => {
   let directory: string
   let node: NodeProcess
   let address: string

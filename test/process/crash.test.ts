@@ -12,6 +12,7 @@ import { checkHistory } from '../../store/testing/verify/checker.ts'
 import type { WorkloadResult } from '../../store/testing/verify/workload.ts'
 import type { ClusterOptions, ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
 import { sleep } from '../../store/testing/verify/eventually.ts'
+import { POSIX } from '../platform.ts'
 import { connected, formCluster, startTraffic } from './cluster.ts'
 import { load, missing, type Traffic } from './traffic.ts'
 
@@ -93,7 +94,7 @@ test('loses no write with durability os when two processes are killed at once', 
   await survives(6, killTwo, { args: ['--durability', 'os'] })
 })
 
-test('a paused node serves no stale reads when it resumes', async () => {
+test.runIf(POSIX)('a paused node serves no stale reads when it resumes', async () => {
   const cluster = await formCluster({ nodes: NODES })
   const paused = 3
   // The second client initially knows only the paused node, and keeps sending it requests.
@@ -114,7 +115,7 @@ test('a paused node serves no stale reads when it resumes', async () => {
 })
 
 // On a slow machine the pause may end in a view change. sim/store/pause.test.ts checks that one second causes none.
-test('a short pause loses no write', async () => {
+test.runIf(POSIX)('a short pause loses no write', async () => {
   const cluster = await formCluster({ nodes: NODES })
   const client = await connected([cluster.address(1)])
   await load(client)

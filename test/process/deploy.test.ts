@@ -17,6 +17,7 @@ import { createSecret } from '../../membership/index.ts'
 import { EXIT } from '../../store/cli/command.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { NodeProcess, runCli } from '../../store/testing/verify/node-process.ts'
+import { POSIX } from '../platform.ts'
 import { freeAddresses } from '../real-io.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'coterie-deploy-'))
@@ -141,19 +142,19 @@ describe('a rollout in Kubernetes', () => {
   const restartOf = (name: string): string[] =>
     ['health', 'evict', 'evict', 'look', 'look', 'look'].map(call => `${call} ${name}`)
 
-  test('evicts a pod only after the previous one is back and the cluster is healthy', () => {
+  test.runIf(POSIX)('evicts a pod only after the previous one is back and the cluster is healthy', () => {
     expect(rollOut()).toEqual({
       status: 0,
       calls: [...restartOf('coterie-1'), ...restartOf('coterie-2'), 'health coterie-0']
     })
   })
 
-  test('stops if the cluster does not become healthy', () => {
+  test.runIf(POSIX)('stops if the cluster does not become healthy', () => {
     expect(rollOut('coterie-2')).toEqual({ status: 1, calls: [...restartOf('coterie-1'), 'health coterie-2'] })
   })
 })
 
-describe('scale.sh', () => {
+describe.runIf(POSIX)('scale.sh', () => {
   function scale(current: number, wanted: string): { status: number | null; calls: string[] } {
     const bin = mkdtempSync(join(folder, 'bin-'))
     const kubectl = `#!/bin/sh\nif [ "$1" = get ]; then echo ${current}; else echo "$*"; fi`
@@ -188,7 +189,7 @@ describe('scale.sh', () => {
   })
 })
 
-test('three nodes with that command bootstrap a cluster, pass all probes and exit in time', async () => {
+test.runIf(POSIX)('three nodes with that command bootstrap a cluster, pass all probes and exit in time', async () => {
   const addresses = await freeAddresses(3)
   const seeds = join(folder, 'seeds')
   writeFileSync(seeds, addresses.join('\n'))

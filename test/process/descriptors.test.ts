@@ -12,6 +12,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { afterEach, beforeEach, expect, test } from 'vitest'
+import { POSIX } from '../platform.ts'
 
 const run = promisify(execFile)
 const PROGRAM = fileURLToPath(new URL('../../dist/test/process/descriptors-program.js', import.meta.url))
@@ -25,22 +26,25 @@ afterEach(async () => {
   await rm(root, { recursive: true, force: true })
 })
 
-test.each(['files', 'database'])('a store survives a moment without file descriptors; segments: %s', async segments => {
-  const { stdout } = await run('sh', [
-    '-c',
-    'ulimit -n 256; exec "$0" "$@"',
-    process.execPath,
-    PROGRAM,
-    join(root, 'data'),
-    segments
-  ])
-  // With no descriptors the node fails to start, but does not report its directory as damaged.
-  expect(JSON.parse(stdout)).toEqual({
-    refused: 'STORE_DIRECTORY_INVALID',
-    codes: ['EMFILE', 'EMFILE', 'EMFILE'],
-    failures: [],
-    scanned: 48,
-    got: 48,
-    written: 48
-  })
-})
+test.runIf(POSIX).each(['files', 'database'])(
+  'a store survives a moment without file descriptors; segments: %s',
+  async segments => {
+    const { stdout } = await run('sh', [
+      '-c',
+      'ulimit -n 256; exec "$0" "$@"',
+      process.execPath,
+      PROGRAM,
+      join(root, 'data'),
+      segments
+    ])
+    // With no descriptors the node fails to start, but does not report its directory as damaged.
+    expect(JSON.parse(stdout)).toEqual({
+      refused: 'STORE_DIRECTORY_INVALID',
+      codes: ['EMFILE', 'EMFILE', 'EMFILE'],
+      failures: [],
+      scanned: 48,
+      got: 48,
+      written: 48
+    })
+  }
+)

@@ -15,6 +15,7 @@ import { DirectoryLock } from '../../store/storage/directory/directory-lock.ts'
 import { CLI } from '../../store/testing/verify/node-process.ts'
 import { StoppedDirectory } from '../../store/testing/verify/stopped-directory.ts'
 import { failure, Nodes } from '../bad-input/nodes.ts'
+import { LINUX, POSIX } from '../platform.ts'
 import { launchCli, resultOf } from './cli.ts'
 import { ENGINES, hashFiles, STORAGES } from './directories.ts'
 
@@ -30,7 +31,7 @@ afterAll(() => nodes.close())
 const secondCopy = nodes.directory()
 for (const name of ['package.json', 'dist'])
   cpSync(name, join(secondCopy, name), { recursive: true, filter: path => !/\.(map|ts)$|dist.test$/.test(path) })
-symlinkSync(resolve('node_modules'), join(secondCopy, 'node_modules'))
+symlinkSync(resolve('node_modules'), join(secondCopy, 'node_modules'), 'junction')
 
 const startArgs = (directory: string, engine = 'level'): string[] => [
   ...'start --dev --partitions 4 --listen 127.0.0.1:0'.split(' '),
@@ -79,7 +80,7 @@ describe.each(ENGINES)('%s', engine => {
   test('a refused start changes no file, and the node keeps its data', async () => {
     const [directory, link] = [nodes.directory(), nodes.directory()]
     const node = await nodes.start({ ...DEV, directory }, plugins)
-    symlinkSync(directory, link)
+    symlinkSync(directory, link, 'junction')
     const db = await node.connect()
     await db.put('before', '1')
     const start = (path: string, given = plugins) => codeOf(nodes.start({ ...DEV, directory: path }, given))
@@ -118,7 +119,7 @@ describe.each(ENGINES)('%s', engine => {
     expect(starts.flatMap(start => (start.status === 'rejected' ? start.reason.code : []))).toEqual([LOCKED, LOCKED])
   })
 
-  test('a suspended process keeps the lock, and a killed one frees it at once', async () => {
+  test.runIf(POSIX)('a suspended process keeps the lock, and a killed one frees it at once', async () => {
     const directory = nodes.directory()
     const { child, result } = launchCli(startArgs(directory, engine))
     onTestFinished(() => void child.kill('SIGKILL'))
@@ -164,7 +165,7 @@ test("a process that has only LevelDB's lock is not disturbed", async () => {
   expect(hashFiles(directory)).toEqual(before)
 })
 
-describe.runIf(process.platform === 'linux')('on Linux', () => {
+describe.runIf(LINUX)('on Linux', () => {
   test('nor is a database that this process has opened under another path', async () => {
     const directory = nodes.directory()
     const database = new Level(relative('.', directory))
@@ -183,30 +184,33 @@ describe.runIf(process.platform === 'linux')('on Linux', () => {
   })
 })
 
-test('a lock is refused exactly while that directory is locked, through renames and deletions', async () => {
-  const step = fc.tuple(fc.constantFrom('take', 'take', 'release', 'recreate', 'swap'), fc.nat(1))
-  const property = fc.asyncProperty(fc.array(step, { minLength: 12 }), async steps => {
-    const paths = [nodes.directory(), nodes.directory(), nodes.directory()]
-    for (const path of paths.slice(0, 2)) mkdirSync(path)
-    const holders: (DirectoryLock | undefined)[] = [undefined, undefined]
-    const all: DirectoryLock[] = []
-    for (const [action, index] of steps) {
-      const path = paths[index]!
-      if (action === 'take') {
-        const taking = DirectoryLock.take(path, silentLog)
-        if (holders[index] === undefined) all.push((holders[index] = await taking))
-        else expect(await codeOf(taking)).toBe(LOCKED)
-      } else if (action === 'swap') {
-        for (const from of [0, 1, 2]) renameSync(paths[from]!, paths[(from + 2) % 3]!)
-        holders.reverse()
-      } else {
-        if (action === 'release') await holders[index]?.release()
-        else rmSync(path, { recursive: true })
-        mkdirSync(path, { recursive: true })
-        holders[index] = undefined
+test.runIf(POSIX)(
+  'a lock is refused exactly while that directory is locked, through renames and deletions',
+  async () => {
+    const step = fc.tuple(fc.constantFrom('take', 'take', 'release', 'recreate', 'swap'), fc.nat(1))
+    const property = fc.asyncProperty(fc.array(step, { minLength: 12 }), async steps => {
+      const paths = [nodes.directory(), nodes.directory(), nodes.directory()]
+      for (const path of paths.slice(0, 2)) mkdirSync(path)
+      const holders: (DirectoryLock | undefined)[] = [undefined, undefined]
+      const all: DirectoryLock[] = []
+      for (const [action, index] of steps) {
+        const path = paths[index]!
+        if (action === 'take') {
+          const taking = DirectoryLock.take(path, silentLog)
+          if (holders[index] === undefined) all.push((holders[index] = await taking))
+          else expect(await codeOf(taking)).toBe(LOCKED)
+        } else if (action === 'swap') {
+          for (const from of [0, 1, 2]) renameSync(paths[from]!, paths[(from + 2) % 3]!)
+          holders.reverse()
+        } else {
+          if (action === 'release') await holders[index]?.release()
+          else rmSync(path, { recursive: true })
+          mkdirSync(path, { recursive: true })
+          holders[index] = undefined
+        }
       }
-    }
-    for (const lock of all) await lock.release()
-  })
-  await fc.assert(property, { seed: 22, numRuns: 15 })
-})
+      for (const lock of all) await lock.release()
+    })
+    await fc.assert(property, { seed: 22, numRuns: 15 })
+  }
+)

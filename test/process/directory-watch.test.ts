@@ -6,6 +6,7 @@ import { afterAll, describe, expect, test } from 'vitest'
 import { silentLog } from '../../membership/index.ts'
 import type { NodePlugins } from '../../store/node/plugins.ts'
 import { failure, Nodes } from '../bad-input/nodes.ts'
+import { POSIX } from '../platform.ts'
 import { ENGINES, hashFiles, STORAGES } from './directories.ts'
 
 const LARGE = 'v'.repeat(1_000_000)
@@ -33,7 +34,7 @@ const restore = (path: string): void => {
   cpSync(`${path}.copy`, path, { recursive: true })
 }
 
-describe.concurrent.each(ENGINES)('%s', engine => {
+describe.runIf(POSIX).concurrent.each(ENGINES)('%s', engine => {
   const plugins = { storage: STORAGES[engine] }
 
   test.each<[string, (path: string) => unknown, string]>([
@@ -94,26 +95,29 @@ describe.concurrent.each(ENGINES)('%s', engine => {
   })
 })
 
-test('a moved directory keeps every acknowledged write when LevelDB cannot create its next file', async () => {
-  const { directory, node, db, close, failed } = await start()
-  const moved = moveParent(directory)
-  const acknowledged: string[] = []
-  for (let round = 0; round < 200 && node.status().state === 'ready'; round++) {
-    const keys = Array.from({ length: 200 }, (_, index) => `${round}/${index}/`.padEnd(4000, 'k'))
-    const batch = db.batch(
-      keys.map(key => ({ type: 'put', key, value: 'v' })),
-      { atomic: false }
-    )
-    await Promise.race([Promise.allSettled([batch.then(() => acknowledged.push(...keys))]), failed])
+test.runIf(POSIX)(
+  'a moved directory keeps every acknowledged write when LevelDB cannot create its next file',
+  async () => {
+    const { directory, node, db, close, failed } = await start()
+    const moved = moveParent(directory)
+    const acknowledged: string[] = []
+    for (let round = 0; round < 200 && node.status().state === 'ready'; round++) {
+      const keys = Array.from({ length: 200 }, (_, index) => `${round}/${index}/`.padEnd(4000, 'k'))
+      const batch = db.batch(
+        keys.map(key => ({ type: 'put', key, value: 'v' })),
+        { atomic: false }
+      )
+      await Promise.race([Promise.allSettled([batch.then(() => acknowledged.push(...keys))]), failed])
+    }
+    expect(await failed).toMatchObject([{ code: 'STORE_FAILED', message: expect.stringContaining('was moved while') }])
+    await close()
+    const again = await start({}, moved)
+    expect(new Set(await again.db.getMany(acknowledged))).toEqual(new Set(['v']))
+    await again.close()
   }
-  expect(await failed).toMatchObject([{ code: 'STORE_FAILED', message: expect.stringContaining('was moved while') }])
-  await close()
-  const again = await start({}, moved)
-  expect(new Set(await again.db.getMany(acknowledged))).toEqual(new Set(['v']))
-  await again.close()
-})
+)
 
-test('LevelDB writes nothing once another directory has its path', async () => {
+test.runIf(POSIX)('LevelDB writes nothing once another directory has its path', async () => {
   const directory = join(nodes.directory(), 'data')
   const database = STORAGES.level(directory)
   const key = Buffer.from('key')
@@ -126,7 +130,7 @@ test('LevelDB writes nothing once another directory has its path', async () => {
   expect(hashFiles(directory)).toEqual({})
 })
 
-test('SQLite creates no new file for a reader, and still closes', async () => {
+test.runIf(POSIX)('SQLite creates no new file for a reader, and still closes', async () => {
   const directory = nodes.directory()
   const database = STORAGES.sqlite(directory)
   await database.open()

@@ -2,6 +2,7 @@
 import { expect, test } from 'vitest'
 import { LOG_BYTES } from '../../store/storage/database/batch-chain.ts'
 import { handoverBench } from '../bench/store/handover.ts'
+import { LINUX } from '../platform.ts'
 
 /** LevelDB fills one write buffer while it flushes the other. */
 const WRITE_BUFFERS_MIB = (2 * LOG_BYTES) / 2 ** 20
@@ -12,13 +13,10 @@ const GREW_MIB_MAX = WRITE_BUFFERS_MIB + OTHER_MIB_MAX
 /** A process that keeps half of the partition in memory fails the test. */
 const MEBIBYTES = 2 * GREW_MIB_MAX
 
-test.runIf(process.platform === 'linux')(
-  "the memory used by a handover does not depend on the partition's size",
-  async () => {
-    const [row] = await handoverBench(MEBIBYTES)
-    expect(row!.sourceGrewMiB).toBeLessThan(GREW_MIB_MAX)
-    expect(row!.targetGrewMiB).toBeLessThan(GREW_MIB_MAX)
-    expect(row).toMatchObject({ restarted: 0 })
-    expect(row!.written).toBeGreaterThan(0)
-  }
-)
+test.runIf(LINUX)("the memory used by a handover does not depend on the partition's size", async () => {
+  const [row] = await handoverBench(MEBIBYTES)
+  expect(row!.sourceGrewMiB).toBeLessThan(GREW_MIB_MAX)
+  expect(row!.targetGrewMiB).toBeLessThan(GREW_MIB_MAX)
+  expect(row).toMatchObject({ restarted: 0 })
+  expect(row!.written).toBeGreaterThan(0)
+})

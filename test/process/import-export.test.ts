@@ -10,6 +10,7 @@ import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { silentLog } from '../../membership/environment/system.ts'
 import { type Client, connect, type CoterieNode, startNode } from '../../store/index.ts'
 import { CLI } from '../../store/testing/verify/node-process.ts'
+import { POSIX } from '../platform.ts'
 import { launchCli, type Result, resultOf } from './cli.ts'
 
 const HOUR_MS = 3_600_000
@@ -143,25 +144,28 @@ test('a malformed file is imported up to the error, and the error reports the pr
   expect((await db.keys().all()).map(String)).toEqual(['1', '2'])
 })
 
-test('Ctrl-C stops an import blocked on its pipe with an exact count, and an export exits quietly when its pipe closes', async () => {
-  const importing = launch('import', '--json')
-  importing.child.stdin.write(
-    Array.from({ length: 10_500 }, (_, index) => `{"key":"${index}","value":"${'x'.repeat(50)}"}\n`).join('')
-  )
-  await expect.poll(() => db.has(Buffer.from('0')), { timeout: 60_000 }).toBe(true)
-  importing.child.kill('SIGINT')
-  const { code, stdout } = await importing.result
-  expect(code).toBe(1)
-  expect(JSON.parse(stdout)).toMatchObject({
-    code: 'STORE_ABORTED',
-    imported: (await db.keys().all()).length,
-    uncertain: 0
-  })
+test.runIf(POSIX)(
+  'Ctrl-C stops an import blocked on its pipe with an exact count, and an export exits quietly when its pipe closes',
+  async () => {
+    const importing = launch('import', '--json')
+    importing.child.stdin.write(
+      Array.from({ length: 10_500 }, (_, index) => `{"key":"${index}","value":"${'x'.repeat(50)}"}\n`).join('')
+    )
+    await expect.poll(() => db.has(Buffer.from('0')), { timeout: 60_000 }).toBe(true)
+    importing.child.kill('SIGINT')
+    const { code, stdout } = await importing.result
+    expect(code).toBe(1)
+    expect(JSON.parse(stdout)).toMatchObject({
+      code: 'STORE_ABORTED',
+      imported: (await db.keys().all()).length,
+      uncertain: 0
+    })
 
-  const exporting = launch('export')
-  exporting.child.stdout.destroy()
-  expect(await exporting.result).toMatchObject({ code: 0, stderr: '' })
-})
+    const exporting = launch('export')
+    exporting.child.stdout.destroy()
+    expect(await exporting.result).toMatchObject({ code: 0, stderr: '' })
+  }
+)
 
 test("export rejects a file name that implies another format, and import reports a missing file's code once", async () => {
   expect(await run(['export', 'all.csv'])).toMatchObject({
@@ -192,7 +196,7 @@ test('the output of scan --json keeps TTLs through an import', async () => {
   expect((await db.getEntry(Buffer.from('copy/stays')))!.ttlMs).toBeUndefined()
 })
 
-test('a new export is private, and a replaced one keeps its mode whatever the umask', async () => {
+test.runIf(POSIX)('a new export is private, and a replaced one keeps its mode whatever the umask', async () => {
   const path = join(folder, 'modes.jsonl')
   expect(await inShell('umask 022; "$@"', 'export', path)).toMatchObject({ code: 0 })
   expect((await stat(path)).mode & 0o777).toBe(0o600)
@@ -204,7 +208,7 @@ test('a new export is private, and a replaced one keeps its mode whatever the um
   expect(await stat(path)).toMatchObject({ mode, uid, gid })
 })
 
-test.each([[['export']], [['get', 'a', '--raw']], [['scan']], [['watch', 'a', '--initial']]])(
+test.runIf(POSIX).each([[['export']], [['get', 'a', '--raw']], [['scan']], [['watch', 'a', '--initial']]])(
   '%j fails if the file takes only a part of a write',
   async args => {
     await db.put(Buffer.from('a'), Buffer.alloc(5000, 'x'))
@@ -215,7 +219,7 @@ test.each([[['export']], [['get', 'a', '--raw']], [['scan']], [['watch', 'a', '-
   }
 )
 
-test('a directory as standard input is an error, not an empty input', async () => {
+test.runIf(POSIX)('a directory as standard input is an error, not an empty input', async () => {
   for (const args of [['put', 'a', '--stdin'], ['import']])
     expect(await inShell('"$@" < .', ...args)).toMatchObject({
       code: 1,

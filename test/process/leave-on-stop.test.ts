@@ -1,12 +1,13 @@
 /** Tests `coterie start --leave-on-stop` on a cluster of processes: signals, events and exit codes. */
 import { expect, test } from 'vitest'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
+import { POSIX } from '../platform.ts'
 import { connected, formCluster } from './cluster.ts'
 import { load, missing } from './traffic.ts'
 
 const CLEAN = { code: 0, signal: null }
 
-test('a stopped node leaves, but the last two close and return with every key', async () => {
+test.runIf(POSIX)('a stopped node leaves, but the last two close and return with every key', async () => {
   const cluster = await formCluster({ nodes: 3, partitions: 8, args: ['--leave-on-stop'] })
   const client = await connected(cluster.addresses)
   await load(client)
@@ -24,7 +25,7 @@ test('a stopped node leaves, but the last two close and return with every key', 
   expect(await missing(client)).toEqual([])
 })
 
-test('a second signal closes a node that is waiting to leave', async () => {
+test.runIf(POSIX)('a second signal closes a node that is waiting to leave', async () => {
   const cluster = await formCluster({ nodes: 4, partitions: 8, args: ['--leave-on-stop'], waitsForMissingNodes: true })
   const client = await connected(cluster.addresses)
   await cluster.settled(client)

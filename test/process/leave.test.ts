@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { expect, onTestFinished, test } from 'vitest'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { runCli } from '../../store/testing/verify/node-process.ts'
+import { POSIX } from '../platform.ts'
 import { launchCli } from './cli.ts'
 import { connected, formCluster } from './cluster.ts'
 import { load, missing } from './traffic.ts'
@@ -54,7 +55,7 @@ test('every command succeeds when all nodes leave at once', async () => {
   for (const { code, stderr } of answers) expect(code, stderr).toBe(0)
 })
 
-test('the command fails if the node exits in the middle of its drain', async () => {
+test.runIf(POSIX)('the command fails if the node exits in the middle of its drain', async () => {
   // A missing node's replicas are not replaced during the grace period, so the data stays unsettled for the whole test.
   const cluster = await formCluster({ nodes: 5, partitions: 32, args: ['--rereplicate-after-ms', '600000'] })
   const client = await connected([cluster.address(1)])
@@ -71,7 +72,7 @@ test('the command fails if the node exits in the middle of its drain', async () 
   })
 })
 
-test.each([
+test.runIf(POSIX).each([
   ['restarted', 1, 'was restarted before it reported that it left: keep its directory'],
   ['replaced', 0, 'may have crashed while draining, but the other nodes have all its data']
 ])('the command says so if the node is killed in the middle of its drain, and %s', async (outcome, code, text) => {

@@ -12,6 +12,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
+import { POSIX } from '../platform.ts'
 
 const PROGRAM = fileURLToPath(new URL('../../dist/test/process/member-service-program.js', import.meta.url))
 const PARTITIONS = 8
@@ -69,62 +70,66 @@ class Runner {
   }
 }
 
-test('each partition has at most one acting owner, whatever happens to the processes', async () => {
-  const directory = await mkdtemp(join(tmpdir(), 'coterie-rooms-'))
-  const runners: Runner[] = []
-  const start = async (seed: string): Promise<{ readonly runner: Runner; readonly address: string }> => {
-    const runner = new Runner(join(directory, `${runners.length}`), seed)
-    runners.push(runner)
-    const { address } = await runner.waitFor(received => received.address !== undefined)
-    return { runner, address: address! }
-  }
-  const keys = Array.from({ length: 20 }, (_, index) => `room ${index}`)
-  const addAll = async (runner: Runner): Promise<unknown[]> => await Promise.all(keys.map(key => runner.add(key)))
-  try {
-    const { runner: first, address } = await start('4')
-    const [second, third, fourth] = (await Promise.all([1, 2, 3].map(() => start(address)))).map(
-      ({ runner }) => runner
-    ) as [Runner, Runner, Runner]
-    await Promise.all(runners.map(({ serves }) => serves))
-    const before = await addAll(first)
-    expect(before.every(count => typeof count === 'number')).toBe(true)
-    // No count is lost when processes join and leave.
-    const { runner: fifth } = await start(address)
-    await fifth.serves
-    const ended = new Promise(resolve => {
-      second.child.on('exit', resolve)
-    })
-    second.child.send('close')
-    await ended
-    const after = await addAll(fifth)
-    const sum = (counts: readonly unknown[]): number =>
-      counts.reduce((total: number, count) => total + (count as number), 0)
-    expect(sum(after)).toBeGreaterThan(sum(before))
-    expect(Math.min(...(after as number[]))).toBeGreaterThan(1)
-    third.child.kill('SIGSTOP')
-    await sleep(3000)
-    third.child.kill('SIGCONT')
-    fourth.child.kill('SIGKILL')
-    await addAll(first)
-    await sleep(1000)
-    await addAll(third)
-    const acts: { readonly at: bigint; readonly partition: number; readonly token: number }[] = []
-    for (const name of await readdir(directory)) {
-      // A process may be killed in the middle of a line.
-      for (const line of (await readFile(join(directory, name), 'utf8')).split('\n').slice(0, -1)) {
-        const [at, partition, token] = line.split(' ')
-        acts.push({ at: BigInt(at!), partition: Number(partition), token: Number(token) })
+test.runIf(POSIX)(
+  'each partition has at most one acting owner, whatever happens to the processes',
+  async () => {
+    const directory = await mkdtemp(join(tmpdir(), 'coterie-rooms-'))
+    const runners: Runner[] = []
+    const start = async (seed: string): Promise<{ readonly runner: Runner; readonly address: string }> => {
+      const runner = new Runner(join(directory, `${runners.length}`), seed)
+      runners.push(runner)
+      const { address } = await runner.waitFor(received => received.address !== undefined)
+      return { runner, address: address! }
+    }
+    const keys = Array.from({ length: 20 }, (_, index) => `room ${index}`)
+    const addAll = async (runner: Runner): Promise<unknown[]> => await Promise.all(keys.map(key => runner.add(key)))
+    try {
+      const { runner: first, address } = await start('4')
+      const [second, third, fourth] = (await Promise.all([1, 2, 3].map(() => start(address)))).map(
+        ({ runner }) => runner
+      ) as [Runner, Runner, Runner]
+      await Promise.all(runners.map(({ serves }) => serves))
+      const before = await addAll(first)
+      expect(before.every(count => typeof count === 'number')).toBe(true)
+      // No count is lost when processes join and leave.
+      const { runner: fifth } = await start(address)
+      await fifth.serves
+      const ended = new Promise(resolve => {
+        second.child.on('exit', resolve)
+      })
+      second.child.send('close')
+      await ended
+      const after = await addAll(fifth)
+      const sum = (counts: readonly unknown[]): number =>
+        counts.reduce((total: number, count) => total + (count as number), 0)
+      expect(sum(after)).toBeGreaterThan(sum(before))
+      expect(Math.min(...(after as number[]))).toBeGreaterThan(1)
+      third.child.kill('SIGSTOP')
+      await sleep(3000)
+      third.child.kill('SIGCONT')
+      fourth.child.kill('SIGKILL')
+      await addAll(first)
+      await sleep(1000)
+      await addAll(third)
+      const acts: { readonly at: bigint; readonly partition: number; readonly token: number }[] = []
+      for (const name of await readdir(directory)) {
+        // A process may be killed in the middle of a line.
+        for (const line of (await readFile(join(directory, name), 'utf8')).split('\n').slice(0, -1)) {
+          const [at, partition, token] = line.split(' ')
+          acts.push({ at: BigInt(at!), partition: Number(partition), token: Number(token) })
+        }
       }
+      acts.sort((a, b) => (a.at < b.at ? -1 : 1))
+      const latest = new Array<number>(PARTITIONS).fill(0)
+      for (const { partition, token } of acts) {
+        expect(token, `two owners of partition ${partition}`).toBeGreaterThanOrEqual(latest[partition]!)
+        latest[partition] = token
+      }
+      expect(Math.min(...latest)).toBeGreaterThan(0)
+    } finally {
+      for (const { child } of runners) child.kill('SIGKILL')
+      await rm(directory, { recursive: true })
     }
-    acts.sort((a, b) => (a.at < b.at ? -1 : 1))
-    const latest = new Array<number>(PARTITIONS).fill(0)
-    for (const { partition, token } of acts) {
-      expect(token, `two owners of partition ${partition}`).toBeGreaterThanOrEqual(latest[partition]!)
-      latest[partition] = token
-    }
-    expect(Math.min(...latest)).toBeGreaterThan(0)
-  } finally {
-    for (const { child } of runners) child.kill('SIGKILL')
-    await rm(directory, { recursive: true })
-  }
-}, 120_000)
+  },
+  120_000
+)

@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
+import { POSIX } from '../platform.ts'
 import { freeAddress } from '../real-io.ts'
 import { cliIn, resultOf } from './cli.ts'
 import { checkHttp, DEPLOYS, installCopy, THROUGH_LINK } from './redeploy.ts'
@@ -33,7 +34,7 @@ test.each([
   expect({ code, stdout }, stderr).toEqual({ code: 0, stdout: 'hello\n' })
 })
 
-test('coterie start serves its first requests and stops after the package was removed', async () => {
+test.runIf(POSIX)('coterie start serves its first requests and stops after the package was removed', async () => {
   const address = await freeAddress()
   const flags = ['--directory', 'data', '--listen', address, '--found', '--partitions', '4', '--replicas', '1']
   const { child, result, release } = launch(cliIn('release'), 'start', ...flags, '--log', 'text')

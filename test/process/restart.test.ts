@@ -10,6 +10,7 @@ import { StoreError } from '../../store/base/errors.ts'
 import type { NodeStatus } from '../../store/admin/status.ts'
 import { checkHistory } from '../../store/testing/verify/checker.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
+import { POSIX } from '../platform.ts'
 import { freeAddress } from '../real-io.ts'
 import { connected, formCluster, startTraffic } from './cluster.ts'
 import { load, missing } from './traffic.ts'
@@ -31,7 +32,7 @@ function moved(statuses: readonly NodeStatus[]): {
   return sum
 }
 
-test('a rolling restart under traffic fails no operation and sends no snapshot', async () => {
+test.runIf(POSIX)('a rolling restart under traffic fails no operation and sends no snapshot', async () => {
   const cluster = await formCluster({ nodes: 4, args: ['--rereplicate-after-ms', '60000'] })
   const client = await connected(cluster.addresses)
   await load(client)

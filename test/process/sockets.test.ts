@@ -13,6 +13,7 @@ import { createInterface } from 'node:readline'
 import { expect, onTestFinished, test } from 'vitest'
 import { connect } from '../../store/client/connect.ts'
 import { CLI, type NodeEvent, NodeProcess } from '../../store/testing/verify/node-process.ts'
+import { POSIX } from '../platform.ts'
 
 const DESCRIPTORS = 160
 const IDLE = 400
@@ -20,7 +21,7 @@ const IDLE = 400
 const VALUES = 40
 const VALUE_BYTES = 512 * 1024
 
-test('idle connections beyond the open file limit affect neither the node nor its clients', async () => {
+test.runIf(POSIX)('idle connections beyond the open file limit affect neither the node nor its clients', async () => {
   const root = await mkdtemp(join(tmpdir(), 'coterie-sockets-'))
   onTestFinished(() => rm(root, { recursive: true, force: true }))
   const args = [

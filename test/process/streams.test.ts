@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { beforeEach, expect, onTestFinished, test } from 'vitest'
 import { CLI, type Exit, NodeProcess, runCli as run } from '../../store/testing/verify/node-process.ts'
+import { LINUX, POSIX } from '../platform.ts'
 
 let folder: string
 
@@ -49,7 +50,7 @@ const founder = (): string[] => [
 ]
 const addressIn = (line: string): string => (JSON.parse(line) as { address: string }).address
 
-test('a node keeps running when its output is closed, and shuts down cleanly', async () => {
+test.runIf(POSIX)('a node keeps running when its output is closed, and shuts down cleanly', async () => {
   const { child, exit, lines } = shell('exec "$@"', [...founder(), '--json-log'])
   const address = addressIn(await lines())
   child.stdout!.destroy()
@@ -62,7 +63,7 @@ test('a node keeps running when its output is closed, and shuts down cleanly', a
   expect(await exit).toEqual({ code: 0, signal: null })
 })
 
-test('a node serves with its standard streams closed from the start', async () => {
+test.runIf(POSIX)('a node serves with its standard streams closed from the start', async () => {
   const directory = join(folder, 'a')
   const first = new NodeProcess(founder().slice(2))
   const { address } = await first.event('ready')
@@ -77,7 +78,7 @@ test('a node serves with its standard streams closed from the start', async () =
   expect(await exit, 'SIGHUP triggers a graceful shutdown').toEqual({ code: 0, signal: null })
 })
 
-test.each([
+test.runIf(LINUX).each([
   ['nohup', 'nohup "$@" & echo "$!"; wait'],
   ['a parent that ignores it', 'trap "" HUP; "$@" & echo "$!"; wait']
 ])('SIGHUP is ignored under %s', async (_name, line) => {
@@ -90,7 +91,7 @@ test.each([
   expect(await exit).toMatchObject({ signal: null })
 })
 
-test("a test node keeps running when its parent's shell exits", async () => {
+test.runIf(POSIX)("a test node keeps running when its parent's shell exits", async () => {
   const node = new NodeProcess(founder().slice(2))
   try {
     const { address } = await node.event('ready')
@@ -103,7 +104,7 @@ test("a test node keeps running when its parent's shell exits", async () => {
   }
 })
 
-test('a node that is still joining exits on SIGTERM', async () => {
+test.runIf(POSIX)('a node that is still joining exits on SIGTERM', async () => {
   const { child, exit } = shell('exec "$@"', [
     'start',
     '--directory',
@@ -124,7 +125,7 @@ test('a node that is still joining exits on SIGTERM', async () => {
   expect(await exit).toEqual({ code: 0, signal: null })
 })
 
-test('client commands exit quietly on a closed pipe, and fail on any other write error', async () => {
+test.runIf(LINUX)('client commands exit quietly on a closed pipe, and fail on any other write error', async () => {
   const { child, lines } = shell('exec "$@"', founder())
   const address = addressIn(await lines())
   for (const key of ['a', 'b', 'c'])
@@ -148,7 +149,7 @@ test('client commands exit quietly on a closed pipe, and fail on any other write
   child.kill('SIGTERM')
 })
 
-test('a node that gets SIGTERM while loading exits cleanly without creating its directory', () => {
+test.runIf(POSIX)('a node that gets SIGTERM while loading exits cleanly without creating its directory', () => {
   const script = (text: string): string => `data:text/javascript,${encodeURIComponent(text)}`
   const hooks = script(`export async function load (url, context, next) {
     if (url.endsWith('/cli/run.js')) process.kill(process.pid, 'SIGTERM')

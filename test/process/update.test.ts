@@ -10,6 +10,7 @@ import type { NodeStatus } from '../../store/admin/status.ts'
 import { eventually, WAIT_TIMEOUT_MS, sleep } from '../../store/testing/verify/eventually.ts'
 import { runCli } from '../../store/testing/verify/node-process.ts'
 import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
+import { POSIX } from '../platform.ts'
 
 /** Less than the 15 s for which a stand-in vouches for its node. */
 const BLOCK_MS = 12_000
@@ -86,15 +87,18 @@ describe.concurrent('a running node', () => {
     }
   })
 
-  test('stays a member while blocked if it has a stand-in, even after its tags were replaced', async context => {
-    const cluster = await formCluster(context, ['--stand-in'])
-    expect(await runCli(['update', '--node', cluster.address(2), '--tag', 'rack=7'])).toMatchObject({ code: 0 })
-    const { epoch } = await statusOf(cluster.address(0))
-    cluster.node(2).signal('SIGUSR2')
-    await sleep(BLOCK_MS)
-    await eventually(WAIT_TIMEOUT_MS, async () =>
-      (await statusOf(cluster.address(2))).membership === 'member' ? undefined : 'not a member'
-    )
-    expect(await statusOf(cluster.address(0))).toMatchObject({ epoch, members: 3 })
-  })
+  test.runIf(POSIX)(
+    'stays a member while blocked if it has a stand-in, even after its tags were replaced',
+    async context => {
+      const cluster = await formCluster(context, ['--stand-in'])
+      expect(await runCli(['update', '--node', cluster.address(2), '--tag', 'rack=7'])).toMatchObject({ code: 0 })
+      const { epoch } = await statusOf(cluster.address(0))
+      cluster.node(2).signal('SIGUSR2')
+      await sleep(BLOCK_MS)
+      await eventually(WAIT_TIMEOUT_MS, async () =>
+        (await statusOf(cluster.address(2))).membership === 'member' ? undefined : 'not a member'
+      )
+      expect(await statusOf(cluster.address(0))).toMatchObject({ epoch, members: 3 })
+    }
+  )
 })

@@ -1,7 +1,7 @@
 /** What the built entry points load. test/build-scripts/chunks.js merges their modules. */
 import { execFileSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
-import { dirname, join, relative } from 'node:path'
+import { dirname, join } from 'node:path/posix'
 import { expect, test } from 'vitest'
 
 /** The built files that importing `entry` loads, the source files in them, and the packages that they import. */
@@ -15,7 +15,7 @@ function loadedBy(entry: string) {
     }
     if (!existsSync(`${file}.map`)) continue
     const { sources } = JSON.parse(readFileSync(`${file}.map`, 'utf8')) as { sources: string[] }
-    contents.push(...sources.map(source => relative('.', join(dirname(file), source))))
+    contents.push(...sources.map(source => join(dirname(file), source)))
   }
   return { files, contents }
 }

@@ -43,3 +43,8 @@ test('the npm scripts use only syntax that cmd.exe has too', () => {
   const commands = Object.values(scripts).flatMap(script => script.split(' && '))
   expect(commands.filter(command => !/^(?:node|npm|biome|eslint|vitest)(?: [\w./:-]+)+$/.test(command))).toEqual([])
 })
+
+test('tests name the platform that they need through test/platform.ts', () => {
+  const tests = paths.filter(path => path.endsWith('.test.ts'))
+  expect(tests.filter(path => /\b(?:runIf|skipIf|skip)\(\s*process\.platform/.test(read(path)))).toEqual([])
+})

@@ -19,6 +19,7 @@ import {
   startNode
 } from '../../../../store/index.ts'
 import { startTestCluster } from '../../../../store/testing/index.ts'
+import { LINUX } from '../../../platform.ts'
 import { runInTerminal } from '../cli/terminal.ts'
 import { contentsOf, fill, scratchPaths } from './scratch.ts'
 
@@ -112,7 +113,7 @@ test('an unreadable sector is damage, but a missing permission is not', async ()
   await expect(failing('EIO')).rejects.toMatchObject({ code: 'BACKUP_DAMAGED', damagedFiles: [{ path: 'file' }] })
   const corrupt = Object.assign(new Error('unknown'), { code: 'Unknown system error -117', errno: -117 })
   await expect(onFile('read', 'file', () => Promise.reject(corrupt))).rejects.toMatchObject({
-    code: process.platform === 'linux' ? 'BACKUP_DAMAGED' : 'BACKUP_IO_FAILED'
+    code: LINUX ? 'BACKUP_DAMAGED' : 'BACKUP_IO_FAILED'
   })
   await expect(failing('EACCES')).rejects.toMatchObject({ code: 'BACKUP_IO_FAILED' })
 })

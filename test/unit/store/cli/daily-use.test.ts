@@ -1,5 +1,5 @@
 /** The conveniences of the CLI: waiting, exit codes, COTERIE_NODE, counting, deleting by prefix and completion. */
-import { execFileSync, spawnSync } from 'node:child_process'
+import { execFileSync } from 'node:child_process'
 import { MemoryLevel } from 'memory-level'
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 import { silentLog } from '../../../../membership/environment/system.ts'
@@ -8,6 +8,7 @@ import { COMMANDS } from '../../../../store/cli/run.ts'
 import { type Client, connect, type CoterieNode, type NodeOptions, startNode } from '../../../../store/index.ts'
 import { WAIT_TIMEOUT_MS } from '../../../../store/testing/verify/eventually.ts'
 import { runCli } from '../../../../store/testing/verify/node-process.ts'
+import { POSIX } from '../../../platform.ts'
 import { freeAddress } from '../../../real-io.ts'
 import { runInTerminal } from './terminal.ts'
 
@@ -157,7 +158,7 @@ test('a newline in a name or a key cannot forge a line of output', async () => {
   expect(unknown).toEqual([expect.stringContaining('a\\nforged'), expect.stringMatching(/^next: /)])
 })
 
-describe.skipIf(spawnSync('bash', ['-c', 'true']).status !== 0)('Bash completion', () => {
+describe.runIf(POSIX)('Bash completion', () => {
   test.each([
     ['sta', ['start', 'status']],
     ['help co', COMMANDS.map(({ name }) => name).filter(name => name.startsWith('co'))],

@@ -1,10 +1,11 @@
 /** Tests the layout of the help texts: the groups of commands, and wrapping. */
-import { execFileSync, spawnSync } from 'node:child_process'
+import { execFileSync } from 'node:child_process'
 import { readdirSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import type { CliCommand } from '../../../../store/cli/command.ts'
 import { commandHelp } from '../../../../store/cli/help.ts'
 import { COMMAND_GROUPS, COMMANDS } from '../../../../store/cli/run.ts'
+import { POSIX } from '../../../platform.ts'
 import { runInTerminal } from './terminal.ts'
 
 async function help(columns: number | undefined, ...args: string[]): Promise<string[]> {
@@ -82,7 +83,7 @@ test('puts a description below its name if there is little room beside it', () =
   expect(commandHelp(SAMPLE, 36).join('\n')).toContain('\n  --limit <n>\n      stop after this many keys, or\n')
 })
 
-test.skipIf(spawnSync('bash', ['-c', 'true']).status !== 0)('a wrapped example can be pasted into a shell', () => {
+test.runIf(POSIX)('a wrapped example can be pasted into a shell', () => {
   const lines = commandHelp(SAMPLE, 1)
   const script = ['coterie() { printf "%s|" "$@"; }', ...lines.slice(lines.indexOf('Example:') + 1)].join('\n')
   expect(execFileSync('bash', ['-c', script], { encoding: 'utf8' })).toBe(

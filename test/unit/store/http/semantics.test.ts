@@ -431,7 +431,8 @@ describe('behind a proxy', () => {
 describe('real clients', () => {
   const [CURL, JAVA, PROMTOOL] = [
     findProgram('curl'),
-    findProgram('javac') && findProgram('java'),
+    // Without a JDK, macOS has a `javac` that only says so.
+    spawnSync('javac', ['-version']).status === 0 ? findProgram('java') : undefined,
     findProgram('promtool')
   ]
   const run = async (program: string, ...args: string[]): Promise<string> =>

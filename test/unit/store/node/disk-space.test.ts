@@ -33,8 +33,8 @@ describe('the gauge of a directory', () => {
     await mkdir(join(root, 'data', 'segments'), { recursive: true })
     for (const file of ['data/table', 'data/segments/1', 'outside'])
       await writeFile(join(root, file), randomBytes(MIB), { flush: true })
-    await symlink(root, join(root, 'data', 'loop'))
-    await symlink(join(root, 'data'), join(root, 'link'))
+    await symlink(root, join(root, 'data', 'loop'), 'junction')
+    await symlink(join(root, 'data'), join(root, 'link'), 'junction')
     const gauge = (await openDiskGauge(join(root, 'link')))!
     expect((await gauge.usedBytes()) / MIB).toBeCloseTo(2, 0)
     const { freeBytes, totalBytes } = await gauge.capacity()

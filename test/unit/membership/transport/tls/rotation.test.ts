@@ -24,15 +24,15 @@ const openssl = (...args: string[]): void => {
   execFileSync('openssl', args, { cwd: directory, stdio: 'pipe' })
 }
 
+/** LibreSSL, the `openssl` of macOS, would otherwise spell out the curve's parameters, which TLS rejects. */
+const NEW_KEY = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1', '-pkeyopt', 'ec_param_enc:named_curve']
+
 /** Creates a certificate authority. */
 function authority(name: string): void {
   openssl(
     'req',
     '-x509',
-    '-newkey',
-    'ec',
-    '-pkeyopt',
-    'ec_paramgen_curve:prime256v1',
+    ...NEW_KEY,
     '-nodes',
     '-days',
     '2',
@@ -47,20 +47,7 @@ function authority(name: string): void {
 
 function certificate(name: string, issuer: string): void {
   writeFileSync(at('names'), 'subjectAltName=IP:127.0.0.1,DNS:nodes.test')
-  openssl(
-    'req',
-    '-newkey',
-    'ec',
-    '-pkeyopt',
-    'ec_paramgen_curve:prime256v1',
-    '-nodes',
-    '-subj',
-    `/CN=${name}`,
-    '-keyout',
-    `${name}.key`,
-    '-out',
-    `${name}.csr`
-  )
+  openssl('req', ...NEW_KEY, '-nodes', '-subj', `/CN=${name}`, '-keyout', `${name}.key`, '-out', `${name}.csr`)
   openssl(
     'x509',
     '-req',

@@ -15,7 +15,7 @@ import {
 } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { Level } from 'level'
 import { MemoryLevel } from 'memory-level'
 import { afterAll, describe, expect, test, vi } from 'vitest'
@@ -134,9 +134,9 @@ describe('a repair', () => {
   test('leaves a symbolic link pointing to its disk', () => {
     const disk = newDirectory()
     fill(disk)
-    symlinkSync(disk, `${disk}-link`)
+    symlinkSync(disk, `${disk}-link`, 'junction')
     setAside(`${disk}-link`)
-    expect(readlinkSync(`${disk}-link`)).toBe(disk)
+    expect(resolve(readlinkSync(`${disk}-link`))).toBe(disk)
     expect(readdirSync(disk)).toEqual([])
   })
 })

@@ -10,6 +10,7 @@ import { sqliteStorage } from '../../../../../store/engines/sqlite.ts'
 import { backup, levelStorage, startNode } from '../../../../../store/index.ts'
 import { setAside } from '../../../../../store/storage/directory/set-aside.ts'
 import { startTestCluster } from '../../../../../store/testing/index.ts'
+import { POSIX } from '../../../../platform.ts'
 import { scratchPaths } from '../../backup/scratch.ts'
 
 const newPath = scratchPaths()
@@ -32,7 +33,7 @@ async function whileRunning(directory: string, storage: StorageFactory, inspect 
   }
 }
 
-describe.skipIf(process.platform === 'win32')('with the usual umask', () => {
+describe.runIf(POSIX)('with the usual umask', () => {
   let umask: number
   beforeAll(() => {
     umask = process.umask(0o022)

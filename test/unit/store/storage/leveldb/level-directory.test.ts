@@ -347,7 +347,7 @@ describe('foreign files with LevelDB-like names', () => {
 
 test('reports an open directory as locked under any of its paths, even if files are missing', async () => {
   const link = `${directory}-link`
-  await symlink(directory, link)
+  await symlink(directory, link, 'junction')
   const database = await write(directory, [])
   const locked = expect.objectContaining({ code: 'STORE_DIRECTORY_LOCKED' }) as Error
   for (const name of [directory, `${directory}/`, link, relative(process.cwd(), directory)]) {
@@ -371,7 +371,7 @@ describe('paths that are not directories', () => {
 
   test('a dangling link, such as to an unmounted disk', async () => {
     await rm(directory, { recursive: true })
-    await symlink(join(root, 'unmounted'), directory)
+    await symlink(join(root, 'unmounted'), directory, 'junction')
     await expectInvalid(/symbolic link to .*unmounted, which does not exist/)
   })
 

@@ -13,6 +13,7 @@ import { levelStorage } from '../../../../../store/start.ts'
 import { scaled } from '../../../../effort.ts'
 import { problemsOf } from '../../../../../store/testing/plugins/check.ts'
 import { checkStorage, STORAGE_CHECKS, storageSetting } from '../../../../../store/testing/plugins/storage.ts'
+import { POSIX } from '../../../../platform.ts'
 
 let directory: string
 
@@ -27,7 +28,7 @@ test.each(Object.entries({ level: levelStorage, ...ENGINES }))('%s passes', asyn
   await checkStorage(storage, { directory, seeds: scaled(5) })
 })
 
-test('the SQLite engine writes to a file behind a symbolic link', async () => {
+test.runIf(POSIX)('the SQLite engine writes to a file behind a symbolic link', async () => {
   const [linked, target] = [await mkdtemp(join(directory, 'linked-')), join(directory, 'elsewhere.sqlite')]
   await writeFile(target, '')
   await symlink(target, join(linked, 'data.sqlite'))
