@@ -11,6 +11,7 @@ import { silentLog } from '../../membership/environment/system.ts'
 import type { NodeOptions } from '../../store/node/options.ts'
 import type { NodePlugins } from '../../store/node/plugins.ts'
 import { createNode, type CoterieNode } from '../../store/start.ts'
+import { releaseSqliteFiles } from '../platform.ts'
 
 export class Nodes {
   readonly #root: string
@@ -67,6 +68,7 @@ export class Nodes {
 
   async close(): Promise<void> {
     await Promise.all(this.#nodes.map(node => node.close()))
+    await releaseSqliteFiles()
     await rm(this.#root, { recursive: true, force: true })
   }
 }

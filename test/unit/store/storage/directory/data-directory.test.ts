@@ -26,11 +26,13 @@ import { levelStorage, setAside, startNode } from '../../../../../store/start.ts
 import { ENGINE_MARKER } from '../../../../../store/storage/directory/engine-guard.ts'
 import { syncLevelLogs } from '../../../../../store/storage/directory/power-loss.ts'
 import { SegmentFiles } from '../../../../../store/storage/segments/segment-files.ts'
+import { releaseSqliteFiles } from '../../../../platform.ts'
 
 const BYTES = { keyEncoding: 'view', valueEncoding: 'view' } as const
 const NOTES = 'notes of that day\n'
 const root = mkdtempSync(join(tmpdir(), 'coterie-directory-'))
-afterAll(() => {
+afterAll(async () => {
+  await releaseSqliteFiles()
   rmSync(root, { recursive: true })
 })
 
@@ -90,6 +92,7 @@ describe('a directory of another engine', () => {
     await database.open()
     await database.close()
     const first = await run(directory, sqlite)
+    await releaseSqliteFiles()
     for (const name of readdirSync(directory)) if (name.startsWith('data.sqlite')) rmSync(join(directory, name))
     expect(await run(directory, memory)).not.toBe(first)
     writeFileSync(join(directory, 'notes.txt'), NOTES)

@@ -23,7 +23,8 @@ const KEYS = ['coterie.lock/{a}.queue', 'coterie.elect/{a}.wake/b'].concat(
 test('keys with reserved names are saved once, and reported until the file is emptied', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'coterie-displaced-'))
   onTestFinished(() => rm(directory, { recursive: true, force: true }))
-  execFileSync('tar', ['-xzf', FIXTURE, '-C', directory])
+  // The `tar` of Git for Windows would take a drive letter for a host name.
+  execFileSync('tar', ['-xzf', '-'], { cwd: directory, input: await readFile(FIXTURE) })
   const file = join(directory, 'reserved-keys.jsonl')
 
   /** Runs the node, and returns its number of warnings about the file. */
