@@ -10,6 +10,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vit
 import { isListening, tryListen } from '../../store/storage/directory/lock-sockets.ts'
 import { areFilesLocked } from '../../store/storage/directory/socket-files.ts'
 import { lockName } from '../../store/storage/directory/socket-lock.ts'
+import { POSIX } from '../platform.ts'
 
 const SOURCE = `import { tryLockName } from '${pathToFileURL(resolve('dist/store/storage/directory/socket-lock.js'))}'
   Object.defineProperty(process, 'platform', { value: 'darwin' })
@@ -21,7 +22,7 @@ const SOURCE = `import { tryLockName } from '${pathToFileURL(resolve('dist/store
   })
   process.send('ready')`
 
-describe.runIf(process.platform !== 'win32')('a lock of socket files', () => {
+describe.runIf(POSIX)('a lock of socket files', () => {
   let root: string
   let temporary: string[]
   beforeAll(() => {

@@ -16,6 +16,7 @@ import {
   startNodeInThread,
   StoreError
 } from '../../store/index.ts'
+import { POSIX } from '../platform.ts'
 import { NOTICES_MAX } from '../../store/thread/notice-window.ts'
 import { until } from '../real-io.ts'
 import { CLUSTER, STRANGER } from '../unit/membership/transport/tls/certificates.ts'
@@ -280,7 +281,7 @@ test.concurrent.for<[string, RegExp]>([
   }
 )
 
-test('a node that fails inside a healthy thread reports that, and can be closed', async () => {
+test.runIf(POSIX)('a node that fails inside a healthy thread reports that, and can be closed', async () => {
   const { start, optionsOf } = setUp()
   const node = await start('a')
   const failed = once(node, 'failed')
