@@ -1,5 +1,7 @@
-/** Runs a built or a copied example in a child process with its own TMPDIR, to detect leftover files and processes. */
+/** Runs an example or the CLI in a child process with its own TMPDIR, to detect leftover files and processes. */
 import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readdirSync } from 'node:fs'
 import { mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join, resolve } from 'node:path'
@@ -7,6 +9,7 @@ import { pathToFileURL } from 'node:url'
 
 export interface Run {
   readonly code: number | null
+  readonly signal: NodeJS.Signals | null
   readonly stdout: string
   readonly stderr: string
   /** Entries left in TMPDIR after the program exited. */
@@ -28,6 +31,21 @@ async function processesOf(directory: string): Promise<number[]> {
 
 /** Called on each chunk of output, with the child process and all of its output so far. */
 export type Drive = (child: ChildProcess, output: string) => void
+
+interface Setup {
+  readonly variables?: NodeJS.ProcessEnv
+  readonly drive?: Drive | undefined
+  /** The hard limit on open files. Needs POSIX. */
+  readonly openFiles?: number
+  /**
+   * Sends SIGINT to the program and its children, as a terminal does, once the output matches or once TMPDIR has an
+   * entry. Needs POSIX.
+   */
+  readonly ctrlC?: RegExp | 'first file'
+}
+
+/** How often a run checks whether it is time for Ctrl-C. */
+const POLL_MS = 10
 
 /** Makes Node.js 20 load `.ts` files as modules. Their types are removed in advance. */
 const LOADER = `import { register } from 'node:module'
@@ -54,23 +72,30 @@ export async function copyExamples(project: string): Promise<void> {
     await symlink(resolve('node_modules', name), join(project, 'node_modules', name))
 }
 
+/** The path of an example's file in the build. */
+export const built = (program: string): string => resolve('dist/examples', program)
+
 /** Runs a file of the examples as it is built. */
 export const runProgram = (program: string, args: readonly string[] = [], drive?: Drive): Promise<Run> =>
-  run([resolve('dist/examples', program), ...args], {}, drive)
+  runNode([built(program), ...args], { drive })
 
 /** Runs a file of a project that `copyExamples` has made. */
 export const runCopy = (project: string, program: string, args: readonly string[] = [], drive?: Drive): Promise<Run> =>
-  run(
-    [join(project, program), ...args],
-    { NODE_OPTIONS: `--import ${pathToFileURL(join(project, 'loader.mjs')).href}` },
+  runNode([join(project, program), ...args], {
+    variables: { NODE_OPTIONS: `--import ${pathToFileURL(join(project, 'loader.mjs')).href}` },
     drive
-  )
+  })
 
-async function run(args: readonly string[], variables: NodeJS.ProcessEnv, drive: Drive = () => {}): Promise<Run> {
+export async function runNode(args: readonly string[], setup: Setup = {}): Promise<Run> {
+  const { variables, drive = () => {}, openFiles, ctrlC } = setup
+  const limit = openFiles === undefined ? [] : ['sh', '-c', `ulimit -n ${openFiles} && exec "$@"`, 'sh']
+  const [command, ...words] = [...limit, process.execPath, ...args]
   const directory = await mkdtemp(join(tmpdir(), 'coterie-test-examples-'))
   try {
-    const child = spawn(process.execPath, args, {
-      env: { ...process.env, ...variables, TMPDIR: directory },
+    const child = spawn(command!, words, {
+      // Windows reads TEMP.
+      env: { ...process.env, ...variables, TMPDIR: directory, TEMP: directory },
+      detached: ctrlC !== undefined,
       stdio: ['ignore', 'pipe', 'pipe']
     })
     let stdout = ''
@@ -83,12 +108,17 @@ async function run(args: readonly string[], variables: NodeJS.ProcessEnv, drive:
       stderr += text
       drive(child, stdout + stderr)
     })
-    const code = await new Promise<number | null>((resolve, reject) => {
-      child.once('error', reject)
-      child.once('close', resolve)
-    })
+    if (ctrlC !== undefined) {
+      const poll = setInterval(() => {
+        if (ctrlC === 'first file' ? readdirSync(directory).length === 0 : !ctrlC.test(stdout + stderr)) return
+        clearInterval(poll)
+        process.kill(-child.pid!, 'SIGINT')
+      }, POLL_MS)
+      child.once('exit', () => clearInterval(poll))
+    }
+    const [code, signal] = (await once(child, 'close')) as [Run['code'], Run['signal']]
     const alive = process.platform === 'linux' ? await processesOf(directory) : []
-    return { code, stdout, stderr, leftBehind: await readdir(directory), alive }
+    return { code, signal, stdout, stderr, leftBehind: await readdir(directory), alive }
   } finally {
     await rm(directory, { recursive: true, force: true })
   }
