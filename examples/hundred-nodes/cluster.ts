@@ -9,7 +9,8 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import { type NodeHandle, type NodeHosts, type NodeSpec, ownCpuMs } from './node-handle.ts'
+import type { Hosts } from './hosts.ts'
+import { type NodeHandle, type NodeSpec, ownCpuMs } from './node-handle.ts'
 import { type Options, rackOf } from './options.ts'
 import { freePorts } from './ports.ts'
 
@@ -17,9 +18,11 @@ import { freePorts } from './ports.ts'
 const SEEDS_MAX = 3
 /** Minimum delay between two polls of the nodes. */
 const PAUSE_MS_MIN = 100
+/** Windows may keep the files of a killed process locked briefly, hence the retries. */
+const REMOVAL = Object.freeze({ recursive: true, force: true, maxRetries: 10 })
 
 export interface ClusterComponents {
-  readonly hosts: NodeHosts
+  readonly hosts: Hosts
   readonly signal: AbortSignal
 }
 
@@ -55,7 +58,7 @@ export class Cluster {
   }
 
   /**
-   * Starts the threads or processes for `count` more nodes ahead of time. Otherwise the nodes would join one by one, as
+   * Starts the processes for `count` more nodes ahead of time. Otherwise the nodes would join one by one, as
    * their processes came up.
    * @returns a function that starts the nodes, `staggerMs` apart, and resolves when they have joined
    */
@@ -99,7 +102,9 @@ export class Cluster {
   async restart(): Promise<void> {
     const seeds = await this.liveSeeds()
     // The old ports may be in use by now.
-    const again = this.stopped.map(spec => this.#components.hosts.create({ ...spec, listen: '127.0.0.1:0', seeds }))
+    const again = this.stopped.map(spec =>
+      this.#components.hosts.create({ ...spec, listen: '127.0.0.1:0', seeds }, this.#directory)
+    )
     this.#nodes.push(...again)
     await this.#start(again)
   }
@@ -107,7 +112,7 @@ export class Cluster {
   #create(count: number, changes: Partial<NodeSpec> = {}): NodeHandle[] {
     const first = this.#nodes.length
     const added = Array.from({ length: count }, (_, offset) =>
-      this.#components.hosts.create({ ...this.#spec(first + offset), ...changes })
+      this.#components.hosts.create({ ...this.#spec(first + offset), ...changes }, this.#directory)
     )
     this.#nodes.push(...added)
     return added
@@ -160,9 +165,9 @@ export class Cluster {
   /** The CPU time that this program and its nodes have used so far. */
   async cpuMs(): Promise<number> {
     // A process reports its CPU time with every response.
-    const started = this.live.filter(({ cpuMs, history }) => cpuMs !== undefined && history.last !== undefined)
+    const started = this.live.filter(({ history }) => history.last !== undefined)
     await Promise.all(started.map(node => node.status()))
-    return this.#nodes.reduce((sum, { cpuMs = 0 }) => sum + cpuMs, ownCpuMs())
+    return ownCpuMs() + this.#components.hosts.cpuMs
   }
 
   /** The errors of nodes that failed without being killed. */
@@ -213,18 +218,15 @@ export class Cluster {
     }
   }
 
-  /** Stops all nodes and deletes their data. */
+  /** Kills all nodes and deletes their data. */
   async close(): Promise<void> {
-    const ended = await Promise.allSettled(this.#nodes.map(node => node.close()))
     await this.#components.hosts.close()
-    await rm(this.#directory, { recursive: true, force: true })
-    const errors = ended.filter(result => result.status === 'rejected').map(result => result.reason as unknown)
-    if (errors.length > 0) throw new AggregateError(errors, `${errors.length} nodes could not be closed`)
+    await rm(this.#directory, REMOVAL)
   }
 
   /** A synchronous `close`, for the process's `exit` event. */
   abandon(): void {
-    for (const node of this.#nodes) node.abandon()
-    rmSync(this.#directory, { recursive: true, force: true, maxRetries: 10 })
+    void this.#components.hosts.close()
+    rmSync(this.#directory, REMOVAL)
   }
 }

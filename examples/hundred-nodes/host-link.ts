@@ -1,5 +1,5 @@
 /**
- * The RPC client for a thread or process that hosts nodes (node-host.ts). Matches responses to requests.
+ * The RPC client for a process that hosts nodes (node-host.ts). Matches responses to requests.
  *
  * Owns: the pending requests.
  */

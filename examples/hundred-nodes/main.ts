@@ -6,29 +6,30 @@
  *
  * For code to copy, see node-host.ts, which starts and observes nodes, and load.ts, which writes and reads in bulk.
  *
- * Exit codes: 0 if all checks passed, 1 if any failed, 2 for an invalid command line or input file, and 128 + n if
- * interrupted by signal n. In every case it cleans up its processes and files.
+ * Exit codes: 0 if all checks passed, 1 if any failed, 2 for an invalid command line or input file or too low a limit
+ * on open files, and 128 + n if interrupted by signal n. In every case it cleans up its processes and files.
  */
 import './scaled-clock.ts'
 import { once, setMaxListeners } from 'node:events'
+import { availableParallelism } from 'node:os'
 import { resolve } from 'node:path'
 import { inspect } from 'node:util'
 import { Cluster } from './cluster.ts'
 import { Dataset } from './dataset.ts'
+import { Hosts } from './hosts.ts'
 import { Journal } from './journal.ts'
 import { DashboardProxy } from './dashboard-proxy.ts'
 import { Play } from './play.ts'
+import { freeDescriptors, processesFor, refusal } from './open-files.ts'
 import { HELP, type InputFile, type Options, parseOptions, UsageError } from './options.ts'
 import { change, form, type DemoContext, inSeconds, load, openClient } from './phases.ts'
-import { processNodes } from './process-node.ts'
 import { Progress } from './progress.ts'
 import { stdout } from './stdout.ts'
 import { formatSummary, type Metered, sameConfigurations, type Summary, summarize, WHERE_NEXT } from './summary.ts'
-import { threadNodes } from './thread-node.ts'
 import { Traffic } from './traffic.ts'
 
 /** The POSIX signal numbers. Windows has no SIGPIPE, but a closed pipe is reported the same way here. */
-const SIGNAL_NUMBERS = Object.freeze({ SIGINT: 2, SIGPIPE: 13, SIGTERM: 15 })
+const SIGNAL_NUMBERS = Object.freeze({ SIGHUP: 1, SIGINT: 2, SIGPIPE: 13, SIGTERM: 15 })
 
 /** The demo was interrupted by a signal. */
 class Interrupted extends Error {
@@ -70,6 +71,19 @@ async function readDataset(input: InputFile, { json }: Options): Promise<Dataset
     process.exitCode = 2
     return undefined
   }
+}
+
+/** Decides how many processes the nodes share. If they cannot fit, prints the reason and returns undefined. */
+function countProcesses(options: Options): number | undefined {
+  const cores = availableParallelism()
+  const machine = { cores, descriptors: freeDescriptors(options, cores) }
+  const processes = processesFor(options, machine)
+  if (processes !== undefined) return processes
+  const problem = refusal(options, machine)
+  process.stderr.write(`${problem}\n`)
+  if (options.json) stdout.write(`${JSON.stringify({ ok: false, problems: [problem] })}\n`)
+  process.exitCode = 2
+  return undefined
 }
 
 async function run(context: DemoContext): Promise<Summary> {
@@ -120,20 +134,20 @@ async function keep(context: DemoContext, play: Play, { url }: DashboardProxy): 
 }
 
 async function main(options: Options): Promise<void> {
+  const processes = countProcesses(options)
+  if (processes === undefined) return
   const dataset = options.input === undefined ? undefined : await readDataset(options.input, options)
   if (options.input !== undefined && dataset === undefined) return
   const progress = new Progress(options.json ? process.stderr : stdout)
   const abort = new AbortController()
   // Every node listens to this signal, and Node.js warns about more than ten listeners.
   setMaxListeners(0, abort.signal)
-  const interrupt = (signal: 'SIGINT' | 'SIGTERM'): void => {
-    const interrupted = new Interrupted(signal)
-    // A second signal exits immediately. `lastResort` below still runs.
-    if (abort.signal.aborted) process.exit(interrupted.exitCode)
-    abort.abort(interrupted)
-  }
-  process.on('SIGINT', interrupt)
-  process.on('SIGTERM', interrupt)
+  let interruption: Interrupted | undefined
+  // Further signals change nothing, because cleaning up is quick. With `npm start`, one Ctrl-C can arrive twice.
+  for (const signal of ['SIGHUP', 'SIGINT', 'SIGTERM'] as const)
+    process.on(signal, () => {
+      abort.abort((interruption ??= new Interrupted(signal)))
+    })
   for (const stream of [stdout, process.stderr]) {
     // A reader may close the pipe, as in `npm start | head`. Node.js reports that as EPIPE instead of SIGPIPE.
     stream.on('error', (error: NodeJS.ErrnoException) => {
@@ -145,9 +159,7 @@ async function main(options: Options): Promise<void> {
     })
   }
 
-  const hosts = (options.processes ? processNodes : threadNodes)(options.verbose, text => {
-    progress.log(text)
-  })
+  const hosts = new Hosts(text => progress.log(text), { processes, verbose: options.verbose })
   const cluster = await Cluster.prepare({ hosts, signal: abort.signal }, options)
   const lastResort = (): void => {
     cluster.abandon()
@@ -160,6 +172,7 @@ async function main(options: Options): Promise<void> {
   progress.log(`dashboard at ${page.url}`)
   let result: Summary | { readonly ok: false; readonly problems: readonly string[] }
   try {
+    abort.signal.throwIfAborted()
     const interrupted = new Promise<never>((_resolve, reject) => {
       abort.signal.addEventListener(
         'abort',
@@ -177,16 +190,17 @@ async function main(options: Options): Promise<void> {
     result = summary
     if (play !== undefined) await keep(context, play, page)
   } catch (error) {
-    const problem = abort.signal.aborted ? (abort.signal.reason as unknown) : error
+    // Stop everything that is still running, such as the client.
+    abort.abort(error)
+    await cluster.close()
+    // Ctrl-C also ends a process that is still loading, and its exit may be reported before the signal.
+    const problem = interruption ?? (abort.signal.reason as unknown)
     const text = problem instanceof Interrupted ? problem.message : inspect(problem)
     progress.log(text)
     process.exitCode = problem instanceof Interrupted ? problem.exitCode : 1
     result = { ok: false, problems: [text] }
-    // Stop everything that is still running, such as the client.
-    abort.abort(problem)
   }
-  await page.close()
-  await cluster.close()
+  await Promise.all([page.close(), cluster.close()])
   process.off('exit', lastResort)
   progress.close()
   if (options.json) stdout.write(`${JSON.stringify(result)}\n`)

@@ -1,4 +1,4 @@
-/** A handle to a node that runs either in a shared thread (thread-node.ts) or in its own process (process-node.ts). */
+/** A handle to a node that runs in a child process (hosts.ts). */
 import type { NodeStatus } from 'coterie'
 
 export interface NodeSpec {
@@ -20,7 +20,7 @@ export interface SeenConfiguration {
   readonly size: number
   /** The explanation of the view change. */
   readonly reason: string
-  /** The `performance.now()` at which the main thread was notified. */
+  /** The `performance.now()` at which the main process was notified. */
   readonly atMs: number
 }
 
@@ -76,26 +76,13 @@ export function ownCpuMs(): number {
 }
 
 export interface NodeHandle {
-  /** The CPU time of the node's own process at its latest report. Undefined for a node in a thread. */
-  readonly cpuMs?: number
   readonly spec: NodeSpec
   readonly history: NodeHistory
-  /** Starts the node's thread or process, but not the node itself. */
+  /** Resolves when the node's process is ready to start it. */
   prepare(): Promise<void>
   /** Starts the node, and resolves when it has joined. */
   start(signal: AbortSignal): Promise<void>
   status(): Promise<NodeStatus>
   /** Simulates a crash: the node's connections break and it stops writing. */
   kill(): Promise<void>
-  /** Stops the node and frees its resources. Idempotent. */
-  close(): Promise<void>
-  /** A synchronous `close`, for the process's `exit` event. */
-  abandon(): void
-}
-
-/** Creates nodes in threads or processes. */
-export interface NodeHosts {
-  create(spec: NodeSpec): NodeHandle
-  /** Stops the threads. Close all nodes first. */
-  close(): Promise<void>
 }

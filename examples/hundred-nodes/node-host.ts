@@ -1,7 +1,7 @@
 /**
- * Starts and observes nodes on behalf of the main thread. node-thread.ts and node-process.ts are its entry points.
+ * Starts and observes nodes on behalf of the main process. node-process.ts is its entry point.
  *
- * Every node computes the same data placement for each configuration. To save CPU, the nodes in one thread share a
+ * Every node computes the same data placement for each configuration. To save CPU, the nodes in one process share a
  * `fold`, which computes it only once. With one node per process, omit `fold`.
  *
  * Owns: the nodes.
@@ -16,7 +16,7 @@ export type Command =
   | { readonly kind: 'create'; readonly node: number; readonly spec: NodeSpec }
   | { readonly kind: Operation; readonly node: number; readonly request: number }
 
-export type Operation = 'start' | 'status' | 'kill' | 'close'
+export type Operation = 'start' | 'status' | 'kill'
 
 export type Report =
   /** The host has loaded and accepts commands. */
@@ -120,7 +120,7 @@ export class NodeHost {
     )
   }
 
-  async close(): Promise<void> {
-    await Promise.all([...this.#nodes.values()].map(node => node.close()))
+  async kill(): Promise<void> {
+    await Promise.all([...this.#nodes.values()].map(node => node.kill()))
   }
 }

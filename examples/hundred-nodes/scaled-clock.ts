@@ -1,8 +1,8 @@
 /**
- * Implements `--speed`: slows all clocks and timers of this thread by a factor, so that the machine seems that many
+ * Implements `--speed`: slows all clocks and timers of this process by a factor, so that the machine seems that many
  * times as fast. Every entry point imports this module first, because Coterie captures the timers when it loads.
  *
- * The main thread passes the factor and a common origin to threads and processes in an environment variable.
+ * The main process passes the factor and a common origin to its children in an environment variable.
  */
 import { syncBuiltinESMExports } from 'node:module'
 import timers from 'node:timers/promises'

@@ -3,22 +3,25 @@
  *
  * Uses the built program; `npm test` builds it first.
  */
+import { readdirSync, readFileSync } from 'node:fs'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, onTestFinished, test } from 'vitest'
 import { Dataset } from '../../examples/hundred-nodes/dataset.ts'
+import { descriptorsNeeded, processesFor, refusal } from '../../examples/hundred-nodes/open-files.ts'
 import { parseOptions } from '../../examples/hundred-nodes/options.ts'
 import type { Summary } from '../../examples/hundred-nodes/summary.ts'
 import type { Client } from '../../store/index.ts'
-import { runProgram } from './run-program.ts'
+import { LINUX, POSIX } from '../platform.ts'
+import { built, type Drive, runNode, runProgram } from './run-program.ts'
 
 const PROGRAM = 'hundred-nodes/main.js'
 const TINY = ['--nodes', '3', '--join', '0', '--crash', '0', '--partitions', '16']
 const SMALL = ['--nodes', '8', '--join', '4', '--crash', '2', '--keys', '500', '--partitions', '32']
 /** The ways to host the nodes, with the options that select them. */
 const PLACES = [
-  ['with nodes in threads', []],
+  ['with shared processes', []],
   ['with a process for each node', ['--processes']]
 ] satisfies (readonly [string, readonly string[]])[]
 
@@ -88,8 +91,78 @@ describe('the demo with --input', () => {
   })
 })
 
+describe('the demo and the limit on open files', () => {
+  /** What Node.js has open before the demo begins, with room to spare. */
+  const OWN_DESCRIPTORS = 32
+  const CORES = [1, 2, 3, 4, 8, 10, 16, 64, 256]
+  const suggestionIn = (text: string): string[] => /npm start -- (.*)/.exec(text)![1]!.split(' ')
+
+  test.each([[[]], [['--processes']]])('the full size with %j needs at most half of 10,240, on any cores', args => {
+    const options = parseOptions(args)!
+    for (const cores of CORES) {
+      const processes = processesFor(options, { cores, descriptors: 10_240 - OWN_DESCRIPTORS })!
+      expect(descriptorsNeeded(options, processes)).toBeLessThanOrEqual(10_240 / 2)
+    }
+  })
+
+  test('a high limit gives one process per core', () => {
+    for (const cores of CORES) expect(processesFor(parseOptions([])!, { cores, descriptors: Infinity })).toBe(cores)
+  })
+
+  test.each([[[]], [['--processes']], [['--replicas', '5']], [['--nodes', '1000']]])(
+    'the size that is suggested in place of %j is accepted',
+    args => {
+      const options = parseOptions(args)!
+      for (const cores of CORES) {
+        for (let descriptors = 64; descriptors < 20_000; descriptors = Math.ceil(descriptors * 1.5)) {
+          const machine = { cores, descriptors }
+          if (processesFor(options, machine) !== undefined) continue
+          const suggested = parseOptions(suggestionIn(refusal(options, machine)))!
+          expect(suggested).toMatchObject({ replicas: options.replicas, processes: options.processes })
+          expect(processesFor(suggested, machine)).toBeDefined()
+        }
+      }
+    }
+  )
+
+  test('suggests no size if none fits', () => {
+    expect(refusal(parseOptions([])!, { cores: 2, descriptors: 20 })).toMatch(/A smaller --nodes would not help\.$/)
+  })
+
+  test.runIf(POSIX)('refuses a limit that is too low, and passes at the size that it suggests', async () => {
+    const openFiles = 80
+    const refused = await runNode([built(PROGRAM), '--json'], { openFiles })
+    expect(refused).toMatchObject({ code: 2, leftBehind: [] })
+    expect(refused.stderr).toMatch(/^The limit on open files is too low: 120 nodes/)
+    expect(JSON.parse(refused.stdout)).toEqual({ ok: false, problems: [refused.stderr.trimEnd()] })
+    const args = [...suggestionIn(refused.stderr), '--keys', '200', '--partitions', '16']
+    const run = await runNode([built(PROGRAM), ...args], { openFiles })
+    expect(run.stdout).toMatch('All checks passed.')
+    expect(run).toMatchObject({ code: 0, stderr: '', leftBehind: [], alive: [] })
+  })
+
+  test.runIf(LINUX)('no process opens more than the estimate, even with the locks of macOS', async () => {
+    const LOCKS_MACOS = 4
+    const nodes = 12
+    const args = ['--nodes', String(nodes), '--join', '0', '--crash', '0', '--keys', '200', '--partitions', '32']
+    let counts: number[] | undefined
+    const drive: Drive = (child, output) => {
+      if (counts !== undefined || !output.includes('Press Ctrl-C')) return
+      const children = readFileSync(`/proc/${child.pid}/task/${child.pid}/children`, 'utf8').trim().split(' ')
+      counts = [child.pid, ...children].map(pid => readdirSync(`/proc/${pid}/fd`).length)
+      child.kill('SIGINT')
+    }
+    // One process would need about 330.
+    const run = await runNode([built(PROGRAM), ...args, '--keep'], { openFiles: 280, drive })
+    expect(run).toMatchObject({ code: 0, stderr: '', leftBehind: [], alive: [] })
+    const processes = counts!.length - 1
+    const opened = Math.max(...counts!) + LOCKS_MACOS * Math.ceil(nodes / processes)
+    expect(opened).toBeLessThanOrEqual(descriptorsNeeded(parseOptions(args)!, processes) + OWN_DESCRIPTORS)
+  })
+})
+
 describe('the demo', () => {
-  // CI runs `npm start` itself, with nodes in threads.
+  // CI runs `npm start` itself, with nodes that share processes.
   test('passes all its checks with a process for each node', async () => {
     const run = await runProgram(PROGRAM, [...SMALL, '--processes', '--json'])
     const summary = summaryOf(run.stdout)
@@ -127,7 +200,7 @@ describe('the demo', () => {
     expect(run).toMatchObject({ code: 0, leftBehind: [], alive: [] })
   })
 
-  test('prints a readable summary with next steps, and keeps running with --keep', async () => {
+  test.runIf(POSIX)('prints a readable summary with next steps, and keeps running with --keep', async () => {
     let page: Promise<string> | undefined
     const run = await runProgram(PROGRAM, [...TINY, '--keys', '50', '--keep'], (child, output) => {
       const url = /The cluster is still running: .* at (\S+)/.exec(output)?.[1]
@@ -146,15 +219,21 @@ describe('the demo', () => {
     expect(run).toMatchObject({ code: 0, stderr: '', leftBehind: [] })
   })
 
-  test.each(PLACES)('leaves nothing behind after Ctrl-C %s', async (_where, extra) => {
-    let interrupted = false
-    const run = await runProgram(PROGRAM, [...TINY, '--keys', '1000000', ...extra], (child, output) => {
-      if (interrupted || !output.includes('writing 1000000 keys')) return
-      interrupted = true
-      child.kill('SIGINT')
+  describe.runIf(POSIX).each(PLACES)('%s', (_where, extra) => {
+    const args = [built(PROGRAM), ...TINY, '--keys', '1000000', ...extra]
+
+    test.each([/starting 3 nodes/, /writing 1000000 keys/])('leaves nothing behind after Ctrl-C at %s', async ctrlC => {
+      const run = await runNode(args, { ctrlC })
+      expect(run.stdout).toMatch(/interrupted by SIGINT\n$/)
+      expect(run).toMatchObject({ code: 130, stderr: '', leftBehind: [], alive: [] })
     })
-    expect(run.stdout).toMatch('interrupted by SIGINT')
-    expect(run).toMatchObject({ code: 130, leftBehind: [], alive: [] })
+
+    test('leaves nothing behind after its main process is killed', async () => {
+      const drive: Drive = (child, output) => {
+        if (output.includes('writing 1000000 keys')) child.kill('SIGKILL')
+      }
+      expect(await runNode(args, { drive })).toMatchObject({ signal: 'SIGKILL', stderr: '', leftBehind: [], alive: [] })
+    })
   })
 
   test('exits without a stack trace when its output pipe is closed', async () => {

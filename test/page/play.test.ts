@@ -3,21 +3,21 @@ import { request } from 'node:http'
 import type { Browser, Page } from 'playwright-core'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { Cluster } from '../../examples/hundred-nodes/cluster.ts'
+import type * as Hosting from '../../examples/hundred-nodes/hosts.ts'
 import { Journal } from '../../examples/hundred-nodes/journal.ts'
 import { parseOptions } from '../../examples/hundred-nodes/options.ts'
 import { DashboardProxy } from '../../examples/hundred-nodes/dashboard-proxy.ts'
 import { openClient } from '../../examples/hundred-nodes/phases.ts'
 import { Play } from '../../examples/hundred-nodes/play.ts'
 import { Progress } from '../../examples/hundred-nodes/progress.ts'
-import type * as Threads from '../../examples/hundred-nodes/thread-node.ts'
 import { Traffic } from '../../examples/hundred-nodes/traffic.ts'
 import type { Client } from '../../store/index.ts'
 import { CHROMIUM, launch } from './browser.ts'
 
 const PATIENCE = { timeout: 60_000 }
 
-/** Worker threads cannot run the TypeScript sources, so the nodes come from the build. */
-const BUILT = new URL('../../dist/examples/hundred-nodes/thread-node.js', import.meta.url).href
+/** Child processes cannot run the TypeScript sources, so the nodes come from the build. */
+const BUILT = new URL('../../dist/examples/hundred-nodes/hosts.js', import.meta.url).href
 
 describe('the interactive dashboard', () => {
   const abort = new AbortController()
@@ -34,8 +34,9 @@ describe('the interactive dashboard', () => {
         printed += text
       }
     })
-    const { threadNodes } = (await import(BUILT)) as typeof Threads
-    cluster = await Cluster.prepare({ hosts: threadNodes(false, () => {}), signal: abort.signal }, options)
+    const { Hosts } = (await import(BUILT)) as typeof Hosting
+    const hosts = new Hosts(() => {}, { processes: 2, verbose: false })
+    cluster = await Cluster.prepare({ hosts, signal: abort.signal }, options)
     await (await cluster.prepareToGrow(options.nodes))()
     const context = { cluster, options, progress, journal: new Journal(), signal: abort.signal }
     client = await openClient(context)
