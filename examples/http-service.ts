@@ -10,9 +10,9 @@
  * It prints some commands to try and runs until Ctrl-C. `--directory DIR` keeps the notes between runs, `--port N` sets
  * the service's port, and `--nodes 7101,7102,7103` sets the nodes' ports.
  */
-import { connect, startNode, StoreError } from 'coterie'
+import { connect, createNode, StoreError } from 'coterie'
 import { mkdtemp, rm } from 'node:fs/promises'
-import { setMaxListeners } from 'node:events'
+import { once, setMaxListeners } from 'node:events'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -20,6 +20,8 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 
 const NOTE_BYTES_MAX = 64 * 1024
+/** How long a shutdown waits for the requests in flight. */
+const SHUTDOWN_TIMEOUT_MS = 5000
 
 const { values: options } = parseArgs({
   options: {
@@ -28,29 +30,43 @@ const { values: options } = parseArgs({
     nodes: { type: 'string', default: '7101,7102,7103' }
   }
 })
+
+/** Aborted on shutdown, to end the change streams, or the start if it is still under way. */
+const shuttingDown = new AbortController()
+// Every change stream adds a listener.
+setMaxListeners(0, shuttingDown.signal)
+const stopRequested = once(shuttingDown.signal, 'abort')
+// Keep listening after the first signal: with `npm run`, one Ctrl-C can arrive twice.
+for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP'] as const) process.on(signal, () => shuttingDown.abort())
+
 const directory = options.directory ?? (await mkdtemp(join(tmpdir(), 'coterie-notes-')))
 
 // Every node uses the same options on every start. The first time, they bootstrap the cluster together. Later they
 // rejoin it, even with an empty disk.
 const seeds = options.nodes.split(',').map(port => `127.0.0.1:${port}`)
-const nodes = await Promise.all(
-  seeds.map((listen, index) =>
-    startNode({
-      directory: join(directory, String(index)),
-      listen,
-      seeds,
-      expect: seeds.length,
-      clusterName: 'notes',
-      partitions: 64
-    })
-  )
+const nodes = seeds.map((listen, index) =>
+  createNode({
+    directory: join(directory, String(index)),
+    listen,
+    seeds,
+    expect: seeds.length,
+    clusterName: 'notes',
+    partitions: 64
+  })
 )
-const db = await connect(seeds)
 
-/** Aborted on shutdown, to end the change streams. */
-const shuttingDown = new AbortController()
-// Every change stream adds a listener.
-setMaxListeners(0, shuttingDown.signal)
+async function closeNodes(): Promise<void> {
+  await Promise.all(nodes.map(node => node.close()))
+  if (options.directory === undefined) await rm(directory, { recursive: true, force: true })
+}
+
+const db = await Promise.all(nodes.map(node => node.start(shuttingDown.signal)))
+  .then(() => connect(seeds, { signal: shuttingDown.signal }))
+  .catch(async (error: unknown) => {
+    await closeNodes()
+    if (shuttingDown.signal.aborted) process.exit()
+    throw error
+  })
 
 /** Maps the expected error codes to HTTP statuses. Any other error is a 500. */
 const STATUSES: Readonly<Record<string, number>> = {
@@ -163,23 +179,10 @@ server.listen(Number(options.port), '127.0.0.1', () => {
   curl -N ${address}/changes`)
 })
 
-/** Finishes the requests in flight, then closes the client and the nodes. */
-async function shutDown(): Promise<void> {
-  shuttingDown.abort()
-  const closed = new Promise<void>(resolve => {
-    server.close(() => {
-      resolve()
-    })
-  })
-  server.closeIdleConnections()
-  await closed
-  await db.close()
-  await Promise.all(nodes.map(node => node.close()))
-  if (options.directory === undefined) await rm(directory, { recursive: true, force: true })
-  console.log('shutdown complete')
-}
-
-for (const signal of ['SIGTERM', 'SIGINT'] as const)
-  process.once(signal, () => {
-    void shutDown()
-  })
+await Promise.all([once(server, 'listening'), stopRequested])
+// Finish the requests in flight, then close the client and the nodes.
+setTimeout(() => server.closeAllConnections(), SHUTDOWN_TIMEOUT_MS).unref()
+await once(server.close(), 'close')
+await db.close()
+await closeNodes()
+console.log('shutdown complete')

@@ -9,14 +9,13 @@
  */
 import { connect, createNode, type CoterieNode, type NodeOptions } from 'coterie'
 import { formatExplanation } from 'coterie/membership'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { Workspace } from './workspace.ts'
 
 const PARTITIONS = 64
 const KEYS = 2000
 
-const directory = await mkdtemp(join(tmpdir(), 'coterie-observe-'))
+const workspace = new Workspace('observe')
 const nodes = new Map<string, CoterieNode>()
 /** Node names by store ID, including crashed nodes. */
 const names = new Map<string, string>()
@@ -26,13 +25,13 @@ async function start(name: string, observed: boolean, options: Partial<NodeOptio
   // By default, nodes wait a minute for a crashed node to return before re-replicating its data. Skip that here.
   const replication = { rereplicateAfterMs: 0 }
   const node = createNode({
-    directory: join(directory, name),
+    directory: join(workspace.directory, name),
     clusterName: 'observe-rebalance',
     partitions: PARTITIONS,
     replication,
     ...options
   })
-  nodes.set(name, node)
+  nodes.set(name, workspace.addNode(node))
   if (observed) observe(node)
   await node.start()
   names.set(node.storeId, name)
@@ -107,9 +106,4 @@ async function main(): Promise<void> {
   }
 }
 
-try {
-  await main()
-} finally {
-  await Promise.all([...nodes.values()].map(node => node.close()))
-  await rm(directory, { recursive: true, force: true })
-}
+await workspace.run(main)

@@ -8,12 +8,11 @@
  */
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import type { Reply, Request } from './own-data-store/node-process.ts'
+import { Workspace } from './workspace.ts'
 
 const PARTITIONS = 64
 const KEYS = 20
@@ -22,7 +21,7 @@ const DELAY_MS = 5
 /** Timeout for each step. */
 const DEADLINE_MS = 60_000
 
-const directory = await mkdtemp(join(tmpdir(), 'coterie-counters-'))
+const workspace = new Workspace('counters')
 // Use this file's own extension: .js in the build, .ts when run from source.
 const program = fileURLToPath(new URL(`./own-data-store/node-process${import.meta.url.slice(-3)}`, import.meta.url))
 
@@ -34,7 +33,7 @@ class NodeProcess {
 
   constructor(name: string, seeds: readonly string[]) {
     this.name = name
-    this.child = fork(program, [join(directory, name), ...seeds])
+    this.child = workspace.addProcess(fork(program, [join(workspace.directory, name), ...seeds]))
     this.child.on('message', reply => {
       this.#waiting.get((reply as Reply).id)?.(reply as Reply)
       this.#waiting.delete((reply as Reply).id)
@@ -57,7 +56,9 @@ class NodeProcess {
     const id = ++this.#requests
     return await new Promise(resolve => {
       this.#waiting.set(id, resolve)
-      this.child.send({ id, ...request })
+      this.child.send({ id, ...request }, error => {
+        if (error !== null) resolve({ id, error: error.message, definite: false })
+      })
     })
   }
 
@@ -161,10 +162,4 @@ async function main(): Promise<void> {
   if (!isRight) process.exitCode = 1
 }
 
-try {
-  await main()
-} finally {
-  counting = false
-  for (const node of nodes) await node.end('SIGKILL')
-  await rm(directory, { recursive: true })
-}
+await workspace.run(() => main().finally(() => (counting = false)))

@@ -6,14 +6,13 @@
  *
  * Run it: npm run example -- storage-engines
  */
-import { connect, type CoterieNode, startNode } from 'coterie'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { connect, type CoterieNode, createNode } from 'coterie'
 import { join } from 'node:path'
 import { ENGINES } from './engines/index.ts'
+import { Workspace } from './workspace.ts'
 
 const KEYS = 300
-const root = await mkdtemp(join(tmpdir(), 'coterie-engines-'))
+const workspace = new Workspace('engines')
 const nodes = new Map<string, CoterieNode>()
 const seeds = (): string[] => [...nodes.values()].map(node => node.address)
 
@@ -23,15 +22,16 @@ async function start(name: string): Promise<CoterieNode> {
   const bootstrapOrJoin = isFirst
     ? { found: true, expect: Object.keys(ENGINES).length + 1, partitions: 32, replicas: 3 }
     : { seeds: seeds() }
-  const node = await startNode(
-    { directory: join(root, name), membership: { preset: 'test' }, ...bootstrapOrJoin },
+  const node = createNode(
+    { directory: join(workspace.directory, name), membership: { preset: 'test' }, ...bootstrapOrJoin },
     storage === undefined ? {} : { storage }
   )
+  await workspace.addNode(node).start()
   nodes.set(name, node)
   return node
 }
 
-try {
+async function main(): Promise<void> {
   // A node without a `storage` plugin uses LevelDB.
   await start('level')
   await Promise.all(Object.keys(ENGINES).map(start))
@@ -59,7 +59,6 @@ try {
   console.log(`${correct} of ${KEYS} keys are correct`)
   if (correct !== KEYS) process.exitCode = 1
   await db.close()
-} finally {
-  await Promise.all([...nodes.values()].map(node => node.close()))
-  await rm(root, { recursive: true })
 }
+
+await workspace.run(main)

@@ -11,11 +11,10 @@
 import { type Client, connect, type NodeOptions, StoreError } from 'coterie'
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
+import { Workspace } from '../workspace.ts'
 import type { Transfer } from './node.ts'
 
 const ACCOUNTS = 20
@@ -29,17 +28,17 @@ const FAULT_DELAY_MS = 1000
 
 /** The extension is .ts or .js, like that of this file. */
 const NODE = fileURLToPath(new URL(`./node${import.meta.url.slice(-3)}`, import.meta.url))
-const directory = await mkdtemp(join(tmpdir(), 'coterie-accounts-'))
+const workspace = new Workspace('accounts')
 const processes = new Map<string, ChildProcess>()
 const addresses = new Map<string, string>()
 
 /** Starts a node, or restarts it with its previous directory and address. */
 async function start(name: string, options: Partial<NodeOptions> = {}): Promise<void> {
   const listen = addresses.get(name)
-  const location = { directory: join(directory, name), ...(listen === undefined ? {} : { listen }) }
+  const location = { directory: join(workspace.directory, name), ...(listen === undefined ? {} : { listen }) }
   const nodeOptions = { ...location, seeds: [...addresses.values()], partitions: 16, ...options }
   const child = fork(NODE, [JSON.stringify(nodeOptions)], { stdio: ['ignore', 'ignore', 'inherit', 'ipc'] })
-  processes.set(name, child)
+  processes.set(name, workspace.addProcess(child))
   const exited = once(child, 'exit').then(() => {
     throw new Error(`node ${name} exited before it joined`)
   })
@@ -154,9 +153,4 @@ async function main(): Promise<void> {
   }
 }
 
-try {
-  await main()
-} finally {
-  await Promise.all([...processes.keys()].map(kill))
-  await rm(directory, { recursive: true, force: true })
-}
+await workspace.run(main)

@@ -10,12 +10,12 @@
 import { type Client, connect } from 'coterie'
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { freePorts } from '../hundred-nodes/ports.ts'
+import { Workspace } from '../workspace.ts'
 import { callDuring, isReady, type Outcome, PATHS, summarize } from './callers.ts'
 
 /** The extension is .ts or .js, like that of this file. */
@@ -32,7 +32,7 @@ const STEPS: Readonly<Record<string, () => Promise<void>>> = {
   async replace() {
     console.log('process 0 is killed, and replaced at once with an empty directory')
     await stop(0, 'SIGKILL')
-    await rm(join(directory, '0'), { recursive: true })
+    await rm(join(workspace.directory, '0'), { recursive: true })
     await start(0)
   },
   async block() {
@@ -45,7 +45,7 @@ const STEPS: Readonly<Record<string, () => Promise<void>>> = {
     console.log('each process in turn gets SIGTERM, and is restarted')
     for (const index of INDEXES) {
       await stop(index, 'SIGTERM')
-      if (process.env.LEAVE_ON_STOP === 'true') await rm(join(directory, String(index)), { recursive: true })
+      if (process.env.LEAVE_ON_STOP === 'true') await rm(join(workspace.directory, String(index)), { recursive: true })
       await start(index)
     }
   }
@@ -57,23 +57,26 @@ if (!steps.every(step => Object.hasOwn(STEPS, step))) {
   process.exit(2)
 }
 
-const directory = await mkdtemp(join(tmpdir(), 'coterie-embedded-'))
 const ports = await freePorts(6)
 const seeds = ports.splice(3).map(port => `127.0.0.1:${port}`)
+const workspace = new Workspace('embedded')
 const processes = new Map<number, ChildProcess>()
-/** Aborted on Ctrl-C, or when a process exits by itself. */
+/** Aborted when a process exits by itself. */
 const failed = new AbortController()
-process.once('SIGINT', () => failed.abort(new Error('interrupted')))
 
 async function untilReady(index: number): Promise<void> {
   while (!(await isReady(ports[index]!))) await delay(100, undefined, { signal: failed.signal })
 }
 
 async function start(index: number): Promise<void> {
-  const settings = { PORT: String(ports[index]), DIRECTORY: join(directory, String(index)), LISTEN: seeds[index] }
+  const settings = {
+    PORT: String(ports[index]),
+    DIRECTORY: join(workspace.directory, String(index)),
+    LISTEN: seeds[index]
+  }
   const env = { ...process.env, ...settings, SEEDS: seeds.join() }
   const child = fork(SERVER, [], { env, stdio: ['ignore', 'ignore', 'inherit', 'ipc'] })
-  processes.set(index, child)
+  processes.set(index, workspace.addProcess(child))
   child.on('exit', () => {
     if (processes.delete(index)) failed.abort(new Error(`process ${index} has exited by itself`))
   })
@@ -113,16 +116,17 @@ async function audit(db: Client, outcomes: readonly Outcome[]): Promise<void> {
   if (counted < acknowledged || counted > outcomes.length) process.exitCode = 1
 }
 
-let db: Client | undefined
-try {
+async function main(): Promise<void> {
   await Promise.all(INDEXES.map(start))
-  db = await connect(seeds)
-  console.log((await db.waitFor('balanced', { signal: failed.signal })).summary)
-  const outcomes: Outcome[] = []
-  for (const step of steps) outcomes.push(...(await run(db, STEPS[step]!)))
-  await audit(db, outcomes)
-} finally {
-  await db?.close()
-  await Promise.all(INDEXES.map(index => stop(index, 'SIGKILL')))
-  await rm(directory, { recursive: true, force: true })
+  const db = await connect(seeds)
+  try {
+    console.log((await db.waitFor('balanced', { signal: failed.signal })).summary)
+    const outcomes: Outcome[] = []
+    for (const step of steps) outcomes.push(...(await run(db, STEPS[step]!)))
+    await audit(db, outcomes)
+  } finally {
+    await db.close()
+  }
 }
+
+await workspace.run(main)

@@ -9,11 +9,10 @@
 import { type Client, connect, type NodeOptions } from 'coterie'
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
+import { Workspace } from '../workspace.ts'
 import type { Invoice, Order } from './worker.ts'
 
 const ORDERS = 60
@@ -21,16 +20,16 @@ const CUSTOMERS = 20
 
 /** The extension is .ts or .js, like that of this file. */
 const WORKER = fileURLToPath(new URL(`./worker${import.meta.url.slice(-3)}`, import.meta.url))
-const directory = await mkdtemp(join(tmpdir(), 'coterie-jobs-'))
+const workspace = new Workspace('jobs')
 const processes = new Map<string, ChildProcess>()
 const addresses: string[] = []
 let fail: (error: Error) => void
 const failure = new Promise<never>((_, reject) => (fail = reject))
 
 async function start(name: string, options: Partial<NodeOptions> = {}): Promise<void> {
-  const nodeOptions = { directory: join(directory, name), seeds: addresses, partitions: 16, ...options }
+  const nodeOptions = { directory: join(workspace.directory, name), seeds: addresses, partitions: 16, ...options }
   const child = fork(WORKER, [name, JSON.stringify(nodeOptions)], { stdio: ['ignore', 'ignore', 'inherit', 'ipc'] })
-  processes.set(name, child)
+  processes.set(name, workspace.addProcess(child))
   child.on('exit', () => {
     if (processes.delete(name)) fail(new Error(`${name} has exited by itself`))
   })
@@ -118,9 +117,4 @@ async function main(): Promise<void> {
   }
 }
 
-try {
-  await Promise.race([main(), failure])
-} finally {
-  await Promise.all([...processes.keys()].map(kill))
-  await rm(directory, { recursive: true, force: true })
-}
+await workspace.run(() => Promise.race([main(), failure]))

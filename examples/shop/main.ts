@@ -4,12 +4,11 @@
  *
  * Run it: npm run example -- shop
  */
-import { connect, type CoterieNode, type NodeOptions, startNode, StoreError } from 'coterie'
+import { connect, type CoterieNode, createNode, type NodeOptions, StoreError } from 'coterie'
 import { silentLog } from 'coterie/membership'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
+import { Workspace } from '../workspace.ts'
 import { Declined, Shop } from './shop.ts'
 
 const CUSTOMERS = Array.from({ length: 12 }, (_, index) => `customer-${index}`)
@@ -20,13 +19,15 @@ const REQUEST_DELAY_MS = 20
 /** The number of requests that must succeed between two faults. */
 const REQUESTS_PER_STEP = 20
 
-const directory = await mkdtemp(join(tmpdir(), 'coterie-shop-'))
+const workspace = new Workspace('shop')
 const nodes = new Map<string, CoterieNode>()
 const addresses = (): string[] => [...nodes.values()].map(({ address }) => address)
 
 async function start(name: string, options: Partial<NodeOptions> = {}): Promise<void> {
-  const defaults = { directory: join(directory, name), seeds: addresses(), partitions: 16 }
-  nodes.set(name, await startNode({ ...defaults, ...options }, { log: silentLog }))
+  const defaults = { directory: join(workspace.directory, name), seeds: addresses(), partitions: 16 }
+  const node = workspace.addNode(createNode({ ...defaults, ...options }, { log: silentLog }))
+  await node.start()
+  nodes.set(name, node)
 }
 
 const random = (limit: number): number => Math.floor(Math.random() * limit)
@@ -111,9 +112,4 @@ async function main(): Promise<void> {
   }
 }
 
-try {
-  await main()
-} finally {
-  await Promise.all([...nodes.values()].map(node => node.close()))
-  await rm(directory, { recursive: true, force: true })
-}
+await workspace.run(main)

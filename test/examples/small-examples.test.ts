@@ -9,7 +9,8 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { ENGINES } from '../../examples/engines/index.ts'
 import { freePorts } from '../../examples/hundred-nodes/ports.ts'
-import { copyExamples, runCopy, runProgram } from './run-program.ts'
+import { POSIX } from '../platform.ts'
+import { built, copyExamples, runCopy, runNode, runProgram } from './run-program.ts'
 
 const EXAMPLES: Readonly<Record<string, readonly (string | RegExp)[]>> = {
   'alternate-storage': ['three nodes keep their data in memory', 'it kept its data', '100 of 100 are correct'],
@@ -76,12 +77,9 @@ describe('the examples', () => {
     expect(run).toMatchObject({ code: 0, leftBehind: [], alive: [] })
   })
 
-  test.each([
-    ['threads', []],
-    ['processes', ['--processes']]
-  ])('hundred-nodes starts its %s', async (_name, flags) => {
+  test('hundred-nodes starts its processes', async () => {
     const tiny = ['--nodes', '3', '--join', '0', '--crash', '0', '--keys', '50', '--partitions', '16']
-    const run = await runCopy(project, 'hundred-nodes/main.ts', [...tiny, ...flags])
+    const run = await runCopy(project, 'hundred-nodes/main.ts', tiny)
     expect(run.stdout).toContain('All checks passed.')
     expect(run).toMatchObject({ code: 0, stderr: '', leftBehind: [], alive: [] })
   })
@@ -109,7 +107,7 @@ describe('the examples', () => {
     expect(help).toMatchObject({ code: 0, stdout: expect.stringContaining('--processes') as unknown })
   })
 
-  test('http-service serves notes until SIGTERM, and still has them after a restart', async () => {
+  test.runIf(POSIX)('http-service serves notes until SIGTERM, and still has them after a restart', async () => {
     const directory = await mkdtemp(join(tmpdir(), 'coterie-test-notes-'))
     const answers: string[] = []
     for (const body of ['milk', 'bread']) {
@@ -146,5 +144,23 @@ describe('the examples', () => {
     // In the first run the note is missing and If-Match "1" fails. In the second it exists and is overwritten.
     await rm(directory, { recursive: true })
     expect(answers).toEqual(['404 note not found\n', '204', '412', '200 milk', '412', '204'])
+  })
+})
+
+describe.runIf(POSIX).each([
+  ['at the start', 'first file'],
+  ['in the middle', /\n/]
+] as const)('Ctrl-C %s leaves nothing behind, and prints no error', (_when, ctrlC) => {
+  // The other examples have no files or processes, and do not catch signals.
+  const names = ['accounts', 'embedded', 'jobs', 'observe-rebalance', 'own-data-store', 'shop', 'storage-engines']
+  test.each(names)('%s', async name => {
+    const run = await runNode([built('run.js'), name], { ctrlC })
+    expect(run).toMatchObject({ code: 130, stderr: '', leftBehind: [], alive: [] })
+  })
+
+  test('http-service', async () => {
+    const args = ['http-service', '--port', '0', '--nodes', (await freePorts(3)).join()]
+    const run = await runNode([built('run.js'), ...args], { ctrlC })
+    expect(run).toMatchObject({ code: 0, stderr: '', leftBehind: [], alive: [] })
   })
 })
