@@ -1,6 +1,6 @@
 /** `coterie verify`: runs a local cluster of real processes under a random workload and checks every response. */
 import { plainCount } from '../../../membership/base/index.ts'
-import { type CliCommand, EXIT, UsageError } from '../command.ts'
+import { type CliCommand, EXIT, UsageError, withAdvice } from '../command.ts'
 import { ENGINE_NAMES, loadStorage } from '../storage.ts'
 import { jsonLine } from '../text.ts'
 
@@ -59,18 +59,23 @@ export const verifyCommand: CliCommand = {
       throw new UsageError('--upgrade-from cannot be combined with --churn', 'run them one after the other')
     // Loaded lazily so that the other commands start faster.
     const { verify } = await import('../../testing/verify/verify.ts')
+    const signal = terminal.interruption()
     const report = await verify({
       nodes,
       durationMs,
       churn: given.flag('churn'),
       seed: given.integer('seed') ?? 1,
-      signal: terminal.interruption(),
+      signal,
       progress: line => {
         terminal.error(line)
       },
       ...(engine === undefined ? {} : { storage: { option: engine, factory: await loadStorage(engine) } }),
       ...(upgradeFrom === undefined ? {} : { upgradeFrom }),
       ...(history === undefined ? {} : { historyFile: history })
+    }).catch((error: unknown) => {
+      throw signal.aborted
+        ? withAdvice(error as Error, 'run the command again: an interrupted run has no result')
+        : error
     })
     if (given.flag('json')) {
       terminal.out(jsonLine(report))

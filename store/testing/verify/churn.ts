@@ -34,6 +34,7 @@ interface ChurnComponents {
   readonly cluster: ProcessCluster
   readonly client: Pick<Client, 'nodeStatus'>
   readonly random: Random
+  readonly signal?: AbortSignal | undefined
   readonly progress: (line: string) => void
 }
 
@@ -77,13 +78,13 @@ export class Churn {
    * @throws {Error} if the cluster does not settle
    */
   async step(): Promise<void> {
-    const { cluster, client, random, progress } = this.#components
+    const { cluster, client, random, signal, progress } = this.#components
     const possible = EVENTS.filter(event => this.#isPossible(event))
     const event = possible[Math.floor(random.next() * possible.length)]!
     const victims = [...this.#alive].sort(() => random.next() - 0.5)
     const [victim, second] = victims as [number, number]
     if (KILLS.has(event) && this.#lastEvent !== undefined && LEAVES_ALL_RUNNING.has(this.#lastEvent))
-      await sleep(random.next() * EARLY_KILL_DELAY_MS_MAX)
+      await sleep(random.next() * EARLY_KILL_DELAY_MS_MAX, signal)
     else if (this.#lastEvent !== 'join' || !RESIZES.has(event)) await cluster.settled(client, this.#alive)
     this.#lastEvent = event
     this.#counts[event]++
@@ -104,7 +105,7 @@ export class Churn {
         progress(`pause node ${victim} and resume it`)
         const ms = random.next() * PAUSE_MS_MAX
         const resume = await cluster.node(victim).pause(ms)
-        await sleep(ms)
+        await sleep(ms, signal)
         resume()
         break
       }
@@ -146,9 +147,9 @@ export class Churn {
   }
 
   async #restart(index: number, afterMs: number): Promise<void> {
-    const { cluster } = this.#components
+    const { cluster, signal } = this.#components
     await cluster.node(index).kill()
-    await sleep(afterMs)
+    await sleep(afterMs, signal)
     await cluster.restart(index).event('ready')
   }
 }

@@ -14,12 +14,14 @@ export async function checkDisks(
   cluster: Pick<ProcessCluster, 'directory'>,
   nodes: readonly number[],
   partitions: number,
-  storage?: StorageFactory
+  storage?: StorageFactory,
+  signal?: AbortSignal
 ): Promise<ReplicaComparison> {
   const opened: ComparedNode[] = []
   const problems: string[] = []
   try {
     for (const index of nodes) {
+      signal?.throwIfAborted()
       try {
         opened.push({
           name: `node ${index}`,
@@ -30,7 +32,7 @@ export async function checkDisks(
         problems.push(`node ${index}: ${error.code}: ${error.message}`)
       }
     }
-    const compared = await compareReplicas(opened, partitions)
+    const compared = await compareReplicas(opened, partitions, signal)
     return { ...compared, problems: [...problems, ...compared.problems] }
   } finally {
     for (const { directory } of opened) await directory.close()

@@ -14,10 +14,20 @@ const clock = createSystemClock()
 /** Milliseconds by the machine's monotonic clock. Unlike `Clock.now`, it can be compared between processes. */
 export const machineNow = (): number => Number(process.hrtime.bigint()) / 1e6
 
-export const sleep = (milliseconds: number): Promise<void> =>
-  new Promise(resolve => {
-    clock.setTimer(milliseconds, resolve)
+/** @throws the reason of `signal`, as soon as it is aborted */
+export async function sleep(milliseconds: number, signal?: AbortSignal): Promise<void> {
+  signal?.throwIfAborted()
+  await new Promise<void>(resolve => {
+    const wake = (): void => {
+      cancel()
+      signal?.removeEventListener('abort', wake)
+      resolve()
+    }
+    const cancel = clock.setTimer(milliseconds, wake)
+    signal?.addEventListener('abort', wake)
   })
+  signal?.throwIfAborted()
+}
 
 /**
  * Polls `check` until it returns undefined. Until then, `check` returns a description of what is still missing.

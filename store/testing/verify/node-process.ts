@@ -32,6 +32,12 @@ export interface Exit {
   readonly signal: NodeJS.Signals | null
 }
 
+interface CliOptions {
+  readonly input?: string
+  readonly timeoutMs?: number
+  readonly signal?: AbortSignal | undefined
+}
+
 interface CliResult extends Exit {
   readonly stdout: string
   readonly stderr: string
@@ -68,11 +74,15 @@ function launch(
   })
 }
 
-/** Runs a CLI command to completion. After `timeoutMs` it is killed, and the result's `signal` is SIGKILL. */
+/**
+ * Runs a CLI command to completion. After `timeoutMs`, or when `signal` is aborted, it is killed, and the result's
+ * `signal` is SIGKILL.
+ */
 export async function runCli(
   args: readonly string[],
-  { input = '', timeoutMs = WAIT_TIMEOUT_MS } = {}
+  { input = '', timeoutMs = WAIT_TIMEOUT_MS, signal }: CliOptions = {}
 ): Promise<CliResult> {
+  signal?.throwIfAborted()
   const child = launch([], args)
   const texts = { stdout: '', stderr: '' }
   child.stdout!.on('data', (data: Buffer) => {
@@ -84,9 +94,11 @@ export async function runCli(
   // A command that does not read stdin closes the pipe, which is not an error.
   child.stdin!.on('error', () => {})
   child.stdin!.end(input)
-  const cancel = clock.setTimer(timeoutMs, () => {
+  const kill = (): void => {
     child.kill('SIGKILL')
-  })
+  }
+  const cancel = clock.setTimer(timeoutMs, kill)
+  signal?.addEventListener('abort', kill)
   try {
     return await new Promise(resolve => {
       child.once('close', (code, signal) => {
@@ -95,6 +107,7 @@ export async function runCli(
     })
   } finally {
     cancel()
+    signal?.removeEventListener('abort', kill)
   }
 }
 

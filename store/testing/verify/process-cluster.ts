@@ -1,8 +1,10 @@
 /**
  * A local cluster in which each node has its own process and data directory. Nodes are identified by index.
  *
- * Owns: the processes and their directories. `close()` kills the processes and removes the directories.
+ * Owns: the processes and their directories. `close()` kills the processes and removes the directories, and so does
+ * the exit of this process.
  */
+import { rmSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
@@ -26,7 +28,12 @@ export interface ClusterOptions {
   readonly cli?: string
   /** Keeps the default delay before a missing node's replicas are rebuilt. Otherwise there is no delay. */
   readonly waitsForMissingNodes?: boolean
+  /** Kills the processes, which ends every wait for them, and prevents further starts. */
+  readonly signal?: AbortSignal | undefined
 }
+
+/** Windows may keep the files of a killed process locked briefly, hence the retries. */
+const REMOVAL = Object.freeze({ recursive: true, force: true, maxRetries: 5 })
 
 export class ProcessCluster {
   readonly root: string
@@ -36,6 +43,14 @@ export class ProcessCluster {
   readonly #nodeArgs: readonly string[]
   readonly #directories: ReadonlyMap<number, string>
   readonly #cli: string
+  readonly #signal: AbortSignal | undefined
+  readonly #killNow = (): void => {
+    for (const node of this.#nodes.values()) node.signal('SIGKILL')
+  }
+  readonly #abandon = (): void => {
+    this.#killNow()
+    rmSync(this.root, REMOVAL)
+  }
 
   private constructor(root: string, options: ClusterOptions) {
     const { args = [], nodeArgs = [], directories = new Map(), cli = CLI, waitsForMissingNodes = false } = options
@@ -44,6 +59,9 @@ export class ProcessCluster {
     this.#args = waitsForMissingNodes ? args : ['--rereplicate-after-ms', '0', ...args]
     this.#nodeArgs = nodeArgs
     this.#directories = directories
+    this.#signal = options.signal
+    this.#signal?.addEventListener('abort', this.#killNow)
+    process.on('exit', this.#abandon)
   }
 
   /** Starts all nodes and waits until the cluster accepts writes. */
@@ -105,6 +123,7 @@ export class ProcessCluster {
   }
 
   #launch(index: number, listen: string, args: readonly string[], cli = this.#cli): NodeProcess {
+    this.#signal?.throwIfAborted()
     const fixed = ['--listen', listen, '--directory', this.directory(index)]
     const node = new NodeProcess([...fixed, ...this.#args, ...args], this.#nodeArgs, cli)
     this.#nodes.set(index, node)
@@ -129,7 +148,7 @@ export class ProcessCluster {
    * @throws {Error} if the command or the node exits with an error
    */
   async leave(index: number): Promise<void> {
-    const { code, stderr } = await runCli(['leave', '--node', this.address(index)])
+    const { code, stderr } = await runCli(['leave', '--node', this.address(index)], { signal: this.#signal })
     if (code !== 0) throw new Error(`coterie leave exited with code ${code}: ${stderr}`)
     const exit = await this.node(index).exit()
     if (exit.code !== 0) throw new Error(`the node that left exited with code ${exit.code}: ${this.node(index).errors}`)
@@ -143,6 +162,11 @@ export class ProcessCluster {
   /** Like `restart`, with the CLI of another release. */
   restartWith(index: number, cli: string): NodeProcess {
     return this.#launch(index, this.address(index), [], cli)
+  }
+
+  /** Starts a node of another release, which the cluster is expected to refuse. It does not count towards `size`. */
+  tryJoinWith(cli: string): NodeProcess {
+    return this.#launch(this.size, '127.0.0.1:0', ['--seed', this.address(0)], cli)
   }
 
   /** Restarts a node, possibly at a different address. Call `joined` afterwards. */
@@ -225,8 +249,9 @@ export class ProcessCluster {
   /** Kills all processes and removes their directories. */
   async close(): Promise<void> {
     await this.killAll()
-    // Windows may keep the files of a killed process locked briefly.
-    await rm(this.root, { recursive: true, force: true, maxRetries: 5 })
+    await rm(this.root, REMOVAL)
+    this.#signal?.removeEventListener('abort', this.#killNow)
+    process.off('exit', this.#abandon)
   }
 }
 

@@ -43,10 +43,15 @@ interface ReplayedReplica {
  * @param nodes all members, plus the nodes that have left, which must no longer hold any replica
  * @param partitions the number of partitions. `nodes` must include every member of each partition's latest group.
  */
-export async function compareReplicas(nodes: readonly ComparedNode[], partitions: number): Promise<ReplicaComparison> {
+export async function compareReplicas(
+  nodes: readonly ComparedNode[],
+  partitions: number,
+  signal?: AbortSignal
+): Promise<ReplicaComparison> {
   const problems: string[] = []
   const counts = { copies: 0, values: 0, entries: 0 }
   for (let partition = 0; partition < partitions; partition++) {
+    signal?.throwIfAborted()
     const replicas = await replicasOf(partition, nodes, problem => {
       problems.push(`partition ${partition}: ${problem}`)
     })

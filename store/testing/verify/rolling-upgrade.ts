@@ -5,12 +5,11 @@
  * and `coterie upgrade` runs. If that raises the level, the old release must be refused as a joiner and on a member's
  * directory. After each step, every replica that was copied must be accounted for (restart-moves.ts).
  */
-import { join } from 'node:path'
 import { RELEASE_VERSION } from '../../../membership/base/index.ts'
 import { isCatchingUp, type NodeStatus } from '../../admin/status.ts'
 import type { Client } from '../../client/client.ts'
 import { WAIT_TIMEOUT_MS } from './eventually.ts'
-import { CLI, NodeProcess, runCli } from './node-process.ts'
+import { CLI, type NodeProcess, runCli } from './node-process.ts'
 import type { ProcessCluster } from './process-cluster.ts'
 import { restartMoves } from './restart-moves.ts'
 
@@ -46,7 +45,7 @@ export class RollingUpgrade {
 
   /** @throws {Error} if a node does not start or stop, or the cluster does not settle */
   async run(): Promise<UpgradeReport> {
-    const { cluster, oldCli, progress, problem } = this.#components
+    const { cluster, oldCli, signal, progress, problem } = this.#components
     const all = cluster.addresses.map((_, index) => index)
     const half = all.slice(0, Math.floor(all.length / 2))
     const before = await this.#healthy()
@@ -58,13 +57,8 @@ export class RollingUpgrade {
     if ((await this.#healthy()).some(status => status.level !== level)) problem('the level rose before coterie upgrade')
 
     progress('run coterie upgrade')
-    const { code, stderr } = await runCli([
-      'upgrade',
-      '--node',
-      cluster.address(0),
-      '--deadline',
-      `${WAIT_TIMEOUT_MS}ms`
-    ])
+    const args = ['upgrade', '--node', cluster.address(0), '--deadline', `${WAIT_TIMEOUT_MS}ms`]
+    const { code, stderr } = await runCli(args, { signal })
     if (code !== 0) throw new Error(`coterie upgrade exited with code ${code}: ${stderr}`)
     const raised = await this.#healthy()
     const { max } = raised[0]!.levels
@@ -82,8 +76,7 @@ export class RollingUpgrade {
   async #tryOldRelease(): Promise<void> {
     const { cluster, oldCli, progress } = this.#components
     progress('start a new node with the old release')
-    const args = ['--listen', '127.0.0.1:0', '--directory', join(cluster.root, 'joiner'), '--seed', cluster.address(0)]
-    await this.#expectRefusal(new NodeProcess(args, [], oldCli), 'MEMBERSHIP_JOIN_REFUSED')
+    await this.#expectRefusal(cluster.tryJoinWith(oldCli), 'MEMBERSHIP_JOIN_REFUSED')
     progress('restart node 0 with the old release')
     await this.#stop(0)
     await this.#expectRefusal(cluster.restartWith(0, oldCli), 'STORE_DIRECTORY_INVALID')

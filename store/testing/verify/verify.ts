@@ -74,6 +74,7 @@ interface VerifyOptions {
    * upgraded to this one. The run lasts at least until that is done, and has no churn.
    */
   readonly upgradeFrom?: string
+  /** Ends the run at once, without a report. */
   readonly signal?: AbortSignal
   /** Receives progress messages. */
   readonly progress?: (line: string) => void
@@ -137,6 +138,7 @@ class VerifyRun {
       cluster,
       client: clients[0]!,
       random: new SeededRandom(options.seed),
+      signal: options.signal,
       progress: options.progress
     })
     if (options.churn && options.oldRelease === undefined) {
@@ -149,10 +151,22 @@ class VerifyRun {
   }
 
   async run(): Promise<VerifyReport> {
+    const { signal } = this.#options
+    signal?.throwIfAborted()
+    // The cluster kills its nodes. With the clients and workers gone too, nothing is left to wait for.
+    const close = (): Promise<unknown> =>
+      Promise.all([this.#workers?.close(), ...this.#clients.map(one => one.close())])
+    let closing: Promise<unknown> | undefined
+    const abort = (): void => {
+      this.#coordination.stop()
+      closing = close()
+    }
+    signal?.addEventListener('abort', abort)
     try {
       return await this.#run()
     } finally {
-      await this.#workers?.close()
+      signal?.removeEventListener('abort', abort)
+      await (closing ?? this.#workers?.close())
     }
   }
 
@@ -160,15 +174,21 @@ class VerifyRun {
     const { churn, durationMs, signal, oldRelease } = this.#options
     const endMs = this.#clock.now() + durationMs
     let isUpgrading = oldRelease !== undefined
-    const isDone = (): boolean => (this.#clock.now() >= endMs && !isUpgrading) || signal?.aborted === true
+    let hasFailed = false
+    const isDone = (): boolean => (this.#clock.now() >= endMs && !isUpgrading) || hasFailed || signal?.aborted === true
     let stopped = false
-    const load = Promise.all([
+    const tasks = [
       this.#runRounds(() => stopped || isDone()).finally(() => {
         this.#coordination.stop()
       }),
       this.#workers?.run(() => stopped || isDone()),
       ...this.#clients.map(client => this.#coordinate(client))
-    ])
+    ]
+    // A task may fail during a step of the churn. As an unhandled rejection, that would skip the cleanup.
+    const load = Promise.all(tasks).catch(async () => {
+      hasFailed = true
+      await Promise.allSettled(tasks)
+    })
     let upgrade: UpgradeReport | undefined
     try {
       if (oldRelease !== undefined) upgrade = await this.#upgradeFrom(oldRelease)
@@ -179,6 +199,8 @@ class VerifyRun {
       await load
     }
     signal?.throwIfAborted()
+    // Throws the error of a task that failed.
+    await Promise.all(tasks)
     if (upgrade === undefined) return await this.#finalChecks()
     this.#requireNoFailures()
     return { ...(await this.#finalChecks()), moves: upgrade.moves, upgrade }
@@ -217,7 +239,7 @@ class VerifyRun {
   }
 
   async #runRounds(isDone: () => boolean): Promise<void> {
-    const { seed, progress } = this.#options
+    const { seed, signal, progress } = this.#options
     for (let round = 0; !isDone(); round++) {
       const prefix = `round-${round}`
       const random = new SeededRandom(seed * 1000 + round)
@@ -241,6 +263,7 @@ class VerifyRun {
       ).finally(() => (isRoundOver = true))
       const [result] = await Promise.all([work, ...this.#clients.map(client => lists.run(client, () => isRoundOver))])
       await this.#file?.append(result.history)
+      signal?.throwIfAborted()
       this.#check(prefix, result.history)
       this.#rounds.push({ prefix, result, lists })
       progress(
@@ -263,7 +286,7 @@ class VerifyRun {
   }
 
   async #finalChecks(): Promise<VerifyReport> {
-    const { seed, progress } = this.#options
+    const { seed, signal, progress } = this.#options
     progress('waiting for the cluster to settle, then reading every key again')
     await this.#cluster.settled(this.#clients[0]!, this.#churn.alive)
     const workers = await this.#workers?.check()
@@ -277,6 +300,7 @@ class VerifyRun {
         keys,
         result.history
       )
+      signal?.throwIfAborted()
       if (problem !== undefined) this.#problems.push(`${prefix}: ${problem}`)
       await this.#file?.append(reads)
       this.#check(prefix, [...result.history, ...reads])
@@ -293,7 +317,8 @@ class VerifyRun {
       this.#cluster,
       [...this.#churn.alive, ...this.#churn.departed],
       statuses[0]!.partitions.total,
-      this.#options.storage?.factory
+      this.#options.storage?.factory,
+      signal
     )
     const rounds = this.#rounds.map(({ result }) => result)
     const report = reportOf({
@@ -314,9 +339,19 @@ class VerifyRun {
  * Starts a local cluster, runs the workload and reports the result.
  * @throws {StoreError} STORE_INVALID_OPTIONS if the history file cannot be written, or `upgradeFrom` holds no release
  * @throws {Error} if the cluster does not settle, which also counts as a failed verification
- * @throws the reason of `signal` if it is aborted
+ * @throws the reason of `signal` if it is aborted, whatever else has failed
  */
 export async function verify(options: VerifyOptions = {}): Promise<VerifyReport> {
+  try {
+    return await runOnNewCluster(options)
+  } finally {
+    // An abort makes steps and checks fail. A terminal's Ctrl-C also reaches the nodes, which may exit first.
+    options.signal?.throwIfAborted()
+  }
+}
+
+async function runOnNewCluster(options: VerifyOptions): Promise<VerifyReport> {
+  const { signal } = options
   const oldRelease = options.upgradeFrom === undefined ? undefined : await loadRelease(options.upgradeFrom)
   const resolved = { nodes: 5, durationMs: 60_000, churn: false, seed: 1, progress: () => {}, ...options, oldRelease }
   const file = options.historyFile === undefined ? undefined : await HistoryFile.create(options.historyFile)
@@ -324,11 +359,13 @@ export async function verify(options: VerifyOptions = {}): Promise<VerifyReport>
     resolved.progress(`starting a cluster of ${plainCount(resolved.nodes, 'process', 'processes')}`)
     const args = options.storage === undefined ? [] : ['--storage', options.storage.option]
     const upgrading = oldRelease === undefined ? {} : { cli: oldRelease.cli, waitsForMissingNodes: true }
-    const cluster = await ProcessCluster.form({ nodes: resolved.nodes, args, ...upgrading })
+    const cluster = await ProcessCluster.form({ nodes: resolved.nodes, args, signal, ...upgrading })
     const clients: Client[] = []
     try {
       for (let index = 0; index < CLIENTS; index++)
-        clients.push(await (oldRelease?.connect ?? connect)([...cluster.addresses]))
+        clients.push(
+          await (oldRelease?.connect ?? connect)([...cluster.addresses], signal === undefined ? {} : { signal })
+        )
       return await new VerifyRun(resolved, cluster, clients, file).run()
     } finally {
       await Promise.all(clients.map(client => client.close()))

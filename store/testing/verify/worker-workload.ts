@@ -2,7 +2,7 @@
  * The workload of `coterie verify --churn` for queues, fenced writes and ephemeral keys. It adds jobs, and in turn
  * kills and pauses the worker process (worker-program.ts) that last got the lock. worker-history.ts has the checks.
  *
- * Owns: the worker processes. `close()` kills them.
+ * Owns: the worker processes. `close()` kills them, which ends every wait for them.
  */
 import { join } from 'node:path'
 import { plainCount } from '../../../membership/base/index.ts'
@@ -60,6 +60,7 @@ export class WorkerWorkload {
   readonly #jobs: AddedJob[] = []
   readonly #missing: string[] = []
   readonly #faults = { pauses: 0, kills: 0 }
+  #isClosed = false
 
   constructor(components: WorkerWorkloadComponents, seed: number) {
     this.#components = components
@@ -73,6 +74,7 @@ export class WorkerWorkload {
   }
 
   #start(): void {
+    if (this.#isClosed) return
     const args = [String(this.#workers.length), String(this.#seed), ...this.#components.addresses]
     const worker: WorkerProcess = new Subprocess('worker', PROGRAM, args)
     this.#workers.push(worker)
@@ -169,6 +171,7 @@ export class WorkerWorkload {
   }
 
   async close(): Promise<void> {
+    this.#isClosed = true
     await Promise.all(this.#workers.map(worker => worker.kill()))
   }
 }
