@@ -20,6 +20,11 @@ interface Destination {
   write(bytes: Buffer): Promise<void>
   /** Discards what has been written. Only a regular file can do that. */
   readonly restart?: () => Promise<void>
+  /**
+   * Only a regular file catches signals, in order to clean up. Any other output may be blocked by its reader, so a
+   * signal kills the process.
+   */
+  readonly interruption?: AbortSignal
   /** Called after the last write of a successful export. */
   commit(): Promise<void>
   /** Always called last. Removes the file unless it was committed. */
@@ -66,9 +71,8 @@ export const exportCommand: CliCommand = {
     const target = parseTarget(given, terminal)
     await withRunner(target.nodes, target, async runner => {
       await reach(target, runner.refresh(target.deadlineMs))
-      // Standard output needs no cleanup and may be blocked by its reader, so let a signal kill the process.
-      const signal = file === '-' ? new AbortController().signal : terminal.interruption()
-      const destination = file === '-' ? standardOutput(terminal) : await openFile(file)
+      const destination = file === '-' ? standardOutput(terminal) : await openFile(file, terminal)
+      const signal = destination.interruption ?? new AbortController().signal
       const done = { records: 0, bytes: 0 }
       const restart = async (): Promise<void> => {
         await destination.restart!()
@@ -153,7 +157,7 @@ function standardOutput(terminal: Terminal): Destination {
  * Opens the output. A regular file is written under a temporary name and renamed on commit, so that a failed export
  * never replaces a complete one.
  */
-async function openFile(given: string): Promise<Destination> {
+async function openFile(given: string, terminal: Terminal): Promise<Destination> {
   const existing = await stat(given).catch(unless('ENOENT'))
   if (existing?.isDirectory() === true)
     throw new UsageError(`'${printableLine(given)}' is a directory`, 'pass a file name, such as data.jsonl')
@@ -164,6 +168,7 @@ async function openFile(given: string): Promise<Destination> {
   const path = existing === undefined ? given : await realpath(given)
   const partial = `${path}.${process.pid}.partial`
   const { file: mode } = existing === undefined ? modesIn(dirname(path)) : PRIVATE_MODES
+  const interruption = terminal.interruption()
   // In append mode, writes start from the beginning again after a truncation.
   const handle = await open(partial, 'ax', mode).catch((error: Error) => {
     throw withAdvice(error, `check that the directory of '${printableLine(given)}' exists and is writable`)
@@ -171,6 +176,7 @@ async function openFile(given: string): Promise<Destination> {
   return {
     write: bytes => handle.writeFile(bytes),
     restart: () => truncate(partial),
+    interruption,
     async commit() {
       if (existing !== undefined) await copyPermissions(existing, handle)
       await handle.sync()

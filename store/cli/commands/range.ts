@@ -159,8 +159,10 @@ export const watchCommand: CliCommand = {
     if ((given.integer('cursor-every') ?? 1) < 0)
       throw new UsageError('--cursor-every must not be negative', 'use 0 to print the cursor only on the last line')
     const target = parseTarget(given, terminal)
-    const signal = terminal.interruption()
-    const cursor = await withBytesClient(target, client => follow(client, given, terminal, count, signal))
+    // Until the client has connected there is no cursor to print, so let a signal kill the process.
+    const cursor = await withBytesClient(target, client =>
+      follow(client, given, terminal, count, terminal.interruption())
+    )
     if (given.flag('json')) terminal.out(jsonLine(cursor))
     return EXIT.ok
   }
