@@ -8,14 +8,17 @@ import { join } from 'node:path'
  * process exits.
  */
 export async function inScratchDirectory<Result>(run: () => Promise<Result>): Promise<Result> {
-  const directory = (process.env.TMPDIR = mkdtempSync(join(tmpdir(), 'coterie-bench-')))
+  // Keep listening after the first signal. With `npm run`, one Ctrl-C can arrive twice, and would end the removal.
+  for (const signal of ['SIGHUP', 'SIGINT', 'SIGTERM'] as const)
+    process.on(signal, () => {
+      process.exit(128 + constants.signals[signal])
+    })
+  const directory = mkdtempSync(join(tmpdir(), 'coterie-bench-'))
+  // Windows reads TEMP.
+  process.env.TMPDIR = process.env.TEMP = directory
   // Servers that are still shutting down can create files meanwhile, hence the retries.
   process.once('exit', () => {
     rmSync(directory, { recursive: true, force: true, maxRetries: 10 })
   })
-  for (const signal of ['SIGINT', 'SIGTERM'] as const)
-    process.once(signal, () => {
-      process.exit(128 + constants.signals[signal])
-    })
   return await run()
 }
