@@ -153,8 +153,9 @@ test.runIf(POSIX)(
     )
     await expect.poll(() => db.has(Buffer.from('0')), { timeout: 60_000 }).toBe(true)
     importing.child.kill('SIGINT')
-    const { code, stdout } = await importing.result
+    const { code, stdout, stderr } = await importing.result
     expect(code).toBe(1)
+    expect(stderr).toContain('press Ctrl-C again')
     expect(JSON.parse(stdout)).toMatchObject({
       code: 'STORE_ABORTED',
       imported: (await db.keys().all()).length,

@@ -107,6 +107,10 @@ export const importCommand: CliCommand = {
           input.stream.on('error', () => {})
         )
         bar = new ProgressBar(terminal)
+        // If the cluster does not respond, that takes until the deadline.
+        signal.addEventListener('abort', () =>
+          bar!.print('finishing the records already read; press Ctrl-C again to exit at once')
+        )
         bar.show(columns => {
           const { records, bytes } = importer.progress
           // Reading runs ahead of writing, so scale the file position by the share of bytes acknowledged.
