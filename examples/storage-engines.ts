@@ -45,6 +45,8 @@ async function main(): Promise<void> {
 
   for (const [name, node] of [...nodes]) {
     const { storeId } = node
+    // Stop a node only when the one before it has caught up.
+    await db.waitFor('healthy')
     await node.close()
     nodes.delete(name)
     const restarted = await start(name)
