@@ -31,6 +31,9 @@ import { Traffic } from './traffic.ts'
 /** The POSIX signal numbers. Windows has no SIGPIPE, but a closed pipe is reported the same way here. */
 const SIGNAL_NUMBERS = Object.freeze({ SIGHUP: 1, SIGINT: 2, SIGPIPE: 13, SIGTERM: 15 })
 
+/** How often `npm start` checks that its parent is alive. */
+const PARENT_POLL_MS = 500
+
 /** The demo was interrupted by a signal. */
 class Interrupted extends Error {
   readonly exitCode: number
@@ -148,6 +151,13 @@ async function main(options: Options): Promise<void> {
     process.on(signal, () => {
       abort.abort((interruption ??= new Interrupted(signal)))
     })
+  // npm forwards a signal only to its shell, which exits and leaves this process running.
+  if (process.env.npm_lifecycle_event === 'start') {
+    const parent = process.ppid
+    setInterval(() => {
+      if (process.ppid !== parent) abort.abort((interruption ??= new Interrupted('SIGHUP')))
+    }, PARENT_POLL_MS).unref()
+  }
   for (const stream of [stdout, process.stderr]) {
     // A reader may close the pipe, as in `npm start | head`. Node.js reports that as EPIPE instead of SIGPIPE.
     stream.on('error', (error: NodeJS.ErrnoException) => {

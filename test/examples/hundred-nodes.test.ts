@@ -236,6 +236,17 @@ describe('the demo', () => {
     })
   })
 
+  test.runIf(POSIX)('stops and cleans up when the shell of npm start is killed', async () => {
+    const args = JSON.stringify([built(PROGRAM), ...TINY, '--keys', '1000000'])
+    const shell = `require('node:child_process').spawn(process.execPath, ${args}, { stdio: 'inherit' })`
+    const drive: Drive = (child, output) => {
+      if (output.includes('starting 3 nodes')) child.kill('SIGTERM')
+    }
+    const run = await runNode(['--eval', shell], { variables: { npm_lifecycle_event: 'start' }, drive })
+    expect(run.stdout).toMatch(/interrupted by SIGHUP\n$/)
+    expect(run).toMatchObject({ stderr: '', leftBehind: [], alive: [] })
+  })
+
   test('exits without a stack trace when its output pipe is closed', async () => {
     const run = await runProgram(PROGRAM, SMALL, child => {
       child.stdout!.destroy()
