@@ -80,8 +80,6 @@ export interface DataDirectory {
   readonly keyBytesMax: number
   /** Since this time on the monotonic clock, no other process has had the directory open. */
   readonly lockedAt: number
-  /** Call it once the node is a member. */
-  joined(): Promise<void>
   /** @param isClean false after a failure: the next start then recovers as it does after a crash */
   close(isClean: boolean): Promise<void>
 }
@@ -183,10 +181,9 @@ export async function openDataDirectory(
       marks: await read(() => readMarks(database, store)),
       gauge: await onFiles(diskGauge?.(directory, openedAtMs)),
       keyBytesMax: traits === undefined ? WIRE_LIMITS.keyBytesMax : traits.keyBytesMax,
-      home: homeOf(resources, options),
+      home: copyCheck.home,
       watch,
       lockedAt,
-      joined: () => copyCheck.joined(),
       close: isClean => release(environment, resources, isClean)
     }
   } catch (error) {

@@ -22,12 +22,12 @@ import { MemberStorage } from '../../membership/internal.ts'
 import type { Configuration, Member } from '../../membership/model/index.ts'
 import { StoreError } from '../base/errors.ts'
 import { parseListenAddress } from '../protocol/address.ts'
-import { decodeIdentity, type Home, type Identity, identityKey } from '../storage/database/layout.ts'
+import { type CopiedStore, decodeIdentity, type Home, type Identity, identityKey } from '../storage/database/layout.ts'
 import { membershipRecords } from '../storage/database/membership-records.ts'
 import { checkLevel, membershipStorageError } from '../storage/directory/open.ts'
 import type { LevelRange } from '../protocol/levels.ts'
-import type { Unlock } from '../storage/directory/socket-lock.ts'
-import { claimCluster, claimCopy, isClusterClaimed, runsAsOriginal } from './copy-claims.ts'
+import { tryLockName, type Unlock } from '../storage/directory/socket-lock.ts'
+import { claimOf, isReservedForAnother, reservationOf, runsAsOriginal } from './copy-claims.ts'
 import { DEFAULT_PARTITIONS, DEV_PARTITIONS, type ResolvedNodeOptions } from './options.ts'
 
 /** True for a development node whose seeds, if any, are known in advance. A `restored` node joins nothing by itself. */
@@ -51,10 +51,11 @@ export interface CopyCheckComponents {
 export class CopyCheck {
   readonly #components: CopyCheckComponents
   readonly #options: ResolvedNodeOptions
-  #releaseCopy: Unlock | undefined
-  #releaseCluster: Unlock | undefined
-  /** Set for an original whose cluster is on this machine. */
-  #localClusterId: string | undefined
+  readonly #locks: Unlock[] = []
+  /** See `Home.copied`. */
+  #copied: readonly CopiedStore[] | undefined
+  /** Set for a store whose cluster is on this machine. */
+  #localStoreId: string | undefined
 
   constructor(components: CopyCheckComponents, options: ResolvedNodeOptions) {
     this.#components = components
@@ -66,47 +67,71 @@ export class CopyCheck {
     return needsCopyCheck(this.#options) ? database => this.refuseCopy(database) : undefined
   }
 
+  /** What the node records once it is a member. */
+  get home(): Home | undefined {
+    const here = this.#components.here()
+    return here && this.#copied ? { ...here, copied: this.#copied } : here
+  }
+
   /** @throws {StoreError} STORE_DIRECTORY_INVALID, STORE_DIRECTORY_DAMAGED */
   async claim(database: Database): Promise<void> {
     const here = this.#components.here()
     const identity = here && (await readIdentity(database))
-    if (identity?.clusterId === undefined || identity.addresses.length === 0 || !identity.addresses.every(isLocal))
-      return
-    if (this.#isOriginal(identity)) return void (this.#localClusterId = identity.clusterId)
-    // Unlike the identity's incarnation, that of the configuration stays the same through starts that fail.
-    const self = storesOf(await this.#configuration(database, identity)).find(one => one.storeId === identity.storeId)
-    this.#releaseCopy = await claimCopy(self ?? identity)
-    if (identity.home?.dev !== false && this.#isDoubtful(identity))
-      this.#releaseCluster = await claimCluster(identity.clusterId)
+    if (here === undefined || identity?.clusterId === undefined) return
+    const { storeId, addresses, home } = identity
+    if (addresses.length > 0 && addresses.every(isLocal)) this.#localStoreId = storeId
+    let copied = home?.copied
+    if (home !== undefined && !isSameDirectory(home, here)) {
+      if (this.#localStoreId === undefined) return
+      // Unlike the identity's incarnation, that of the configuration stays the same through starts that fail.
+      const stores = storesOf(await this.#configuration(database, identity))
+      copied = stores.map(({ storeId, incarnation }) => ({ storeId, incarnation }))
+    }
+    const needsCopies = home?.dev === true && this.#hasNoSeed(identity)
+    this.#copied = copied?.filter(store => needsCopies || store.storeId === storeId)
+    for (const name of this.#copied?.flatMap(one => (one.storeId === storeId ? claimOf(one) : reservationOf(one))) ??
+      []) {
+      // If another copy has the lock, it serves this one too. The lock of the store ID decides between twins.
+      const unlock = await tryLockName(name)
+      if (unlock !== undefined) this.#locks.push(unlock)
+    }
   }
 
   /** @throws {StoreError} STORE_INVALID_OPTIONS for a copy; STORE_DIRECTORY_INVALID, STORE_DIRECTORY_DAMAGED */
   async refuseCopy(database: Database): Promise<void> {
     const options = this.#options
     const identity = needsCopyCheck(options) ? await readIdentity(database) : undefined
-    if (identity === undefined || !this.#isDoubtful(identity)) return
-    const here = this.#components.here()
+    if (identity === undefined || !this.#hasNoSeed(identity)) return
+    const [{ home }, here] = [identity, this.#components.here()]
+    const isAtHome = home !== undefined && here !== undefined && isOriginal(home, here)
+    if (isAtHome && home.copied === undefined) return
     const configuration = await this.#configuration(database, identity)
     const members = storesOf(configuration)
     const peers = members.filter(({ storeId }) => storeId !== identity.storeId)
+    if (isAtHome) {
+      return await this.#refuseOriginals(peers, async ({ storeId }) => {
+        const copied = home.copied?.find(one => one.storeId === storeId)
+        return copied !== undefined && (await runsAsOriginal(copied))
+      })
+    }
     // The identity gets its addresses only after the configuration is stored.
     const peer = identity.addresses[0] ?? peers[0]?.address
     if (peer === undefined) return
     if (configuration === undefined) throw copyError(options.directory, peer)
     const createdAt = here === undefined ? 0 : statSync(here.path).birthtimeMs
-    const hasNoHome = identity.home === undefined || here === undefined
+    const hasNoHome = home === undefined || here === undefined
     if (hasNoHome && mayHaveGrown(configuration, identity, options, createdAt)) return
-    const wasDev = identity.home?.dev ?? mayHaveGrown(configuration, identity, options, 0)
+    const wasDev = home?.dev ?? mayHaveGrown(configuration, identity, options, 0)
     if (here === undefined || !wasDev || !members.every(({ address }) => isLocal(address)))
       throw copyError(options.directory, peer)
-    const original = peers[(await Promise.all(peers.map(runsAsOriginal))).indexOf(true)]
-    if (original !== undefined)
-      throw copyError(options.directory, original.address, 'To run a copy of the whole cluster, stop the original. ')
+    await this.#refuseOriginals(peers, member => runsAsOriginal(member, member.address))
   }
 
-  /** @throws {StoreError} STORE_DIRECTORY_LOCKED if a copy is waiting for this node's cluster */
+  /** @throws {StoreError} STORE_DIRECTORY_LOCKED if a copy would take this node for one of its peers */
   async refuseOriginal(): Promise<void> {
-    if (this.#localClusterId === undefined || !(await isClusterClaimed(this.#localClusterId))) return
+    const storeId = this.#localStoreId
+    const self = this.#copied?.find(one => one.storeId === storeId)
+    if (storeId === undefined || !(await isReservedForAnother(storeId, self))) return
     throw new StoreError(
       'STORE_DIRECTORY_LOCKED',
       `a development node on this machine runs on a copy of a directory of the cluster of ${this.#options.directory}, ` +
@@ -114,26 +139,20 @@ export class CopyCheck {
     )
   }
 
-  /** Called when the node is a member, after which its peers' directories count as originals. */
-  async joined(): Promise<void> {
-    const release = this.#releaseCluster
-    this.#releaseCluster = undefined
-    await release?.()
-  }
-
   async close(): Promise<void> {
-    await Promise.all([this.joined(), this.#releaseCopy?.()])
+    for (const unlock of this.#locks.splice(0).reverse()) await unlock()
   }
 
-  #isOriginal({ home }: Identity): boolean {
-    const here = this.#components.here()
-    return home !== undefined && here !== undefined && isOriginal(home, here)
+  async #refuseOriginals(peers: readonly Member[], runs: (peer: Member) => Promise<boolean>): Promise<void> {
+    const original = peers[(await Promise.all(peers.map(runs))).indexOf(true)]
+    const advice = 'To run a copy of the whole cluster, stop the original. '
+    if (original !== undefined) throw copyError(this.#options.directory, original.address, advice)
   }
 
-  /** True if the node would dial the addresses in a copied directory, although its options name none of them. */
-  #isDoubtful(identity: Identity): boolean {
+  /** True if the node would dial the addresses in its directory, although its options name none of them. */
+  #hasNoSeed(identity: Identity): boolean {
     const options = this.#options
-    if (!needsCopyCheck(options) || this.#isOriginal(identity)) return false
+    if (!needsCopyCheck(options)) return false
     const seeds = (options.seeds as readonly string[]).filter(
       seed => seed !== options.listen && seed !== options.advertise
     )
@@ -167,12 +186,14 @@ async function readIdentity(database: Database): Promise<Identity | undefined> {
   return record && decodeIdentity(record)
 }
 
+const isSameDirectory = (home: Home, here: Home): boolean => home.path === here.path || home.inode === here.inode
+
 /**
  * A development node may have been moved, or mounted in a new container. For any other node everything must match,
  * because a disk snapshot keeps its inodes and is often mounted at the same path.
  */
 function isOriginal(home: Home, here: Home): boolean {
-  if (home.dev) return home.path === here.path || home.inode === here.inode
+  if (home.dev) return isSameDirectory(home, here)
   return home.path === here.path && home.inode === here.inode && home.host === here.host
 }
 

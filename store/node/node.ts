@@ -493,7 +493,6 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       if (!(error instanceof MembershipError) || error.code !== 'MEMBERSHIP_STORAGE_FAILED') throw error
       throw membershipStorageError(directory, error)
     }
-    await this.#directory!.joined()
     const { levelRecorder } = this.#requireRunning()
     await this.#notices.during(`the storage engine to write to ${directory}`, levelRecorder.settled())
     if (this.#placementMismatch !== undefined) throw this.#placementMismatch

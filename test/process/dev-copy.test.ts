@@ -171,6 +171,56 @@ describe('the copy of a whole development cluster', () => {
     await expectRefusal(copied[0]!)
   })
 
+  test('is refused while an original runs that has been moved', async () => {
+    const { original, copy, start } = await stoppedCluster()
+    const copied = await copy()
+    const moved = original.map(() => nodes.directory())
+    original.forEach((directory, index) => renameSync(directory, moved[index]!))
+    await start(moved, [1, 2])
+    await expectRefusal(copied[0]!)
+  })
+
+  test('stays apart from the original after it has been used', async () => {
+    const { original, copy, start } = await stoppedCluster()
+    const copied = await copy()
+    const close = (members: CoterieNode[]) => Promise.all(members.map(node => node.close()))
+    await close(await start(copied, [1, 2]))
+    const members = await start(copied, [0, 1, 2])
+    await expectGreeting(members[0]!, 'hello', 'changed')
+    await members[2]!.close()
+    expect(await failure(start(original, [2]))).toMatchObject({ code: 'STORE_DIRECTORY_LOCKED' })
+    await close(members)
+    await start(original, [1, 2])
+    await expectRefusal(copied[0]!)
+    const [first] = await start(original, [0])
+    await expectGreeting(first!, 'hello', 'hello')
+  })
+
+  test('can grow, and be copied again', async () => {
+    const { addresses, copy, start } = await stoppedCluster()
+    const copied = await copy()
+    const members = await start(copied, [0, 1, 2])
+    const options = { directory: nodes.directory(), seeds: [addresses[0]!] }
+    await (await nodes.start(options)).close()
+    await (await nodes.start(options)).leave()
+    await Promise.all(members.map(node => node.close()))
+    const again = await Promise.all(copied.map(directory => nodes.copyOf(directory)))
+    const others = await start(copied, [1, 2])
+    await expectRefusal(again[0]!)
+    await Promise.all(others.map(node => node.close()))
+    await expectGreeting((await start(again, [0, 1, 2]))[0]!, 'hello', 'changed')
+  })
+
+  test('is not suspected if only the development node has no recorded home, as in an upgrade', async () => {
+    const { original, create, start } = await stoppedCluster()
+    await forgetHome(original[0]!)
+    const first = create(original, 0)
+    const started = first.start()
+    await once(first, 'opened')
+    await Promise.all([started, start(original, [1, 2])])
+    await expectGreeting(first, 'hello', 'changed')
+  })
+
   test('keeps the originals from starting while it waits for its peers', async () => {
     const { original, copy, create, start } = await stoppedCluster()
     const copied = await copy()

@@ -103,6 +103,16 @@ export interface Home {
   readonly path: string
   readonly inode: string
   readonly dev: boolean
+  /**
+   * Present if the directory began as a copy: the store itself and the peers that must be copies too, as they were then.
+   * Releases up to 0.5.0 drop it.
+   */
+  readonly copied?: readonly CopiedStore[]
+}
+
+export interface CopiedStore {
+  readonly storeId: string
+  readonly incarnation: number
 }
 
 export const identityKey: Uint8Array = Buffer.from([TAG.identity])
@@ -472,8 +482,14 @@ export function decodeIdentity(record: Uint8Array): Identity {
   })
 }
 
-function homeOf({ host, path, inode, dev }: Record<keyof Home, unknown>): Home {
-  return { host: String(host), path: String(path), inode: String(inode), dev: dev === true }
+function homeOf({ host, path, inode, dev, copied }: Record<keyof Home, unknown>): Home {
+  const home = { host: String(host), path: String(path), inode: String(inode), dev: dev === true }
+  if (copied === undefined) return home
+  const stores = (copied as Record<keyof CopiedStore, unknown>[]).map(({ storeId, incarnation }) => ({
+    storeId: String(storeId),
+    incarnation: natural(incarnation, 'incarnation')
+  }))
+  return { ...home, copied: stores }
 }
 
 /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
