@@ -14,7 +14,7 @@
 import { DeadlineQueue } from '../../../membership/base/index.ts'
 import { CallSet } from './call-collections.ts'
 import type { Call } from './call.ts'
-import { shareOfRound } from './rounds.ts'
+import { Pace } from './pace.ts'
 import type { FilledSessionOptions } from '../options.ts'
 
 type Limits = Pick<FilledSessionOptions, 'operationsInFlightMax' | 'bytesInFlightMax' | 'operationsWaitingMax'>
@@ -45,6 +45,8 @@ class Lane {
   /** The total weight of the calls in flight. */
   weight = 0
   waitingWeight = 0
+  /** Only wide batches use it. */
+  readonly pace = new Pace(0)
   #weightMax: number
 
   constructor(windowMax = Infinity) {
@@ -55,11 +57,11 @@ class Lane {
     return this.inFlight >= this.window || this.weight >= this.#weightMax
   }
 
-  /** Returns the call to start next, and allows as much weight in flight as its deadline requires. */
+  /** Returns the call to start next, and sets the weight that may be in flight for its deadline. */
   head(now: number): Call | undefined {
     const call = this.waiting.peek(now)
-    const needed = call === undefined ? 0 : shareOfRound(this.weight + this.waitingWeight, call.deadline - now)
-    this.#weightMax = Math.max(this.windowMax, needed)
+    const needed = call === undefined ? 0 : Pace.needed(this.weight + this.waitingWeight, call.deadline - now)
+    this.#weightMax = Math.max(this.windowMax, Math.min(needed, this.pace.provenWeight))
     return call
   }
 }
@@ -93,6 +95,8 @@ export class CallLimiter {
    * writes back off until these are resent, and could take all the room (rule S19).
    */
   readonly #resends = new Set<Call>()
+  /** For the writes of wide batches in flight: when each started, and the weight of their lane at that time. */
+  readonly #starts = new Map<Call, { readonly at: number; readonly weight: number }>()
   #waiting = 0
   /** The bytes of the calls in flight. Invariant: at most `bytesInFlightMax`, unless there is only one such call. */
   #bytes = 0
@@ -145,7 +149,7 @@ export class CallLimiter {
     }
     const lane = this.#laneOf(call)
     if (lane.waiting.size === 0 && this.#fits(lane, call) && (this.#waiting === 0 || this.#mayOvertake(lane))) {
-      this.#start(lane, call)
+      this.#start(now, lane, call)
       return 'running'
     }
     if (this.#waiting >= this.#limits.operationsWaitingMax) return 'refused'
@@ -157,10 +161,10 @@ export class CallLimiter {
   next(now: number): Call | undefined {
     if (this.#waiting === 0) return undefined
     const resend = this.#resends.size > 0 ? this.#resends.values().next().value : undefined
-    if (resend !== undefined && this.#fits(this.#laneOf(resend), resend)) return this.#dequeue(resend)
+    if (resend !== undefined && this.#fits(this.#laneOf(resend), resend)) return this.#dequeue(now, resend)
     for (const lane of this.#lanes) {
       const call = lane.head(now)
-      if (call !== undefined && this.#fits(lane, call) && this.#mayOvertake(lane)) return this.#dequeue(call)
+      if (call !== undefined && this.#fits(lane, call) && this.#mayOvertake(lane)) return this.#dequeue(now, call)
     }
     return undefined
   }
@@ -172,6 +176,12 @@ export class CallLimiter {
   #mayOvertake(lane: Lane): boolean {
     if (lane === this.#reads && this.inFlight + 1 < this.#limits.operationsInFlightMax) return true
     return !this.#lanes.some(({ waiting, inFlight, isFull }) => waiting.size > 0 && !isFull && inFlight < lane.inFlight)
+  }
+
+  /** Call it before `end` if a call has succeeded. */
+  answered(now: number, call: Call): void {
+    const start = this.#starts.size > 0 ? this.#starts.get(call) : undefined
+    if (start !== undefined) this.#wideBatches.pace.succeeded(start.weight, now - start.at)
   }
 
   /** Frees the slot of a running call that is backing off. */
@@ -186,7 +196,7 @@ export class CallLimiter {
     if (!this.#inBackoff.delete(call)) return true
     this.#running.delete(call)
     const lane = this.#laneOf(call)
-    if (this.#fits(lane, call)) this.#start(lane, call)
+    if (this.#fits(lane, call)) this.#start(now, lane, call)
     else {
       this.#enqueue(now, lane, call)
       if (call.turn?.successors !== undefined) this.#resends.add(call)
@@ -239,24 +249,27 @@ export class CallLimiter {
     if (this.#resends.size > 0) this.#resends.delete(call)
   }
 
-  #dequeue(call: Call): Call {
+  #dequeue(now: number, call: Call): Call {
     const lane = this.#laneOf(call)
     this.#stopWaiting(lane, call)
-    this.#start(lane, call)
+    this.#start(now, lane, call)
     return call
   }
 
-  #start(lane: Lane, call: Call): void {
+  #start(now: number, lane: Lane, call: Call): void {
     this.#running.add(call)
     lane.inFlight++
     lane.weight += callWeight(call)
     this.#bytes += call.bytes
+    if (lane === this.#wideBatches) this.#starts.set(call, { at: now, weight: lane.weight })
   }
 
   #release(lane: Lane, call: Call): void {
     lane.inFlight--
     lane.weight -= callWeight(call)
     this.#bytes -= call.bytes
+    if (lane === this.#wideBatches) this.#starts.delete(call)
+    if (lane === this.#wideBatches && lane.weight + lane.waitingWeight === 0) lane.pace.reset()
   }
 
   /** Throws if an invariant is broken. */

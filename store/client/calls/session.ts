@@ -293,10 +293,7 @@ export class Session {
         return this.#attempts.start(now, call)
       case 'waiting':
         call.state = 'waiting'
-        this.#wakeCall(call, call.deadline)
-        // A longer backlog of wide batches may allow more of them in flight.
-        if (call.payload.kind === 'write' && call.payload.weight !== undefined) this.#startWaiting(now)
-        return
+        return this.#wakeCall(call, call.deadline)
       case 'refused':
         return this.#fail(
           call,
@@ -344,6 +341,7 @@ export class Session {
       })
     if (call.accepts(response) && (response.cluster !== NO_CLUSTER || response.kind === 'status')) {
       this.#attempts.succeeded(attempt, response)
+      this.#limiter.answered(now, call)
       const rollback = this.#attempts.rollbackIn(call, response)
       if (rollback === undefined) this.#settle(call, response)
       else this.#fail(call, rollback)

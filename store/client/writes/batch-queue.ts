@@ -19,13 +19,15 @@ import type { Clock } from '../../../membership/environment/index.ts'
 import { callSignal } from '../../base/validation.ts'
 import { hasTrait } from '../../base/error-traits.ts'
 import { StoreError } from '../../base/errors.ts'
-import { shareOfRound } from '../calls/rounds.ts'
+import { Pace } from '../calls/pace.ts'
 import { callDeadlineMs, type CallOptions, CLIENT_LIMITS, type FilledSessionOptions } from '../options.ts'
 
 /** Maximum weight of the batches of a lane that have had their turn. A single batch may weigh more. */
 const WEIGHT_IN_FLIGHT_MAX = 1024
 /** A batch goes out of turn only while the batches of its lane in flight have at most this many parts. */
 const PARTS_IN_FLIGHT_MAX = 1024
+/** A short deadline leaves no time to find out how much the cluster can take, so this much is sent on trust. */
+const FIRST_WEIGHT_MAX = 10 * WEIGHT_IN_FLIGHT_MAX
 
 /** A batch in many partitions is about three times the work of plain writes, so its default deadline is longer. */
 const WIDE_BATCH = Object.freeze({ freeWeight: 64, msPerWeight: 20 })
@@ -41,11 +43,17 @@ export interface BatchSize {
 }
 
 /** How a batch got its place among those in flight. */
-type Admission = 'inTurn' | 'outOfTurn'
+type Way = 'inTurn' | 'outOfTurn'
+
+interface Admission {
+  readonly way: Way
+  /** The weight in flight at that time, including the batch. */
+  readonly weightInFlight: number
+}
 
 interface QueuedBatch extends BatchSize {
   readonly remainingMs: () => number
-  readonly start: (admission: Admission) => void
+  readonly start: (way: Way) => void
 }
 
 class Lane {
@@ -55,30 +63,38 @@ class Lane {
   readonly hurried = new Set<QueuedBatch>()
   /** The weight of all batches, waiting or in flight. */
   backlog = 0
-  /** The two admissions count separately, so that batches out of turn cannot starve the others. */
+  /** The two ways count separately, so that batches out of turn do not take the others' turns. */
   readonly inFlight = { inTurn: 0, outOfTurn: 0, parts: 0 }
   /** How long the last successful batch was in flight. */
   commitMs = 0
+  readonly pace = new Pace(FIRST_WEIGHT_MAX)
 
-  /** A batch that has less time left than this would probably not commit. */
-  get marginMs(): number {
-    return 2 * this.commitMs
+  get weightInFlight(): number {
+    return this.inFlight.inTurn + this.inFlight.outOfTurn
   }
 
   fits({ weight }: BatchSize): boolean {
     return this.inFlight.inTurn === 0 || this.inFlight.inTurn + weight <= WEIGHT_IN_FLIGHT_MAX
   }
 
-  /** True while less is in flight than it takes to clear the backlog by the batch's deadline. */
+  /** True while less is in flight than the batch's deadline needs, and than the cluster can take. */
   mayHurry({ weight, parts, remainingMs }: QueuedBatch): boolean {
-    const { inTurn, outOfTurn, parts: partsInFlight } = this.inFlight
-    if (partsInFlight + parts > PARTS_IN_FLIGHT_MAX) return false
-    return inTurn + outOfTurn + weight / 2 <= shareOfRound(this.backlog, remainingMs() - this.marginMs)
+    if (this.inFlight.parts + parts > PARTS_IN_FLIGHT_MAX) return false
+    const neededWeight = Pace.needed(this.backlog, remainingMs() - 2 * this.commitMs)
+    // One batch may always pass an import that saturates the cluster.
+    const harmlessWeight = this.inFlight.outOfTurn === 0 ? Infinity : this.pace.provenWeight
+    return this.weightInFlight + weight / 2 <= Math.min(neededWeight, harmlessWeight)
   }
 
-  count({ weight, parts }: BatchSize, admission: Admission, sign: 1 | -1): void {
-    this.inFlight[admission] += sign * weight
-    this.inFlight.parts += sign * parts
+  admit({ weight, parts }: BatchSize, way: Way): Admission {
+    this.inFlight[way] += weight
+    this.inFlight.parts += parts
+    return { way, weightInFlight: this.weightInFlight }
+  }
+
+  release({ weight, parts }: BatchSize, { way }: Admission): void {
+    this.inFlight[way] -= weight
+    this.inFlight.parts -= parts
   }
 
   startWaiting(): void {
@@ -130,24 +146,29 @@ export class BatchQueue {
     let admission: Admission | undefined
     lane.backlog += size.weight
     try {
-      if (mustWait) admission = await this.#wait(lane, { ...size, remainingMs }, options)
-      else lane.count(size, (admission = 'inTurn'), 1)
+      admission = mustWait ? await this.#wait(lane, { ...size, remainingMs }, options) : lane.admit(size, 'inTurn')
       const leftMs = remainingMs()
+      // The last commit may have waited behind batches that hurried, which says little about the next.
+      const marginMs = options?.deadlineMs === undefined ? 2 * lane.commitMs : lane.pace.marginMs(lane.weightInFlight)
       // In a long queue, every batch would otherwise be sent just before its deadline, and none would commit.
-      const isTooLate = leftMs <= Math.min(lane.marginMs, deadlineMs / 2)
+      const isTooLate = leftMs <= Math.min(marginMs, deadlineMs / 2)
       if (isTooLate && (mustWait || leftMs < deadlineMs)) throw new StoreError('STORE_DEADLINE_EXCEEDED', STILL_WAITING)
       const sentAt = this.#clock.now()
       const result = await send({ deadlineMs: Math.max(1, leftMs), signal })
       this.#committedAt = this.#clock.now()
       lane.commitMs = this.#committedAt - sentAt
+      lane.pace.succeeded(admission.weightInFlight, lane.commitMs)
       return result
     } catch (error) {
-      if (admission !== undefined && options?.deadlineMs === undefined && hasTrait(error, 'timeout'))
-        this.#timedOutAt = this.#clock.now()
+      if (admission !== undefined && hasTrait(error, 'timeout')) {
+        lane.pace.timedOut()
+        if (options?.deadlineMs === undefined) this.#timedOutAt = this.#clock.now()
+      }
       throw error
     } finally {
       lane.backlog -= size.weight
-      if (admission !== undefined) lane.count(size, admission, -1)
+      if (admission !== undefined) lane.release(size, admission)
+      if (lane.backlog === 0) lane.pace.reset()
       lane.startWaiting()
     }
   }
@@ -161,14 +182,13 @@ export class BatchQueue {
     if (this.#narrow.waiting.size + this.#wide.waiting.size >= this.#limits.operationsWaitingMax)
       throw new StoreError('STORE_OVERLOADED', 'too many batches are waiting in this client: await some of them first')
     return new Promise((resolve, reject) => {
-      const stop = (outcome: Admission | StoreError): void => {
+      const stop = (outcome: Way | StoreError): void => {
         cancelTimer()
         unlisten?.()
         lane.waiting.delete(batch)
         lane.hurried.delete(batch)
-        if (outcome instanceof StoreError) return reject(outcome)
-        lane.count(batch, outcome, 1)
-        resolve(outcome)
+        if (outcome instanceof StoreError) reject(outcome)
+        else resolve(lane.admit(batch, outcome))
       }
       const batch = { ...waiter, start: stop }
       const onTimer = (): void => {

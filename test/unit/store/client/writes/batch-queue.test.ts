@@ -110,20 +110,20 @@ async function runTogether(count: number, weight: number, serviceMs: number, lat
   return { tookMs: doneAt - startedAt, backlogMsMax }
 }
 
-describe.each(Array.from({ length: 60 }, (_, seed) => seed))('seed %i: batches with their own deadline', seed => {
+describe.each(Array.from({ length: 100 }, (_, seed) => seed))('seed %i: batches with their own deadline', seed => {
   const random = new SeededRandom(seed)
   const between = (min: number, max: number): number => Math.round(min * (max / min) ** random.next())
   const [count, weight, deadlineMs] = [between(10, 250), between(30, 1024), between(300, 200_000)]
 
-  test('meet it at any distance', async () => {
-    const latencyMs = Math.min(between(50, 1200), Math.floor(deadlineMs * 0.9))
+  test('meet it at a distance, in one round if they are few, and in a few rounds otherwise', async () => {
+    const latencyMs = Math.min(between(50, 700), Math.floor(deadlineMs * (count * weight <= 10_000 ? 0.9 : 0.15)))
     expect((await runTogether(count, weight, 0, latencyMs, deadlineMs)).tookMs).toBeLessThan(deadlineMs)
   })
 
-  test('meet it on a slow cluster, and give that only a few seconds of work at a time', async () => {
+  test('meet it on a slow cluster, and give that no more than ten full batches or a few seconds of work', async () => {
     const serviceMs = (0.8 * deadlineMs) / count
     const { tookMs, backlogMsMax } = await runTogether(count, weight, serviceMs, 1, deadlineMs)
     expect(tookMs).toBeLessThan(deadlineMs)
-    expect(backlogMsMax).toBeLessThan(10_000 + (Math.ceil(1024 / weight) + 1) * serviceMs)
+    expect(backlogMsMax).toBeLessThan(Math.max(2000, (10_240 / weight) * serviceMs) + 2 * serviceMs)
   })
 })
