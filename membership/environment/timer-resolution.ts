@@ -54,11 +54,12 @@ export class ResolutionMeter {
     this.#clock = clock
   }
 
-  /** Called when a timer has fired. A process whose timers are punctual never measures. */
+  /** Called when a timer has fired. A process whose timers have always been punctual never measures. */
   fired(lateMs: number): void {
-    if (lateMs <= JITTER_MS || lateMs > COARSE_MS.max) return
+    const state = timerResolutionMs(this.#clock) === 0 ? 'exact' : 'coarse'
+    if (state === 'exact' && (lateMs <= JITTER_MS || lateMs > COARSE_MS.max)) return
     const now = this.#clock.now()
-    if (now - this.#measuredAt < PAUSE_MS[timerResolutionMs(this.#clock) === 0 ? 'exact' : 'coarse']) return
+    if (now - this.#measuredAt < PAUSE_MS[state]) return
     this.#measuredAt = now
     this.#cancel()
     this.#measure([])

@@ -52,7 +52,7 @@ describe.each([1, 2, 3, 4, 5, 6, 7, 8])('seed %i', seed => {
     expect(timerResolutionMs(clock)).toBeCloseTo(tickMs + 0.5, 0)
     expect(latenessBeyondResolution(clock, tickMs)).toBe(0)
     expect(latenessBeyondResolution(clock, tickMs + 30)).toBeGreaterThan(29)
-    run(exact)
+    run(exact, 1)
     expect(timerResolutionMs(clock)).toBe(0)
   })
 
