@@ -9,9 +9,9 @@ import { modesIn } from './file-modes.ts'
 
 /**
  * Errors from directories that cannot be synced: network shares, folders that a Windows host shares with a container,
- * and directories that this process may write to but not list.
+ * read-only file systems, and directories that this process may write to but not list.
  */
-const NO_DIRECTORY_SYNC: readonly unknown[] = Object.freeze(['EINVAL', 'ENOTSUP', 'EBADF', 'EPERM', 'EACCES'])
+const NO_DIRECTORY_SYNC: readonly unknown[] = Object.freeze(['EINVAL', 'ENOTSUP', 'EBADF', 'EROFS', 'EPERM', 'EACCES'])
 
 const REWRITE_CHUNK_BYTES = 1024 * 1024
 
