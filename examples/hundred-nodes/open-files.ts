@@ -18,12 +18,15 @@ const DESCRIPTORS_MAIN = 16
 /** Each process costs memory, so beyond this many processes and the number of cores, each must get enough nodes. */
 const PROCESSES_FEW = 8
 const NODES_PER_PROCESS_MIN = 15
-/** Processes are added until each needs at most this share of the limit. The rest is for the racks of `--keep`. */
-const SHARE_MAX = 0.5
+/**
+ * Processes are added until each needs at most this share of the limit. More processes than cores slow the demo down,
+ * but `--keep` needs room for further racks.
+ */
+const shareMax = ({ keep }: Size): number => (keep ? 0.5 : 0.9)
 /** A suggested size needs at most this share, so that it fits even if the estimate is a little low. */
 const SHARE_SUGGESTED = 0.8
 
-type Size = Pick<Options, 'nodes' | 'join' | 'processes'>
+type Size = Pick<Options, 'nodes' | 'join' | 'processes' | 'keep'>
 
 export interface Machine {
   readonly cores: number
@@ -45,7 +48,7 @@ function processesMax({ nodes, join, processes }: Size, cores: number): number {
 /** Returns the number of processes for the nodes (Infinity for one each), or undefined if the nodes do not fit. */
 export function processesFor(size: Size, { cores, descriptors }: Machine): number | undefined {
   let processes = size.processes ? Infinity : cores
-  while (processes < processesMax(size, cores) && descriptorsNeeded(size, processes) > descriptors * SHARE_MAX)
+  while (processes < processesMax(size, cores) && descriptorsNeeded(size, processes) > descriptors * shareMax(size))
     processes++
   return descriptorsNeeded(size, processes) <= descriptors ? processes : undefined
 }
@@ -75,7 +78,7 @@ export function refusal(options: Options, { cores, descriptors }: Machine): stri
 export function freeDescriptors(size: Size, cores: number): number {
   // Windows has no such limit for sockets, nor for the files of LevelDB.
   if (process.platform === 'win32') return Infinity
-  const wanted = descriptorsNeeded(size, size.processes ? Infinity : cores) / SHARE_MAX
+  const wanted = descriptorsNeeded(size, size.processes ? Infinity : cores) / shareMax(size)
   const opened: number[] = []
   try {
     while (opened.length < wanted) opened.push(openSync(devNull, 'r'))

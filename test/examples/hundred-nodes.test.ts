@@ -97,13 +97,16 @@ describe('the demo and the limit on open files', () => {
   const CORES = [1, 2, 3, 4, 8, 10, 16, 64, 256]
   const suggestionIn = (text: string): string[] => /npm start -- (.*)/.exec(text)![1]!.split(' ')
 
-  test.each([[[]], [['--processes']]])('the full size with %j needs at most half of 10,240, on any cores', args => {
-    const options = parseOptions(args)!
-    for (const cores of CORES) {
-      const processes = processesFor(options, { cores, descriptors: 10_240 - OWN_DESCRIPTORS })!
-      expect(descriptorsNeeded(options, processes)).toBeLessThanOrEqual(10_240 / 2)
+  test.each([[[]], [['--keep']], [['--processes']]])(
+    'the full size with %j leaves room in 10,240, on any cores',
+    args => {
+      const options = parseOptions(args)!
+      for (const cores of CORES) {
+        const processes = processesFor(options, { cores, descriptors: 10_240 - OWN_DESCRIPTORS })!
+        expect(descriptorsNeeded(options, processes)).toBeLessThanOrEqual(10_240 * (options.keep ? 0.5 : 0.9))
+      }
     }
-  })
+  )
 
   test('a high limit gives one process per core', () => {
     for (const cores of CORES) expect(processesFor(parseOptions([])!, { cores, descriptors: Infinity })).toBe(cores)
