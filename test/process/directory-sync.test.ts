@@ -30,7 +30,7 @@ async function startRepeatedly(storage: string, parent: string, directory: strin
     const start = () => startNode(options, { storage }).then(node => node.close(), error => error.code + error.message)
     console.log(JSON.stringify({ errors: [await start(), await start(), await start()] }))`
   )
-  const faults = ['-f', '-qq', '--seccomp-bpf', '-P', parent, '-e', 'trace=fsync', '-e', 'inject=fsync:error=EIO:when=1']
+  const faults = ['-fqq', '--seccomp-bpf', '-P', parent, '--trace=fsync', '--inject=fsync:error=EIO:when=1']
   const env = { ...process.env, UV_THREADPOOL_SIZE: '1' }
   const { stdout, stderr } = await resultOf(spawn(STRACE!, [...faults, process.execPath, program], { env }))
   return { ...JSON.parse(stdout), syncs: stderr.match(/fsync\(.*= -?\d/g)?.map(call => call.endsWith('= 0')) }
