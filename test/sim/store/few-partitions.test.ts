@@ -164,7 +164,7 @@ describe('at a distance, with 16 partitions', () => {
   test.each<[string, (batch: Batch) => Promise<void>[]]>([
     ['large batches meet their own deadline', batch => several(batch, 10, 800, { deadlineMs: 800 })],
     ['small batches meet their own deadline', batch => several(batch, 60, 60, { deadlineMs: 800 })],
-    ["a load meets the client's deadline", batch => several(batch, 30, 500, { atomic: false })],
+    ["a load meets the client's deadline", batch => several(batch, 120, 300, { atomic: false })],
     [
       'three keys do not wait for an import',
       batch => [...several(batch, 6, 800), batch('a', 3, { deadlineMs: 500 }), batch('b', 200, { deadlineMs: 500 })]
