@@ -22,8 +22,8 @@ type Limits = Pick<FilledSessionOptions, 'operationsInFlightMax' | 'bytesInFligh
 /** More scans would exceed the number that a node queues. */
 const SCANS_IN_FLIGHT_MAX = 512
 /**
- * More batch writes would add no throughput, and would delay the small requests behind them on the connection. Those of
- * wide batches have their own lane and count by weight, because fewer partitions make fewer and larger writes.
+ * More batch writes would add no throughput, and would delay the small requests behind them on the connection. They
+ * count by weight, because fewer partitions make fewer and larger writes.
  */
 const BATCH_WRITES_IN_FLIGHT_MAX = 2048
 /** More transactions would mostly wait for each other's locks, and delay the messages that release them. */
@@ -45,7 +45,7 @@ class Lane {
   /** The total weight of the calls in flight. */
   weight = 0
   waitingWeight = 0
-  /** Only wide batches use it. */
+  /** Only the lanes of batch writes use it. */
   readonly pace = new Pace(0)
   #weightMax: number
 
@@ -95,7 +95,7 @@ export class CallLimiter {
    * writes back off until these are resent, and could take all the room (rule S19).
    */
   readonly #resends = new Set<Call>()
-  /** For the writes of wide batches in flight: when each started, and the weight of their lane at that time. */
+  /** For the batch writes in flight: when each started, and the weight of their lane at that time. */
   readonly #starts = new Map<Call, { readonly at: number; readonly weight: number }>()
   #waiting = 0
   /** The bytes of the calls in flight. Invariant: at most `bytesInFlightMax`, unless there is only one such call. */
@@ -127,7 +127,7 @@ export class CallLimiter {
     switch (payload.kind) {
       case 'write':
         if (payload.isBatch !== true) return this.#writes
-        return payload.weight === undefined ? this.#batches : this.#wideBatches
+        return payload.isWide === true ? this.#wideBatches : this.#batches
       case 'scan':
         return this.#scans
       case 'run':
@@ -181,7 +181,7 @@ export class CallLimiter {
   /** Call it before `end` if a call has succeeded. */
   answered(now: number, call: Call): void {
     const start = this.#starts.size > 0 ? this.#starts.get(call) : undefined
-    if (start !== undefined) this.#wideBatches.pace.succeeded(start.weight, now - start.at)
+    if (start !== undefined) this.#laneOf(call).pace.succeeded(start.weight, now - start.at)
   }
 
   /** Frees the slot of a running call that is backing off. */
@@ -220,9 +220,8 @@ export class CallLimiter {
   /** Removes a settled call. */
   end(call: Call, succeeded: boolean): void {
     const lane = this.#laneOf(call)
-    if (!this.#running.delete(call)) {
-      this.#stopWaiting(lane, call)
-    } else if (isExempt(call)) this.#exempt--
+    if (!this.#running.delete(call)) this.#stopWaiting(lane, call)
+    else if (isExempt(call)) this.#exempt--
     else if (!this.#inBackoff.delete(call)) this.#release(lane, call)
     if (!succeeded || lane.window === lane.windowMax || call.isRenewal) return
     const isIdle = lane.inFlight + lane.waiting.size === 0
@@ -261,15 +260,14 @@ export class CallLimiter {
     lane.inFlight++
     lane.weight += callWeight(call)
     this.#bytes += call.bytes
-    if (lane === this.#wideBatches) this.#starts.set(call, { at: now, weight: lane.weight })
+    if (lane === this.#batches || lane === this.#wideBatches) this.#starts.set(call, { at: now, weight: lane.weight })
   }
 
   #release(lane: Lane, call: Call): void {
     lane.inFlight--
     lane.weight -= callWeight(call)
     this.#bytes -= call.bytes
-    if (lane === this.#wideBatches) this.#starts.delete(call)
-    if (lane === this.#wideBatches && lane.weight + lane.waitingWeight === 0) lane.pace.reset()
+    if (this.#starts.size > 0 && this.#starts.delete(call) && lane.weight + lane.waitingWeight === 0) lane.pace.reset()
   }
 
   /** Throws if an invariant is broken. */

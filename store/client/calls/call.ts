@@ -59,8 +59,10 @@ export type CallPayload =
       readonly kind: 'write'
       readonly operations: readonly Operation[]
       readonly isBatch?: true
-      /** In a wide batch, how many batch writes this one counts as (`weightOf`). */
-      readonly weight?: number | undefined
+      /** How many batch writes this one counts as (`weightOf`). @default 1 */
+      readonly weight?: number
+      /** True if its batch is wide and has the default deadline. Other batches do not queue behind those. */
+      readonly isWide?: boolean
       /** Shared by the writes of a batch that is not atomic, which may travel in one `load` request per node. */
       readonly load?: symbol | undefined
       /** The deletions of `clear`, which has taken one turn for all of them (write-order.ts). */

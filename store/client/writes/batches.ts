@@ -168,15 +168,16 @@ async function writeParts(
 ): Promise<void> {
   if (parts.length === 0) return
   const load = parts.length > 1 || options?.atomic === false ? Symbol('load') : undefined
-  // A call's own deadline may be too short for waiting behind wide batches.
-  const weights = options?.deadlineMs === undefined ? parts.map(part => weightOf([part])) : []
-  const isWeighed = isWide(weights.reduce((sum, weight) => sum + weight, 0))
+  // A call's own deadline may be too short for more waiting.
+  const hasOwnDeadline = options?.deadlineMs !== undefined
+  const weights = parts.map(part => (hasOwnDeadline ? 1 : weightOf([part])))
+  const isWideBatch = !hasOwnDeadline && isWide(weights.reduce((sum, weight) => sum + weight, 0))
   const calls = parts.map(({ partition, steps }, position) => {
     const operations: Operation[] = steps.filter(isWrite)
     const bytes = stepsBytes(operations)
     checkPart(operations, bytes)
-    const weight = isWeighed ? weights[position] : undefined
-    const payload = { kind: 'write', operations, isBatch: true, load, weight } as const
+    const weight = weights[position]!
+    const payload = { kind: 'write', operations, isBatch: true, load, weight, isWide: isWideBatch } as const
     return { payload, partition, bytes }
   })
   const versions = options?.[VERSIONS]

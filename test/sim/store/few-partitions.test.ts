@@ -197,22 +197,30 @@ describe('at a distance, with 16 partitions', () => {
   })
 })
 
-test('on a slow link, a load that needs most of its deadline does not hold up other writes', async () => {
-  const world = createTestWorld(1)
-  await world.run(async () => {
-    await world.startCluster(['a'], { partitions: 16 })
-    const db = await world.connect({ deadlineMs: 3900 })
-    await db.waitFor('balanced')
-    world.link(['client-1'], ['a'], { bandwidthBytesPerMs: 1000 })
-    const load = Promise.all(Array.from({ length: 25 }, (_, at) => db.batch(puts(`${at}`, 1000), { atomic: false })))
-    for (let put = 0; put < 4; put++) {
-      await world.sleep(200)
-      await db.put('other', 'v', { deadlineMs: 800 })
-    }
-    await load
-    expect(await db.get('24/999')).toBeDefined()
-  })
-})
+test.each([
+  { partitions: 16, count: 25, length: 1000 },
+  { partitions: 1, count: 400, length: 60 }
+])(
+  'on a slow link, $count batches of $length keys do not hold up other writes',
+  async ({ partitions, count, length }) => {
+    const world = createTestWorld(1)
+    await world.run(async () => {
+      await world.startCluster(['a'], { partitions })
+      const db = await world.connect({ deadlineMs: 3900 })
+      await db.waitFor('balanced')
+      world.link(['client-1'], ['a'], { bandwidthBytesPerMs: 1000 })
+      const load = Promise.all(
+        Array.from({ length: count }, (_, at) => db.batch(puts(`${at}`, length), { atomic: false }))
+      )
+      for (let put = 0; put < 4; put++) {
+        await world.sleep(200)
+        await db.put('other', 'v', { deadlineMs: 800 })
+      }
+      await load
+      expect(await db.get(`${count - 1}/${length - 1}`)).toBeDefined()
+    })
+  }
+)
 
 describe.each([1, 32, 256])('batches in %i partitions', partitions => {
   test('take turns, and all commit although together they need several deadlines', async () => {
