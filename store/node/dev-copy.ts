@@ -89,8 +89,8 @@ export class CopyCheck {
     }
     const needsCopies = home?.dev === true && this.#hasNoSeed(identity)
     this.#copied = copied?.filter(store => needsCopies || store.storeId === storeId)
-    for (const name of this.#copied?.flatMap(one => (one.storeId === storeId ? claimOf(one) : reservationOf(one))) ??
-      []) {
+    const names = this.#copied?.flatMap(store => (store.storeId === storeId ? claimOf(store) : reservationOf(store)))
+    for (const name of names ?? []) {
       // If another copy has the lock, it serves this one too. The lock of the store ID decides between twins.
       const unlock = await tryLockName(name)
       if (unlock !== undefined) this.#locks.push(unlock)

@@ -8,9 +8,9 @@
  * Pure.
  */
 
-/** Longer than a commit takes at any distance, and too short for a busy node's requests to be sent again and again. */
+/** Longer than a commit takes at any distance, but short enough that a busy node's requests are rarely retried. */
 const ROUND_MS = 2000
-/** How many times as long as the fastest response the others may take. The weight grows by as much in each round. */
+/** The tolerated latency, as a multiple of the lowest. It is also the most that the weight can grow in one round. */
 const GAIN = 3
 
 export class Pace {

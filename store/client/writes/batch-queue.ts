@@ -26,7 +26,7 @@ import { callDeadlineMs, type CallOptions, CLIENT_LIMITS, type FilledSessionOpti
 const WEIGHT_IN_FLIGHT_MAX = 1024
 /** A batch goes out of turn only while the batches of its lane in flight have at most this many parts. */
 const PARTS_IN_FLIGHT_MAX = 1024
-/** A short deadline leaves no time to find out how much the cluster can take, so this much is sent on trust. */
+/** The initial window for batches out of turn. A short deadline leaves no time to measure the cluster first. */
 const FIRST_WEIGHT_MAX = 10 * WEIGHT_IN_FLIGHT_MAX
 
 /** A batch in many partitions is about three times the work of plain writes, so its default deadline is longer. */
