@@ -13,7 +13,7 @@ import { StoreError } from '../base/errors.ts'
 import { type Entry, plainEntry } from '../log/entries.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
-import { type TransactionStep, WIRE_LIMITS } from '../protocol/client-messages.ts'
+import type { TransactionStep } from '../protocol/client-messages.ts'
 import {
   ENDED,
   leaseKey,
@@ -23,10 +23,10 @@ import {
   tiesPrefix
 } from '../protocol/ephemeral-records.ts'
 import { prefixEnd } from '../protocol/key-range.ts'
-import { entriesOf, type ScanSpec } from '../protocol/scan-messages.ts'
+import { entriesOf } from '../protocol/scan-messages.ts'
 import type { Leader } from '../replication/leader/leader.ts'
-import type { ReplicaResponse } from '../replication/protocol/effects.ts'
 import type { HeartbeatBatcher } from './heartbeat-batcher.ts'
+import type { OwnRequests } from './own-requests.ts'
 import type { PartitionCalls } from './partition-calls.ts'
 import { batchGroups, deletionSteps, groupTies, type Tie, type TieGroup } from './tie-groups.ts'
 
@@ -34,10 +34,10 @@ export interface SessionReaperComponents {
   readonly environment: Pick<Environment, 'clock' | 'log'>
   readonly host: PartitionHost
   readonly calls: PartitionCalls
+  readonly own: OwnRequests
   readonly heartbeats: Pick<HeartbeatBatcher, 'flush'>
 }
 
-const PAGE_BYTES = 2 * 2 ** 20
 /** The ties of this many pages are grouped by partition, because each group costs two entries there. */
 const PAGES_AT_ONCE = 8
 /** Per session. A home has room for 1,024 decisions. */
@@ -205,41 +205,20 @@ export class SessionReaper {
   }
 
   async *#pages(prefix: Uint8Array): AsyncGenerator<[Buffer, Buffer][]> {
-    const { calls, host } = this.#components
-    const [partition, to] = [this.#partition, prefixEnd(prefix)]
-    let bytesMax = PAGE_BYTES
-    for (let from: Uint8Array | null = prefix; from !== null; ) {
-      const scan: ScanSpec = {
-        partitions: [partition],
-        from,
-        to,
-        reverse: false,
-        returns: 'entries',
-        only: 'records',
-        limit: WIRE_LIMITS.scanItemsMax,
-        bytesMax
-      }
-      const response = await this.#request(() =>
-        calls.local(ticket => host.reads.scans.request(ticket, partition, scan))
-      )
-      if (response.kind !== 'page') throw new Error(`invariant: a scan was settled by '${response.kind}'`)
-      yield entriesOf(response.page)
-      from = response.page.next
-      // Clients write the records, so one may be larger than a page.
-      bytesMax = Math.max(PAGE_BYTES, response.page.nextBytes ?? 0)
+    for await (const page of this.#components.own.pages(this.#partition, { from: prefix, to: prefixEnd(prefix) })) {
+      this.#checkRunning()
+      yield entriesOf(page)
     }
   }
 
   async #commit(steps: readonly TransactionStep[]): Promise<void> {
-    await this.#request(() => this.#components.calls.commit(this.#partition, steps))
+    const { calls, own } = this.#components
+    this.#checkRunning()
+    await own.request(this.#partition, () => calls.commit(this.#partition, steps))
   }
 
-  /** @throws {StoreError} the replica's error */
-  async #request(send: () => Promise<ReplicaResponse>): Promise<ReplicaResponse> {
-    if (this.#leader === undefined) throw new StoreError('NOT_LEADER', 'this node no longer leads the sessions')
-    const response = await send()
-    if (response.kind === 'error') throw new StoreError(response.code, response.message)
-    return response
+  #checkRunning(): void {
+    if (this.#isStopped) throw new StoreError('STORE_CLOSED', 'the node has stopped')
   }
 }
 

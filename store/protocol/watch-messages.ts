@@ -11,6 +11,7 @@ import { wire } from '../../membership/base/index.ts'
 import { PARTITIONS_MAX } from '../../ring/index.ts'
 import { StoreError } from '../base/errors.ts'
 import { WIRE_LIMITS } from './client-messages.ts'
+import { SHARDS } from './queue-records.ts'
 
 /** The position with which a client subscribes to the changes from now on. */
 export const FROM_NOW = -1
@@ -27,6 +28,25 @@ const streamId = wire.natural()
 const partition = wire.natural(PARTITIONS_MAX - 1)
 const partitions = wire.list(partition, PARTITIONS_MAX)
 const text = wire.text(WIRE_LIMITS.textMax)
+
+const shard = wire.natural(SHARDS - 1)
+
+/** Tells a worker that a shard of its queue is due or, without `waiting`, that it no longer is. Level 4. */
+const Wake = wire.object({
+  shard,
+  /** The log index of that state. */
+  version: wire.natural(),
+  /** The number of waiting jobs. It is 0 if only a timer is due. */
+  waiting: wire.optional(wire.natural())
+})
+
+/** What a node needs to choose among workers. Level 4. */
+const WorkerReport = wire.object({
+  /** The number of jobs that the worker could start now. */
+  slots: wire.natural(),
+  /** The shards for which it was woken, and in which it has claimed what it could. */
+  acted: wire.list(shard, SHARDS)
+})
 
 const subscription = {
   /** The total bytes of changes that the node may send over the life of the stream. */
@@ -48,6 +68,8 @@ export const WatchRequest = wire.union({
     heartbeatMs: wire.integer(1, WIRE_LIMITS.watchWaitMsMax),
     /** Asks the receiver to relay the stream to this member, which the client cannot reach. */
     relayTo: wire.optional(text),
+    /** Asks for wakes instead of changes. The prefix must be the `newsPrefix` of a queue. Level 4. */
+    wakes: wire.flag,
     ...subscription
   }),
   watchUpdate: wire.object({
@@ -55,6 +77,7 @@ export const WatchRequest = wire.union({
     number: wire.natural(),
     /** Asks for a batch with the current position of every partition. */
     heartbeat: wire.flag,
+    worker: wire.optional(WorkerReport),
     ...subscription
   }),
   watchClose: wire.object({ stream: streamId })
@@ -71,6 +94,7 @@ export const WatchResponse = wire.union({
     released: partitions,
     /** The stream has stalled: the next entry, of this partition and size, exceeds the remaining credit. */
     blocked: wire.optional(wire.object({ partition, bytes: wire.natural(WIRE_LIMITS.answerBytesMax) })),
+    wakes: wire.optional(wire.list(Wake, SHARDS)),
     /** Ends the watch, since no other node could continue it either. */
     error: wire.optional(
       wire.object({
@@ -83,6 +107,8 @@ export const WatchResponse = wire.union({
   watchReset: wire.object({ stream: streamId, reason: text })
 })
 
+export type Wake = wire.Infer<typeof Wake>
+export type WorkerReport = wire.Infer<typeof WorkerReport>
 export type WatchRequest = wire.Infer<typeof WatchRequest>
 export type WatchResponse = wire.Infer<typeof WatchResponse>
 export type WatchOpen = Extract<WatchRequest, { kind: 'watchOpen' }>

@@ -6,20 +6,16 @@ import { lost, withHistory } from '../../protocol/job-attempts.ts'
 import { type KeyRange, prefixEnd } from '../../protocol/key-range.ts'
 import { reportedState } from '../../protocol/queue-duplicates.ts'
 import {
-  emptyHead,
-  type Head,
-  inboxId,
-  type InboxItem,
   type JobRecord,
   type ListItem,
   type ListName,
   NAMES_PREFIX,
   PATHS,
   queueOfKey,
-  shardTime,
   sortable,
   type WorkerRecord
 } from '../../protocol/queue-records.ts'
+import { type ShardState, shardState } from '../../protocol/queue-state.ts'
 import { entriesOf } from '../../protocol/scan-messages.ts'
 import { decodeUserValue } from '../../protocol/user-values.ts'
 import type { CallOptions } from '../options.ts'
@@ -51,15 +47,6 @@ export async function queueNames(runner: Runner, options: CallOptions | undefine
   return names.filter(name => name !== '')
 }
 
-interface ShardState {
-  readonly head: Head
-  /** The shard time. */
-  readonly now: number
-  /** The log index at which the head was read. */
-  readonly version: number
-  readonly inbox: readonly (readonly [id: string, item: InboxItem])[]
-}
-
 /** By ID, the jobs whose leases have expired, as the next claim will leave them. */
 type Expired = ReadonlyMap<string, { readonly job: JobRecord; readonly since: number }>
 
@@ -76,22 +63,9 @@ export class ShardReader {
   }
 
   /** @param inboxMax stops reading the inbox once it has this many jobs */
-  async state(inboxMax = Infinity): Promise<ShardState> {
-    let [head, leftMs, version] = [emptyHead(), 0, -1]
-    const inbox: [string, InboxItem][] = []
+  state(inboxMax = Infinity): Promise<ShardState> {
     const range = { from: Buffer.from(this.#prefix + PATHS.state), to: Buffer.from(this.#prefix + PATHS.stateEnd) }
-    for await (const page of this.#pages(range, 'entries', PAGE_RECORDS)) {
-      if (version < 0) version = page.logIndexes[0]!
-      for (const [index, [key, value]] of entriesOf(page).entries()) {
-        const path = key.toString().slice(this.#prefix.length)
-        const id = inboxId(path)
-        if (id !== undefined) inbox.push([id, parse(value)])
-        else if (path === PATHS.head) head = parse(value)
-        else if (path === PATHS.clock(head.clockEnd)) leftMs = page.ttlsMs![index]!
-      }
-      if (inbox.length >= inboxMax) break
-    }
-    return { head, now: shardTime(head, leftMs), version, inbox }
+    return shardState(this.#prefix, this.#pages(range, 'entries', PAGE_RECORDS), inboxMax)
   }
 
   /** Jobs that are due, in the inbox or held by a dead worker count as what the next claim will make them. */

@@ -1,25 +1,34 @@
 /**
- * Watches the shards of a queue for a worker, so that an idle worker need not poll. A shard writes its record `due`
- * only when it gets its first waiting job, loses its last, or has a new earliest timer. A backlog therefore causes no
- * traffic here.
+ * Tells a worker when the shards of its queue are due, so that it need not poll (rule Q7).
+ *
+ * From level 4, the leaders of the shards keep the timers and wake a few workers (wakes.ts). At lower levels, every
+ * worker watches the record `due` and the inbox of each shard, and keeps the timers itself.
  *
  * Owns the feed, and the timer that replaces it after a failure.
  */
-import type { CancelTimer } from '../../../membership/environment/index.ts'
-import { type DueRecord, inboxId, newsPrefix, PATHS } from '../../protocol/queue-records.ts'
+import { jitter } from '../../../membership/base/index.ts'
+import type { CancelTimer, Random } from '../../../membership/environment/index.ts'
+import { WAKES_LEVEL } from '../../protocol/levels.ts'
+import { type DueRecord, inboxId, newsPrefix, PATHS, type QueueResult } from '../../protocol/queue-records.ts'
 import { FROM_NOW } from '../../protocol/watch-messages.ts'
 import { isPositionLost, isTransient, RETRY_MS } from '../outages.ts'
 import type { Runner } from '../calls/runner.ts'
 import { startQueueFeed } from '../watch/create-source.ts'
 import type { ChangeFeed } from '../watch/feed.ts'
 import type { ShardLink } from './shard-link.ts'
+import { WorkerWakes } from './wakes.ts'
 
 interface NewsOwner {
-  /** The time at which the worker should act on news that arrives now. */
-  readonly actAt: () => number
+  readonly random: Random
   readonly changed: () => void
   readonly failed: (error: unknown) => void
 }
+
+/**
+ * Below level 4, all idle workers hear of a new job. Each that claims in vain doubles the time that it waits after the
+ * next news, so that one claim per job is usual with up to a few dozen workers.
+ */
+const BACKOFF_MS = Object.freeze({ first: 8, max: 250 })
 
 export class QueueNews {
   readonly #runner: Runner
@@ -28,8 +37,12 @@ export class QueueNews {
   /** By prefix. */
   readonly #shards: ReadonlyMap<string, { readonly link: ShardLink; readonly partition: number }>
   #feed: ChangeFeed | undefined
+  /** Undefined below level 4. */
+  #wakes: WorkerWakes | undefined
+  #backoffMs = 0
   #cancelRestart: CancelTimer | undefined
 
+  /** @param links in the order of the shards */
   constructor(runner: Runner, queue: string, links: readonly ShardLink[], owner: NewsOwner) {
     this.#runner = runner
     this.#queue = queue
@@ -40,22 +53,55 @@ export class QueueNews {
   }
 
   start(): void {
-    const partitions = [...this.#shards.values()].map(({ partition }) => partition)
-    this.#feed = startQueueFeed(this.#runner.watches, Buffer.from(newsPrefix(this.#queue)), partitions, () =>
-      this.#owner.changed()
-    )
+    const { clock, router, watches } = this.#runner
+    const shards = [...this.#shards.values()]
+    const partitions = shards.map(({ partition }) => partition)
+    const wakes = router.level >= WAKES_LEVEL ? new WorkerWakes(shards.map(({ link }) => link)) : undefined
+    this.#wakes = wakes
+    this.#feed = startQueueFeed(watches, Buffer.from(newsPrefix(this.#queue)), partitions, {
+      wake: this.#owner.changed,
+      onWakes: wakes && ((stream, received) => wakes.receive(stream, received, clock.now()))
+    })
   }
 
-  /** True if no later change of the shard can be missed. */
-  covers(link: ShardLink): boolean {
+  /** True if the worker has to read the state of the shard, and can do so without missing a later change. */
+  needsRead(link: ShardLink): boolean {
+    if (this.#wakes !== undefined || !link.mustRead) return false
     return (this.#feed?.positionOf(this.#shards.get(link.prefix)!.partition) ?? FROM_NOW) !== FROM_NOW
+  }
+
+  /**
+   * Records what the result of a round says about its shard.
+   * @param expectedJobs true if the round has claimed jobs that the worker had heard of
+   */
+  learn(link: ShardLink, { due, deliveries }: QueueResult, version: number, expectedJobs: boolean): void {
+    const now = this.#runner.clock.now()
+    if (deliveries.length > 0) this.#backoffMs = 0
+    else if (expectedJobs) this.#backoffMs = Math.min(BACKOFF_MS.max, 2 * this.#backoffMs || BACKOFF_MS.first)
+    if (due.inMs === 0) link.learn(due, version, now)
+    else if (this.#wakes === undefined) link.learn(due, version, this.#actAt())
+    else link.learn({ ...due, inMs: null }, version, now)
+  }
+
+  /** Call it after the worker has sent all the claims that it can. */
+  report(freeSlots: number): void {
+    if (this.#feed !== undefined) this.#wakes?.report(this.#feed.streams, freeSlots)
+  }
+
+  /** The time at which the worker should act on news that arrives now. */
+  #actAt(): number {
+    return this.#runner.clock.now() + (this.#backoffMs && this.#backoffMs * jitter(this.#owner.random.next(), 0.5))
   }
 
   /** Passes the news that have arrived to the links. */
   deliver(): void {
+    if (this.#feed !== undefined && this.#wakes === undefined && this.#runner.router.level >= WAKES_LEVEL) {
+      this.stop()
+      this.start()
+    }
     const feed = this.#feed
     if (feed?.hasNext !== true) return
-    const actAt = this.#owner.actAt()
+    const actAt = this.#actAt()
     try {
       for (let change = feed.peek(); change !== undefined; change = feed.peek()) {
         feed.consume()

@@ -5,7 +5,7 @@
  * shard in the order of their calls, and a bulk load takes few log entries.
  *
  * A transaction cannot run a command. It writes the job and a record in the shard's inbox, and its client then asks the
- * shard to take the job from there. Workers watch the inbox too, in case that client dies.
+ * shard to take the job from there. If that client dies, the shard's leader or a worker does so (rule Q6).
  *
  * Owns the calls that wait for their shards.
  */
@@ -166,7 +166,7 @@ export class Producer {
         { kind: 'put', key: Buffer.from(prefix + PATHS.inbox(id)), value: Buffer.from(JSON.stringify(item)) }
       ])
       if (this.#runner.router.level >= REMOVAL_LEVEL) run.ifPresent.set(prefix + SEAL_PATH, () => unsealWrites(prefix))
-      // If this call fails, the job stays in the inbox until a worker takes it from there.
+      // If this call fails, the job stays in the inbox until another command takes it from there (rule Q6).
       const ignore = (): void => {}
       run.afterCommit(() =>
         this.#submit(queue, id, { job: id, deadlineMs: 0, resolve: ignore, reject: ignore, state: 'waiting' })

@@ -76,6 +76,11 @@ export class ShardLink {
     return Math.min(this.#dueAt, this.inbox.size > 0 ? this.#inboxAt : Infinity)
   }
 
+  /** The log index of the latest known state. */
+  get version(): number {
+    return this.#version
+  }
+
   get hasReport(): boolean {
     return this.finished.size > 0 || this.mustHandBack
   }

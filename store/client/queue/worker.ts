@@ -53,11 +53,6 @@ const WORK_NAMES = Object.freeze(['concurrency', 'signal', 'leaseMs', 'onError']
 const LEASE_MS = 10_000
 /** A worker prefers one shard for this long, so that a single round reports its last jobs and claims the next. */
 const TURN_MS = 2 * LOOKAHEAD_MS
-/**
- * All idle workers hear of a new job. Each that claims in vain doubles the time that it waits after the next news, so
- * that one claim per job is usual however many workers there are.
- */
-const PATIENCE_MS = Object.freeze({ first: 8, max: 250 })
 const RETRY_MS_MAX = 2000
 /** The signals of lost jobs wait at most this long for the reason. */
 const SEAL_READ_MS = 1000
@@ -74,7 +69,6 @@ export class Worker {
   readonly #links: ShardLink[]
   readonly #news: QueueNews
   readonly #slots: Slots
-  #patienceMs = 0
   /** Aborted when the worker stops claiming. */
   readonly #stopping = new AbortController()
   #failure: { readonly error: unknown } | undefined
@@ -107,10 +101,8 @@ export class Worker {
     this.#id = random.id().slice(0, 16)
     // Workers start at different shards.
     const first = Math.floor(random.next() * SHARDS)
-    this.#links = Array.from(
-      { length: SHARDS },
-      (_, index) => new ShardLink(shardPrefix(queue, (first + index) % SHARDS))
-    )
+    const links = Array.from({ length: SHARDS }, (_, shard) => new ShardLink(shardPrefix(queue, shard)))
+    this.#links = [...links.slice(first), ...links.slice(0, first)]
     const expired = `a lease of the queue '${queue}' ran out before its job could start: raise leaseMs if that recurs`
     this.#slots = new Slots(
       {
@@ -125,8 +117,8 @@ export class Worker {
       },
       slots
     )
-    this.#news = new QueueNews(runner, queue, this.#links, {
-      actAt: () => clock.now() + this.#patience(),
+    this.#news = new QueueNews(runner, queue, links, {
+      random,
       changed: () => this.#schedule(),
       failed: error => this.#cutOff(error)
     })
@@ -219,6 +211,7 @@ export class Worker {
     const rank = ({ turnAt }: ShardLink): number => (now - turnAt < TURN_MS ? -Number.MAX_VALUE : Math.max(turnAt, -1))
     const links = this.#links.filter(link => !link.isBusy && now >= link.retryAt)
     for (const link of links.sort((a, b) => rank(a) - rank(b))) this.#serve(link, now)
+    this.#news.report(this.#slots.wanted(now).limit)
     this.#setTimer(now)
   }
 
@@ -238,7 +231,7 @@ export class Worker {
     // A claim takes up slots while it waits, so a shard that has failed must first respond to an empty round.
     const claim = link.failures === 0 ? { limit, ahead: jobs - limit } : NO_CLAIM
     if (jobs > 0 && now - link.turnAt >= TURN_MS) link.turnAt = now
-    const mustRead = link.mustRead && !link.isReading && link.inbox.size === 0 && this.#news.covers(link)
+    const mustRead = !link.isReading && link.inbox.size === 0 && this.#news.needsRead(link)
     if (mustRead) void this.#read(link)
     if ((jobs > 0 && !mustRead) || now >= link.reportAt(this.#slots.reportDelayMs(now)))
       void this.#round(link, mustRead ? NO_CLAIM : claim)
@@ -262,10 +255,6 @@ export class Worker {
       this.#schedule()
     })
     this.#timer = { at, cancel }
-  }
-
-  #patience(): number {
-    return this.#patienceMs === 0 ? 0 : this.#patienceMs * jitter(this.#components.random.next(), 0.5)
   }
 
   // Requests
@@ -326,10 +315,10 @@ export class Worker {
       this.#noteLosses(link, round, value.lost)
       link.roundSucceeded(round, sentAt, leftMs)
       const now = clock.now()
-      if (value.deliveries.length > 0) this.#patienceMs = 0
-      else if (limits.limit === 0 && limits.ahead > 0 && value.due.waiting > 0) this.#slots.stopClaimingAhead(now)
-      else if (expectsJobs) this.#patienceMs = Math.min(PATIENCE_MS.max, 2 * this.#patienceMs || PATIENCE_MS.first)
-      link.learn(value.due, version, now + (value.due.inMs === 0 ? 0 : this.#patience()))
+      const wasRefused =
+        value.deliveries.length === 0 && limits.limit === 0 && limits.ahead > 0 && value.due.waiting > 0
+      if (wasRefused) this.#slots.stopClaimingAhead(now)
+      this.#news.learn(link, value, version, expectsJobs && !wasRefused)
       const claim = { prefix: link.prefix, version, leaseMs: this.#leaseMs, hasLease: () => link.leftMs() > 0 }
       const jobs = value.deliveries.map(delivery => new RunningJob(delivery, claim))
       this.#slots.accept(link, jobs, now)

@@ -9,7 +9,7 @@ import { isNewsPrefix } from '../../protocol/queue-records.ts'
 import { checkKey } from '../requests.ts'
 import { ChangeSource } from './change-source.ts'
 import type { WatchScope } from './cursor.ts'
-import { ChangeFeed } from './feed.ts'
+import { ChangeFeed, type FeedOptions } from './feed.ts'
 import type { WatchLinks } from './links.ts'
 import { HEARTBEAT_MS, type WatchSource, type WatchSourceOptions } from './source.ts'
 import { type ReadRange, SyncSource } from './sync-source.ts'
@@ -32,15 +32,21 @@ export function startLockFeed(links: WatchLinks, prefix: Uint8Array, after: numb
   return feed
 }
 
-/** Starts a feed of a queue's news in the partitions of its shards, from now on. */
+/** Starts a feed of a queue's news in the partitions of its shards, from now on. With `onWakes`, it carries only wakes. */
 export function startQueueFeed(
   links: WatchLinks,
   prefix: Uint8Array,
   shards: readonly number[],
-  wake: () => void
+  listeners: Pick<FeedOptions, 'wake' | 'onWakes'>
 ): ChangeFeed {
-  const scope = { ...scopeOf(links, prefix), partitions: [...new Set(shards)].sort((a, b) => a - b) }
-  const feed = new ChangeFeed(links, { scope, heartbeatMs: HEARTBEAT_MS, windowBytes: QUEUE_WINDOW_BYTES, wake })
+  const partitions = [...new Set(shards)].sort((a, b) => a - b)
+  const scope: WatchScope = { ...scopeOf(links, prefix), partitions, ...(listeners.onWakes && { wakes: true }) }
+  const feed = new ChangeFeed(links, {
+    scope,
+    heartbeatMs: HEARTBEAT_MS,
+    windowBytes: QUEUE_WINDOW_BYTES,
+    ...listeners
+  })
   feed.start()
   return feed
 }

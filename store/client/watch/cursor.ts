@@ -37,6 +37,8 @@ export interface WatchScope {
   readonly prefix: Uint8Array
   /** A shorter prefix that the streams use instead. The feed then skips the changes that lack the full prefix. */
   readonly streamPrefix?: Uint8Array
+  /** Set for a worker whose streams carry wakes instead of changes. */
+  readonly wakes?: true
   /** A single partition, or all partitions in order. */
   readonly partitions: readonly number[]
 }

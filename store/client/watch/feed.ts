@@ -13,7 +13,7 @@
 import { asBuffer, Fifo } from '../../../membership/base/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import { areEntriesValid, ChangeReader, type CommittedChange } from '../../protocol/packed-changes.ts'
-import { FROM_NOW, SEGMENT_NUMBERS, type WatchBatch } from '../../protocol/watch-messages.ts'
+import { FROM_NOW, SEGMENT_NUMBERS, type Wake, type WatchBatch } from '../../protocol/watch-messages.ts'
 import { type CursorMark, type WatchPlace, WatchProgress, type WatchScope } from './cursor.ts'
 import type { WatchLinks } from './links.ts'
 import type { ReserveMemory } from './source.ts'
@@ -29,6 +29,8 @@ export interface FeedOptions {
   readonly reserve?: ReserveMemory | undefined
   /** Called when a change or an error has arrived, or a position has advanced. */
   readonly wake: () => void
+  /** Receives the wakes of a worker, if the scope asks for them. */
+  readonly onWakes?: ((stream: ClientStream, wakes: readonly Wake[]) => void) | undefined
 }
 
 interface Segment {
@@ -98,6 +100,10 @@ export class ChangeFeed implements SubscriptionsOwner {
   /** By index in the scope: the position up to which all changes have been consumed. */
   get positions(): Float64Array {
     return this.#progress.positions
+  }
+
+  get streams(): Iterable<ClientStream> {
+    return this.#subscriptions.streams
   }
 
   /** True if `peek` has a change or an error. */
@@ -245,7 +251,8 @@ export class ChangeFeed implements SubscriptionsOwner {
     if (isValid && batch.error !== undefined) this.close(new StoreError(batch.error.code, batch.error.message))
     else if (isValid && batch.blocked !== undefined) this.#onBlocked(stream, batch)
     this.#onConfirmation?.()
-    if (batch.segments.length > 0) this.#options.wake()
+    if (isValid && batch.wakes !== undefined) this.#options.onWakes?.(stream, batch.wakes)
+    if (batch.segments.length > 0 || batch.wakes !== undefined) this.#options.wake()
     return isValid
   }
 

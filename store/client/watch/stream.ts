@@ -5,7 +5,7 @@
  * Owns: the heartbeat timer, the response timeout, and the probe of a relayed stream.
  */
 import type { CancelTimer } from '../../../membership/environment/index.ts'
-import type { WatchBatch, WatchResponse } from '../../protocol/watch-messages.ts'
+import type { WatchBatch, WatchResponse, WatchUpdate, WorkerReport } from '../../protocol/watch-messages.ts'
 import type { WatchScope } from './cursor.ts'
 import type { LinkedStream, Route, WatchLinks } from './links.ts'
 
@@ -76,6 +76,7 @@ export class ClientStream implements LinkedStream {
       partitions,
       positions,
       ...(scope.partitions.length === 1 ? { onlyPartition: scope.partitions[0]! } : {}),
+      ...(scope.wakes && { wakes: true }),
       ...(this.route.relay === undefined ? {} : { relayTo: this.route.node })
     })
   }
@@ -102,7 +103,11 @@ export class ClientStream implements LinkedStream {
     this.#update({ heartbeat: true })
   }
 
-  #update(fields: { partitions?: readonly number[]; positions?: readonly number[]; heartbeat?: true }): void {
+  report(worker: WorkerReport): void {
+    this.#update({ worker })
+  }
+
+  #update(fields: Partial<Pick<WatchUpdate, 'partitions' | 'positions' | 'heartbeat' | 'worker'>>): void {
     if (this.#closed) return
     this.#links.send(this.route, {
       kind: 'watchUpdate',

@@ -49,7 +49,6 @@ export const VALUES_DROPPED = Symbol('valuesDropped')
 export class EntryChanges {
   readonly #entry: Entry
   readonly #expired: boolean = false
-  /** Undefined if the log has dropped the values. */
   readonly #changes: readonly KeyChange[] | undefined = []
   #packed: Uint8Array | undefined
 
@@ -63,6 +62,11 @@ export class EntryChanges {
       value: change.kind === 'put' ? change.value : null
     }))
     this.#changes = changes !== undefined && changes.length > 1 ? lastOfEachKey(changes) : changes
+  }
+
+  /** Undefined if the log has dropped the values. */
+  get changes(): readonly KeyChange[] | undefined {
+    return this.#changes
   }
 
   /** Returns the packed changes that match the filter, or undefined if there are none. */

@@ -29,11 +29,15 @@ import {
   type WatchUpdate
 } from '../../protocol/watch-messages.ts'
 import { LOG_ENTRIES } from '../../log/log.ts'
+import { isNewsPrefix, queueOfKey } from '../../protocol/queue-records.ts'
+import type { OwnRequests } from '../own-requests.ts'
+import { Dispatcher, StreamWorker } from './dispatcher.ts'
 import { Publisher, type PublisherComponents, Subscriber } from './publisher.ts'
 import { NodeStream } from './stream.ts'
 
 export interface WatchHandlerComponents extends Pick<PublisherComponents, 'host' | 'budget'> {
-  readonly environment: Pick<Environment, 'clock' | 'transport' | 'log'>
+  readonly environment: Pick<Environment, 'clock' | 'random' | 'transport' | 'log'>
+  readonly own: OwnRequests
 }
 
 export interface WatchHandlerOptions {
@@ -46,6 +50,7 @@ export interface WatchHandlerOptions {
 export interface WatchedCluster {
   readonly number: number
   readonly partitions: number
+  readonly keyBytesMax: number
   readonly members: ReadonlySet<Address>
   /** True while a restore is writing, whose changes applications must not see (rule B7). */
   readonly isRestoring?: boolean
@@ -76,6 +81,7 @@ export class WatchHandler {
   readonly #components: WatchHandlerComponents
   readonly #options: WatchHandlerOptions
   readonly #publisher: Publisher
+  readonly #dispatcher: Dispatcher
   readonly #gate: AccessGate
   readonly #lines: LogThrottle
   /** By connection and stream ID. */
@@ -93,8 +99,13 @@ export class WatchHandler {
     this.#lines = new LogThrottle(components.environment)
     this.#options = options
     this.#gate = new AccessGate(components.environment)
+    this.#dispatcher = new Dispatcher({
+      ...components,
+      commitOf: partition => components.host.replica(partition)?.data?.commit ?? 0
+    })
     this.#publisher = new Publisher({
       ...components,
+      dispatcher: this.#dispatcher,
       clock: components.environment.clock,
       ended: ({ remote, stream }) => {
         this.#drop(this.#connections.get(remote.connectionId)!.get(stream.id)!)
@@ -178,16 +189,9 @@ export class WatchHandler {
     const bytes = STREAM_BYTES.fixed + prefix.length + STREAM_BYTES.perPartition * partitionCount
     const refusal = this.#refusalOf(request, bytes)
     if (refusal !== undefined) return this.#refuse(remote, id, refusal)
-    // The watch may have to resume at a replica whose log is shorter than the one here.
-    const progressEntries = Math.min(this.#options.logEntriesMax ?? Infinity, LOG_ENTRIES.min) * PROGRESS_SHARE
-    const firstPartition = onlyPartition ?? 0
     const target =
       relayTo === undefined
-        ? new Subscriber(
-            new NodeStream({ id, prefix, firstPartition, partitionCount, progressEntries }),
-            remote,
-            onlyPartition
-          )
+        ? this.#subscriberOf(request, remote, partitionCount)
         : { to: relayTo, id: ++this.#lastRelayId }
     const open: OpenStream = { id, remote, heartbeatMs, bytes, target, heardAt: clock.now(), nextNumber: 1 }
     const streams = this.#connections.get(remote.connectionId) ?? new Map<number, OpenStream>()
@@ -205,11 +209,30 @@ export class WatchHandler {
     }
   }
 
-  #refusalOf({ cluster, relayTo }: WatchOpen, bytes: number): string | undefined {
+  #subscriberOf(
+    { stream: id, prefix, onlyPartition, wakes }: WatchOpen,
+    remote: Remote,
+    partitionCount: number
+  ): Subscriber {
+    // The watch may have to resume at a replica whose log is shorter than the one here.
+    const progressEntries = Math.min(this.#options.logEntriesMax ?? Infinity, LOG_ENTRIES.min) * PROGRESS_SHARE
+    const [firstPartition, hasWakes] = [onlyPartition ?? 0, wakes === true]
+    const stream = new NodeStream({ id, prefix, firstPartition, partitionCount, progressEntries, hasWakes })
+    const subscriber = new Subscriber(stream, remote, onlyPartition)
+    if (hasWakes)
+      subscriber.worker = new StreamWorker(queueOfKey(prefix)!.toString(), this.#cluster!, wake => {
+        stream.wake(wake)
+        this.#publisher.serve(subscriber)
+      })
+    return subscriber
+  }
+
+  #refusalOf({ cluster, relayTo, prefix, wakes }: WatchOpen, bytes: number): string | undefined {
     if (this.#stopped) return 'the node has stopped'
     if (this.#cluster === undefined) return 'the node is not a member of a cluster yet'
     if (cluster !== this.#cluster.number) return 'the node belongs to another cluster'
     if (this.#cluster.isRestoring === true) return RESTORING
+    if (wakes === true && !isNewsPrefix(prefix)) return 'only the workers of a queue can be woken'
     if (relayTo !== undefined && !this.#cluster.members.has(relayTo)) return `${relayTo} is not a member`
     if (this.#bytes > 0 && this.#bytes + bytes > this.#options.bytesMax)
       return `the node is overloaded: its watch streams already take ${this.#bytes} bytes`
@@ -226,6 +249,8 @@ export class WatchHandler {
       target.stream.heartbeat()
       this.#publisher.audit(open.heartbeatMs * AUDIT_SHARE)
     }
+    if (request.worker !== undefined && target.worker !== undefined)
+      this.#dispatcher.report(target.worker, request.worker)
     this.#subscribe(open, target, request)
   }
 

@@ -2,7 +2,7 @@
  * Moves committed changes from the partitions that this node leads into its watch streams, and sends their batches.
  *
  * A stream that is up to date gets each entry when it is committed. A stream that is behind reads the log, from memory
- * or from disk. An idle stream costs nothing here.
+ * or from disk. An idle stream costs nothing here. The streams of workers are left to the dispatcher.
  *
  * Owns: the index from partitions to streams, the log reads in flight, and the timers that delay batches.
  */
@@ -11,6 +11,7 @@ import type { ReplicaData } from '../../log/replica-data.ts'
 import type { PartitionHost } from '../../partitions/host.ts'
 import { watchResponses } from '../../protocol/watch-messages.ts'
 import type { ResponseBudget } from '../response-budget.ts'
+import type { Dispatcher, StreamWorker } from './dispatcher.ts'
 import { EntryChanges } from './entry-changes.ts'
 import type { NodeStream } from './stream.ts'
 
@@ -18,6 +19,7 @@ export interface PublisherComponents {
   readonly clock: Clock
   readonly host: Pick<PartitionHost, 'replica' | 'readLog' | 'reads'>
   readonly budget: Pick<ResponseBudget, 'fits' | 'add'>
+  readonly dispatcher: Dispatcher
   /** Called after a stream has sent the error that ends it. */
   readonly ended: (subscriber: Subscriber) => void
 }
@@ -28,6 +30,8 @@ export class Subscriber {
   readonly remote: Remote
   /** Undefined if the stream can carry any partition. */
   readonly onlyPartition: number | undefined
+  /** Set before the stream is added, if it carries wakes instead of changes. */
+  worker: StreamWorker | undefined
   isClosed = false
   isReadingLog = false
   /** Until this time, the stream's changes are collected and not sent. */
@@ -84,6 +88,7 @@ export class Publisher {
   readonly #components: PublisherComponents
   readonly #allPartitions = new Set<Subscriber>()
   readonly #byPartition = new Map<number, Set<Subscriber>>()
+  readonly #workers = new Set<Subscriber>()
   /** The commit index that the streams were last told of, for each partition that a stream may carry. */
   readonly #commits = new Map<number, number>()
   /** Streams to serve in the next microtask. */
@@ -107,28 +112,37 @@ export class Publisher {
 
   add(subscriber: Subscriber): void {
     const { onlyPartition } = subscriber
-    if (onlyPartition === undefined) this.#allPartitions.add(subscriber)
+    if (subscriber.worker !== undefined) this.#workers.add(subscriber)
+    else if (onlyPartition === undefined) this.#allPartitions.add(subscriber)
     else this.#byPartition.set(onlyPartition, (this.#byPartition.get(onlyPartition) ?? new Set()).add(subscriber))
   }
 
   remove(subscriber: Subscriber): void {
-    const { onlyPartition } = subscriber
+    const { onlyPartition, worker } = subscriber
     subscriber.isClosed = true
-    for (const set of [this.#allPartitions, this.#ready, this.#paced, this.#retrying, this.#waitingForDisk])
+    for (const set of [
+      this.#allPartitions,
+      this.#workers,
+      this.#ready,
+      this.#paced,
+      this.#retrying,
+      this.#waitingForDisk
+    ])
       set.delete(subscriber)
-    if (onlyPartition !== undefined) {
+    if (worker !== undefined) this.#components.dispatcher.unsubscribe(worker)
+    else if (onlyPartition !== undefined) {
       const subscribers = this.#byPartition.get(onlyPartition)!
       subscribers.delete(subscriber)
       if (subscribers.size === 0) this.#byPartition.delete(onlyPartition)
     }
-    if (this.#allPartitions.size + this.#byPartition.size === 0) this.#commits.clear()
+    if (this.#allPartitions.size + this.#byPartition.size + this.#workers.size === 0) this.#commits.clear()
   }
 
   /**
    * Activates or releases the partitions that a stream has subscribed to, depending on whether this node leads them.
    */
   subscribe(subscriber: Subscriber, partitions: readonly number[]): void {
-    const { stream } = subscriber
+    const { stream, worker } = subscriber
     this.#components.host.reads.verifier.verify(partitions, (confirmed, failed) => {
       if (subscriber.isClosed) return
       for (const partition of confirmed) {
@@ -137,6 +151,7 @@ export class Publisher {
         else {
           stream.activate(partition, data.commit)
           if (!this.#commits.has(partition)) this.#commits.set(partition, data.commit)
+          if (worker !== undefined && !stream.hasFailed) this.#components.dispatcher.subscribe(worker, partition)
         }
       }
       for (const partition of failed) stream.release(partition)
@@ -171,6 +186,9 @@ export class Publisher {
     const now = this.#components.clock.now()
     const cache: EntryChanges[] = []
     const entryAt = (seq: number): EntryChanges => (cache[data.commit - seq] ??= new EntryChanges(data.log.entry(seq)!))
+    this.#components.dispatcher.committed(partition, known, data.commit, seq =>
+      seq > data.log.archivedIndex ? entryAt(seq).changes : undefined
+    )
     this.#forEachCarrier(partition, subscriber => {
       const { stream } = subscriber
       if (stream.isBehind(partition)) return
@@ -205,17 +223,20 @@ export class Publisher {
   }
 
   #isCarried(partition: number): boolean {
-    if (this.#byPartition.has(partition)) return true
+    if (this.#byPartition.has(partition) || this.#components.dispatcher.follows(partition)) return true
     for (const { stream } of this.#allPartitions) if (stream.position(partition) >= 0) return true
     return false
   }
 
   #release(partition: number): void {
     this.#commits.delete(partition)
-    this.#forEachCarrier(partition, subscriber => {
+    const release = (subscriber: Subscriber): void => {
       subscriber.stream.release(partition)
+      if (subscriber.worker !== undefined) this.#components.dispatcher.unsubscribe(subscriber.worker, partition)
       this.serve(subscriber)
-    })
+    }
+    this.#forEachCarrier(partition, release)
+    for (const subscriber of this.#workers) if (subscriber.stream.position(partition) >= 0) release(subscriber)
   }
 
   #flush(): void {

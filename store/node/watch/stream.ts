@@ -6,7 +6,7 @@
  *
  * Pure.
  */
-import { FROM_NOW, SEGMENT_NUMBERS, SEGMENTS_MAX, type WatchBatch } from '../../protocol/watch-messages.ts'
+import { FROM_NOW, SEGMENT_NUMBERS, SEGMENTS_MAX, type Wake, type WatchBatch } from '../../protocol/watch-messages.ts'
 import { type EntryChanges, KeyFilter, VALUES_DROPPED } from './entry-changes.ts'
 
 /** A batch takes no further entries once it has this many bytes. */
@@ -26,6 +26,8 @@ export interface NodeStreamOptions {
   readonly partitionCount: number
   /** A partition that has passed this many entries without a watched change reports its position. */
   readonly progressEntries: number
+  /** True for a worker's stream, which carries wakes instead of changes. */
+  readonly hasWakes?: boolean
 }
 
 export class NodeStream {
@@ -47,6 +49,8 @@ export class NodeStream {
   #entries: Uint8Array[] = []
   #bytes = 0
   #released: number[] = []
+  /** By shard. */
+  #wakes: Map<number, Wake> | undefined
   #isBlockUnreported = false
   #mustRespond = false
   #error: WatchBatch['error']
@@ -115,7 +119,7 @@ export class NodeStream {
       this.#error ??= { code: 'STORE_INVALID_OPTIONS', message }
       return
     }
-    this.#scanned[index] = position === FROM_NOW ? commit : position
+    this.#scanned[index] = position === FROM_NOW || this.#options.hasWakes === true ? commit : position
     if (this.#scanned[index] < commit) this.#behind.add(partition)
     else this.#report(partition)
   }
@@ -128,6 +132,12 @@ export class NodeStream {
     this.#behind.delete(partition)
     this.#released.push(partition)
     if (this.#blocked?.partition === partition) this.#unblock()
+  }
+
+  /** Adds a wake to the next batch. It replaces an earlier one for the same shard. */
+  wake(wake: Wake): void {
+    this.#wakes = (this.#wakes ?? new Map<number, Wake>()).set(wake.shard, wake)
+    this.#mustRespond = true
   }
 
   /** Makes sure that a batch is sent, even an empty one. */
@@ -255,13 +265,15 @@ export class NodeStream {
       number: this.#batchNumber++,
       segments: this.#segments,
       entries: entries.length > 1 ? Buffer.concat(entries, this.#bytes) : (entries[0] ?? NO_ENTRIES),
-      released: this.#released
+      released: this.#released,
+      ...(this.#wakes !== undefined && { wakes: [...this.#wakes.values()] })
     }
     const blocked = this.#isBlockUnreported ? this.#blocked : undefined
     this.#segments = []
     this.#entries = []
     this.#bytes = 0
     this.#released = []
+    this.#wakes = undefined
     this.#isBlockUnreported = this.#mustRespond = false
     if (this.#error !== undefined) return { ...batch, error: this.#error }
     return blocked === undefined ? batch : { ...batch, blocked }

@@ -21,6 +21,8 @@ const SHARD = 'store/commands/queue/shard.ts'
 const COMMAND = 'store/commands/queue/queue.ts'
 const WORKER = 'store/client/queue/worker.ts'
 const NEWS = 'store/client/queue/news.ts'
+const FOLLOWED = 'store/node/watch/followed-shard.ts'
+const WAKES = 'store/node/watch/shard-wakes.ts'
 const RETRY_LOOP = 'store/client/transactions/retry-loop.ts'
 const GUARDED = 'store/client/transactions/guarded-commit.ts'
 const LOCK_FENCE = 'store/client/locks/lock-fence.ts'
@@ -31,6 +33,7 @@ const LEADER = 'store/replication/leader'
 
 const SIMULATED = 'test/sim/store/queues.test.ts'
 const RACES = 'test/sim/store/queue-races.test.ts'
+const MANY = 'test/sim/store/many-workers.test.ts'
 const QUEUES = 'test/unit/store/client/queue/queue.test.ts'
 const ATTEMPTS = 'test/unit/store/client/queue/attempts.test.ts'
 const FAULTS = 'test/unit/store/client/queue/faults.test.ts'
@@ -112,8 +115,8 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     'Math.max(shard.after(leaseMs >> 2)',
     SIMULATED
   ),
-  jobs('Q6', 'a worker ignores the events of the inbox', NEWS, 'link?.addToInbox(id, actAt)', '{}', QUEUES),
-  jobs('Q6', 'a new worker ignores the inbox', WORKER, 'for (const [id] of inbox)', 'for (const [id] of [])', QUEUES),
+  jobs('Q6', 'a worker ignores the events of the inbox', NEWS, 'link?.addToInbox(id, actAt)', '{}', RACES),
+  jobs('Q6', 'a new worker ignores the inbox', WORKER, 'for (const [id] of inbox)', 'for (const [id] of [])', RACES),
   jobs('Q6', 'a job from the inbox loses its delay', COMMAND, 'job!.delayMs', '0', QUEUES),
   jobs(
     'Q7',
@@ -123,7 +126,20 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     '(dueTime(head) === 0) !== (this.#dueBefore === 0)',
     QUEUES
   ),
-  jobs('Q7', 'a worker reads before it has subscribed', WORKER, '&& this.#news.covers(link)', '', RACES),
+  jobs('Q7', 'a worker reads before it has subscribed', NEWS, '?? FROM_NOW) !== FROM_NOW', '?? 0) !== null', RACES),
+  jobs('Q6', 'a leader ignores new jobs in the inbox', FOLLOWED, 'this.#inbox?.add(id)', '', RACES),
+  jobs(
+    'Q6',
+    'a new leader ignores the inbox',
+    FOLLOWED,
+    'this.#listInbox(), at: 0',
+    'this.#listInbox(), at: Infinity',
+    RACES
+  ),
+  jobs('Q7', 'a new leader ignores the head', FOLLOWED, 'version >= this.#versions.due', 'false', RACES),
+  jobs('Q7', 'a dead worker holds up a job', WAKES, 'SLOTS_PER_JOB[step] ?? Infinity', 'SLOTS_PER_JOB[0]', MANY),
+  jobs('Q7', 'busy workers are never woken', WAKES, 'wanted > 0 && busy.length > 0', 'false', MANY),
+  jobs('Q7', 'workers keep timers beside their leaders', NEWS, '{ ...due, inMs: null }', 'due', MANY),
   jobs('Q7', 'a worker does not read after a gap', NEWS, 'link.mustRead = true', '{}', RACES),
   jobs('Q7', 'an older state replaces a newer one', LINK, 'version <= this.#version', 'false', RACES),
   jobs('Q5', 'blocking handlers start without a renewal', GATE, 'now < this.#startCheckAt', 'true', ADMISSION),

@@ -1,5 +1,5 @@
 /**
- * The cluster level of a random run. Most seeds run at the highest level. Of every 13 seeds, two stay at the first
+ * The cluster level of a random run. Most seeds run at the highest level. Of every 13 seeds, two stay at an old
  * level, and three are upgraded in the middle of the faults.
  */
 import { FIRST_LEVEL, LEVELS } from '../../../store/protocol/levels.ts'
@@ -20,21 +20,23 @@ export class LevelPlan {
   readonly #cluster: StoreCluster
   readonly #victims: Victims
   readonly #kind: LevelPlanKind
+  readonly #oldLevel: number
   /** The virtual time from which the upgrade is requested. */
   #upgradeAtMs = Infinity
 
-  constructor(cluster: StoreCluster, victims: Victims) {
+  constructor(cluster: StoreCluster, victims: Victims, oldLevel = FIRST_LEVEL) {
+    this.#oldLevel = oldLevel
     this.#cluster = cluster
     this.#victims = victims
     this.#kind = levelPlanOf(cluster.options.seed)
   }
 
-  /** Forms the cluster. To start it at the first level, the founder runs an old release and is then restarted. */
+  /** Forms the cluster. To start it at the old level, the founder runs an old release and is then restarted. */
   async form(faultsMs: number): Promise<void> {
     const cluster = this.#cluster
     const { simulation } = cluster
     if (this.#kind === 'highest') return await cluster.form()
-    cluster.levels.set(0, { min: FIRST_LEVEL, max: FIRST_LEVEL })
+    cluster.levels.set(0, { min: FIRST_LEVEL, max: this.#oldLevel })
     await cluster.form()
     await cluster.rest()
     await simulation.settle(cluster.nodes.get(0)!.close())
@@ -69,7 +71,7 @@ export class LevelPlan {
       await simulation.settle([...nodes.values()][0]!.upgrade())
       await cluster.rest()
     }
-    const planned = this.#kind === 'first' ? FIRST_LEVEL : LEVELS.max
+    const planned = this.#kind === 'first' ? this.#oldLevel : LEVELS.max
     const levels = [...nodes.values()].map(node => node.status().level)
     if (levels.some(level => level !== planned))
       throw new Error(`the nodes are at levels ${levels.join(', ')}, not ${planned}\n${simulation.failureReport()}`)

@@ -9,6 +9,7 @@ import { runCommand } from '../../../store/client/commands.ts'
 import { INTERNALS } from '../../../store/client/internals.ts'
 import { ShardLink } from '../../../store/client/queue/shard-link.ts'
 import { SESSIONS_PREFIX } from '../../../store/protocol/ephemeral-records.ts'
+import { LEVELS, WAKES_LEVEL } from '../../../store/protocol/levels.ts'
 import {
   QUEUE_COMMAND,
   type QueueInput,
@@ -25,8 +26,9 @@ import { TrueState } from './true-state.ts'
 const NODE = addressOf(0)
 
 /** Nodes with one partition each, and the clients `db` and `other`. `host` is the host of `other`. */
-async function staged(size = 1) {
+async function staged(size = 1, level = LEVELS.max) {
   const cluster = new StoreCluster({ seed: 1, size, replicas: 1, partitions: size, replication: { logEntriesMax: 24 } })
+  cluster.levels.set(0, { ...LEVELS, max: level })
   const { simulation } = cluster
   const truth = new TrueState(cluster)
   simulation.addInvariant(() => truth.update())
@@ -70,13 +72,15 @@ describe('queues', () => {
   })
 
   test('Q3: a worker that stops hands back a claim whose response was lost', async () => {
-    const { simulation, db, other, host, has, until, work } = await staged()
+    const { simulation, db, other, host, starts, has, until, work } = await staged()
     const stop = new AbortController()
-    await simulation.settle(db.queue('jobs').add('v', { id: 'x', delayMs: 2000 }))
+    await simulation.settle(db.queue('jobs').add('v', { id: 'x' }))
+    const claims = vi.spyOn(ShardLink.prototype, 'nextRound')
     const working = work(other, { signal: stop.signal, leaseMs: 60_000 })
-    await simulation.runFor(1900)
+    await until(() => claims.mock.calls.length > 0)
     simulation.network.faults.block([NODE], [host.name])
     await until(() => has('"state":"running"'))
+    expect(starts).toEqual([])
     stop.abort()
     await simulation.runFor(15_000)
     simulation.network.faults.heal()
@@ -181,8 +185,28 @@ describe('queues', () => {
     await until(() => starts.length === 2)
   })
 
+  test('Q7: the result of a round does not undo a later event', () => {
+    const link = new ShardLink('prefix')
+    link.learn({ inMs: 0, waiting: 1 }, 8, 100)
+    link.learn({ inMs: null, waiting: 0 }, 7, 100)
+    expect(link.claimAt).toBe(100)
+  })
+})
+
+describe.each([WAKES_LEVEL - 1, WAKES_LEVEL])('workers at level %i', level => {
+  test.each(['before', 'after'])('Q6: find a job that a dead client left in the inbox %s they started', async when => {
+    const { simulation, db, other, host, starts, has, until, work } = await staged(1, level)
+    if (when === 'after') void work(db)
+    await simulation.runFor(500)
+    void other.transaction(tx => tx.enqueue('jobs', 'v'))
+    await until(() => has('/inbox/'))
+    host.crash()
+    if (when === 'before') void work(db)
+    await until(() => starts.length === 1)
+  })
+
   test('Q7: a worker finds the jobs that were added while its subscription to one node was delayed', async () => {
-    const { simulation, db, other, host, starts, until, work } = await staged(2)
+    const { simulation, db, other, host, starts, until, work } = await staged(2, level)
     const { transport } = host.environment
     const send = transport.send.bind(transport)
     transport.send = (...args) => {
@@ -199,7 +223,7 @@ describe('queues', () => {
   })
 
   test('Q7: a worker finds a job whose event has left the log', async () => {
-    const { cluster, simulation, db, other, host, starts, until, work } = await staged()
+    const { cluster, simulation, db, other, host, starts, until, work } = await staged(1, level)
     void work(other)
     await simulation.runFor(1000)
     simulation.network.faults.partition([NODE], [host.name])
@@ -209,13 +233,6 @@ describe('queues', () => {
     for (const added = log.last; log.compactedIndex < added; ) await simulation.settle(db.put('key', 'v'))
     simulation.network.faults.heal()
     await until(() => starts.length === 1)
-  })
-
-  test('Q7: the result of a round does not undo a later event', () => {
-    const link = new ShardLink('prefix')
-    link.learn({ inMs: 0, waiting: 1 }, 8, 100)
-    link.learn({ inMs: null, waiting: 0 }, 7, 100)
-    expect(link.claimAt).toBe(100)
   })
 })
 

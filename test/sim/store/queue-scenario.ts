@@ -8,6 +8,7 @@
  * lived through them must finish all jobs, and no record of a job, a session or a transaction may be left. Last,
  * healthy-oracle.ts checks that a healthy cluster excuses no job.
  */
+import { WAKES_LEVEL } from '../../../store/protocol/levels.ts'
 import type { Durability } from '../../../store/replication/protocol/effects.ts'
 import { Actor } from './actor.ts'
 import { StoreCluster } from './cluster.ts'
@@ -17,6 +18,7 @@ import { maybeDrawSites } from './sites.ts'
 import { FenceWorkload } from './fence-workload.ts'
 import { checkHealthyQueues } from './healthy-oracle.ts'
 import { JobWorkload } from './job-workload.ts'
+import { LevelPlan } from './level-plan.ts'
 import { PresenceWorkload } from './presence-workload.ts'
 import { type State, TrueState } from './true-state.ts'
 
@@ -109,7 +111,8 @@ class QueueScenario {
     const { simulation } = cluster
     const { random } = simulation
     const { victims } = this.#faults
-    await cluster.form()
+    const levels = new LevelPlan(cluster, victims, WAKES_LEVEL - 1)
+    await levels.form(durationMs)
     for (let count = 0; count < ACTORS; count++) this.#startActor()
     if (random.chance(0.5)) {
       const some = (): number => random.next() * 0.03
@@ -118,6 +121,7 @@ class QueueScenario {
     }
     for (const end = simulation.nowMs + durationMs; simulation.nowMs < end; ) {
       await simulation.runFor(random.between(100, 1200))
+      levels.beforeFault()
       const choice = random.below(10)
       if (choice < 4) this.#disturbActor()
       else if (choice === 4 && victims.down.length > 0) victims.restart(random.pick(victims.down))
@@ -135,6 +139,7 @@ class QueueScenario {
     for (const actor of this.#actors) actor.isQuiet = true
     await simulation.run({ untilMs: simulation.nowMs + 120_000, until: () => victims.busy.size === 0, everyMs: 100 })
     await cluster.rest()
+    await levels.finish()
     if (victims.unexpected !== undefined) throw victims.unexpected
     await this.#checkAtRest()
     // The workloads do not know the jobs that follow.

@@ -1,6 +1,7 @@
 /** How a node admits, numbers and relays the messages of watch streams. The node leads no partition. */
 import { expect, test } from 'vitest'
 import type { Remote } from '../../../../../membership/environment/environment.ts'
+import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
 import { nextTurn, silentLog } from '../../../../../membership/environment/system.ts'
 import { WatchHandler, type WatchHandlerComponents } from '../../../../../store/node/watch/handler.ts'
 import { ManualClock, NotingTransport } from '../../client/fixture.ts'
@@ -13,10 +14,15 @@ function setUp() {
   const [clock, transport] = [new ManualClock(), new NotingTransport()]
   const host = { reads: { verifier: { verify: () => {} } } } as unknown as WatchHandlerComponents['host']
   const handler = new WatchHandler(
-    { environment: { clock, transport, log: silentLog }, host, budget: { fits: () => true, add: () => {} } },
+    {
+      environment: { clock, random: new SeededRandom(1), transport, log: silentLog },
+      host,
+      own: {} as WatchHandlerComponents['own'],
+      budget: { fits: () => true, add: () => {} }
+    },
     { bytesMax: 10_000, logEntriesMax: 1024 }
   )
-  handler.changeView({ number: 7, partitions: 8, members: new Set(['a:1', 'b:1']) })
+  handler.changeView({ number: 7, partitions: 8, keyBytesMax: 1024, members: new Set(['a:1', 'b:1']) })
   const replies: unknown[] = []
   const remote = { connectionId: 1, reply: (message: unknown) => replies.push(message) } as unknown as Remote
   /** Delivers a message, and returns the replies to the client. */

@@ -3,6 +3,8 @@ import { expect, test } from 'vitest'
 import type { Remote } from '../../../../../membership/environment/environment.ts'
 import { nextTurn } from '../../../../../membership/environment/system.ts'
 import { type Entry, NO_BALLOT, ownOperation, withoutValues } from '../../../../../store/log/entries.ts'
+import { Dispatcher } from '../../../../../store/node/watch/dispatcher.ts'
+import type { FollowedShardComponents } from '../../../../../store/node/watch/followed-shard.ts'
 import { Publisher, type PublisherComponents, Subscriber } from '../../../../../store/node/watch/publisher.ts'
 import { NodeStream } from '../../../../../store/node/watch/stream.ts'
 import { ChangeReader } from '../../../../../store/protocol/packed-changes.ts'
@@ -55,6 +57,7 @@ class Node {
       clock: this.clock,
       host: host as unknown as PublisherComponents['host'],
       budget: { fits: () => !this.isCongested, add: () => {} },
+      dispatcher: new Dispatcher({} as FollowedShardComponents),
       ended: subscriber => this.publisher.remove(subscriber)
     })
   }

@@ -1,0 +1,186 @@
+/**
+ * A shard that this node leads, and that has workers. It keeps the shard's wakes (shard-wakes.ts) up to date: it reads
+ * the state once, and then follows the log. It also lists the jobs that a client has left in the inbox (rule Q6).
+ *
+ * Owns one timer, a read of the state, and a pass over the inbox.
+ */
+import type { CancelTimer, Environment } from '../../../membership/environment/index.ts'
+import { StoreError } from '../../base/errors.ts'
+import type { CommandScope } from '../../commands/run.ts'
+import { prefixEnd } from '../../protocol/key-range.ts'
+import {
+  type Due,
+  dueOf,
+  inboxId,
+  PATHS,
+  QUEUE_COMMAND,
+  QUEUE_LIMITS,
+  type QueueInput
+} from '../../protocol/queue-records.ts'
+import { shardState } from '../../protocol/queue-state.ts'
+import { entriesOf } from '../../protocol/scan-messages.ts'
+import type { OwnRequests } from '../own-requests.ts'
+import { ShardWakes, STEP_MS } from './shard-wakes.ts'
+
+export interface FollowedShardComponents {
+  readonly environment: Pick<Environment, 'clock' | 'random' | 'log'>
+  readonly own: Pick<OwnRequests, 'pages' | 'run'>
+  readonly commitOf: (partition: number) => number
+}
+
+/** A request that this node makes for the shard. */
+interface Chore {
+  readonly run: () => Promise<void>
+  /** Infinity if it is not needed. */
+  at: number
+  isRunning: boolean
+}
+
+/** The client that has committed a job has this long to name it in a command. */
+const INBOX_WAIT_MS = STEP_MS
+const RETRY_MS = 500
+const TIMER_MS_MAX = 2 ** 31 - 1
+
+export class FollowedShard {
+  readonly number: number
+  readonly prefix: string
+  readonly scope: CommandScope
+  readonly wakes: ShardWakes
+  readonly #components: FollowedShardComponents
+  readonly #read: Chore = { run: () => this.#readState(), at: 0, isRunning: false }
+  readonly #list: Chore = { run: () => this.#listInbox(), at: 0, isRunning: false }
+  /** The jobs that have entered the inbox since the last pass, and are still there. Undefined if there may be others. */
+  #inbox: Set<string> | undefined
+  /** The log indexes of the latest head and of the latest record `due`, which an older read must not replace. */
+  readonly #versions = { head: -1, due: -1 }
+  #timer: { readonly at: number; readonly cancel: CancelTimer } | undefined
+  #isStopped = false
+
+  constructor(components: FollowedShardComponents, number: number, prefix: string, scope: CommandScope) {
+    this.#components = components
+    this.number = number
+    this.prefix = prefix
+    this.scope = scope
+    this.wakes = new ShardWakes(number, components.environment.random)
+  }
+
+  /** Records a committed change of a record under `h/`. Call `advance` after the last one. */
+  changed(path: string, value: Uint8Array | null, version: number): void {
+    const now = this.#components.environment.clock.now()
+    const id = inboxId(path)
+    if (path === PATHS.head) {
+      this.#versions.head = version
+      this.wakes.waiting = parseDue(value).waiting
+    } else if (path === PATHS.due) {
+      this.#versions.due = version
+      this.wakes.setDue(now, parseDue(value).inMs, version)
+    } else if (id !== undefined && value === null) this.#inbox?.delete(id)
+    else if (id !== undefined) {
+      this.#inbox?.add(id)
+      this.#list.at = Math.min(this.#list.at, now + INBOX_WAIT_MS)
+    }
+  }
+
+  /** Starts over, because the log no longer has the changes up to this index in memory. */
+  missed(version: number): void {
+    this.wakes.setDue(this.#components.environment.clock.now(), null, version)
+    this.#versions.head = this.#versions.due = version
+    this.#read.at = this.#list.at = 0
+    this.#inbox = undefined
+  }
+
+  /** Does all that is due, and sets the timer for the rest. */
+  advance(): void {
+    if (this.#isStopped) return
+    const { environment, commitOf } = this.#components
+    const now = environment.clock.now()
+    this.wakes.advance(now, commitOf(this.scope.partition))
+    let at = this.wakes.advanceAt
+    for (const chore of [this.#read, this.#list]) {
+      if (!chore.isRunning && now >= chore.at) void this.#start(chore)
+      if (!chore.isRunning) at = Math.min(at, chore.at)
+    }
+    if (at >= (this.#timer?.at ?? Infinity)) return
+    this.#timer?.cancel()
+    const cancel = environment.clock.setTimer(Math.min(TIMER_MS_MAX, Math.max(1, Math.ceil(at - now))), () => {
+      this.#timer = undefined
+      this.advance()
+    })
+    this.#timer = { at, cancel }
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    this.#timer?.cancel()
+  }
+
+  async #start(chore: Chore): Promise<void> {
+    const { clock, log } = this.#components.environment
+    chore.isRunning = true
+    chore.at = Infinity
+    try {
+      // The caller may be handling an input of the replica, which takes one at a time.
+      await Promise.resolve()
+      if (!this.#isStopped) await chore.run()
+    } catch (error) {
+      log.debug({ error, partition: this.scope.partition }, 'a shard of a queue could not be examined yet')
+      chore.at = clock.now() + RETRY_MS
+      // Clients can write any records. A worker that claims then gets the error.
+      if (!(error instanceof StoreError)) this.wakes.setDue(clock.now(), 0, -1)
+    }
+    chore.isRunning = false
+    this.advance()
+  }
+
+  /** Leaves out the inbox, where a transaction in doubt can hold locks. */
+  async #readState(): Promise<void> {
+    const { environment, own } = this.#components
+    const range = { from: Buffer.from(this.prefix + PATHS.state), to: Buffer.from(this.prefix + PATHS.due) }
+    const { head, now, version } = await shardState(
+      this.prefix,
+      own.pages(this.scope.partition, range, { ttls: true }),
+      1
+    )
+    const { inMs, waiting } = checkedDue(dueOf(head, now))
+    if (this.#isStopped) return
+    if (version >= this.#versions.head) this.wakes.waiting = waiting
+    if (version >= this.#versions.due) this.wakes.setDue(environment.clock.now(), inMs, version)
+  }
+
+  async #listInbox(): Promise<void> {
+    if (this.#inbox?.size === 0) return
+    const { own } = this.#components
+    const from = Buffer.from(this.prefix + PATHS.inbox(''))
+    this.#inbox = new Set()
+    try {
+      const range = { from, to: prefixEnd(from) }
+      for await (const page of own.pages(this.scope.partition, range, { limit: QUEUE_LIMITS.batchMax })) {
+        const inbox = entriesOf(page).map(([key]) => inboxId(key.toString().slice(this.prefix.length))!)
+        if (this.#isStopped) return
+        if (inbox.length > 0)
+          await own.run(this.scope, QUEUE_COMMAND, Buffer.from(this.prefix), { inbox } satisfies QueueInput)
+      }
+    } catch (error) {
+      this.#inbox = undefined
+      throw error
+    }
+  }
+}
+
+/** Reads a head or a record `due`. */
+function parseDue(value: Uint8Array | null): Due {
+  if (value === null) return { inMs: null, waiting: 0 }
+  try {
+    return checkedDue(JSON.parse(Buffer.from(value).toString()) as Due)
+  } catch {
+    return checkedDue({})
+  }
+}
+
+/** Clients can write any records. An invalid one makes the shard due, so that a worker claims and gets the error. */
+const checkedDue = ({ inMs, waiting }: Partial<Due>): Due => ({
+  inMs: inMs === null ? null : naturalOrZero(inMs),
+  waiting: naturalOrZero(waiting)
+})
+
+const naturalOrZero = (value: number | undefined): number => (Number.isSafeInteger(value) ? Math.max(0, value!) : 0)

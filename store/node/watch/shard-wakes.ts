@@ -1,0 +1,128 @@
+/**
+ * Decides which workers the leader of a shard wakes (rule Q7 of ../../docs/internals/queues.md).
+ *
+ * When the shard becomes due, it wakes as many idle workers as its jobs need, chosen at random. If one has no slot
+ * after all, the next is woken at once. A worker that is dead or paused says nothing, so more workers are woken after
+ * each step in which the shard stays due. When the shard is no longer due, all of them are told so.
+ *
+ * Pure.
+ */
+import type { Random } from '../../../membership/environment/index.ts'
+import type { Wake } from '../../protocol/watch-messages.ts'
+
+/** A claim has this long to commit before more workers are woken. */
+export const STEP_MS = 200
+/** By step, the slots to wake per job. All idle workers are awake after 800 ms, however many others are dead. */
+const SLOTS_PER_JOB = Object.freeze([1, 1, 4, 16])
+/** Idle workers are woken again after this many steps, so that no job depends on a single message. */
+const REMINDER_STEPS = 25
+
+/** What a node knows about one worker. All shards on its stream share it. */
+export class KnownWorker {
+  /** The free slots that the worker has reported, less those that wakes have used since. */
+  slots = 0
+  /** When the worker was first woken after its last report. */
+  silentSince = Infinity
+  readonly send: (wake: Wake) => void
+
+  constructor(send: (wake: Wake) => void) {
+    this.send = send
+  }
+
+  isIdle(now: number): boolean {
+    return this.slots > 0 && now - this.silentSince < STEP_MS
+  }
+}
+
+export class ShardWakes {
+  readonly workers = new Set<KnownWorker>()
+  /** The number of waiting jobs. Delayed jobs and expired leases count only after a command has seen them. */
+  waiting = 0
+  readonly #shard: number
+  readonly #random: Pick<Random, 'next'>
+  /** The workers that were told that the shard is due. Invariant: a subset of `workers`, and empty unless it is due. */
+  readonly #woken = new Set<KnownWorker>()
+  /** The jobs that the workers of the current step are expected to claim, until they have reported. */
+  readonly #expected = new Map<KnownWorker, number>()
+  #dueAt = Infinity
+  /** Undefined unless the shard is due. */
+  #step: { readonly number: number; readonly endsAt: number } | undefined
+
+  constructor(shard: number, random: Pick<Random, 'next'>) {
+    this.#shard = shard
+    this.#random = random
+  }
+
+  /** When `advance` is needed even if nothing else happens. */
+  get advanceAt(): number {
+    return this.#step?.endsAt ?? this.#dueAt
+  }
+
+  /**
+   * Records when the shard is due. Call it for every change: a worker that has found the shard empty must be woken
+   * again, even if the next entry adds a job.
+   */
+  setDue(now: number, inMs: number | null, version: number): void {
+    this.#dueAt = now + (inMs ?? Infinity)
+    if (inMs === 0) return
+    for (const worker of this.#woken) worker.send({ shard: this.#shard, version })
+    this.#woken.clear()
+    this.#expected.clear()
+    this.#step = undefined
+  }
+
+  /** The worker has claimed what it could. */
+  acted(worker: KnownWorker): void {
+    this.#expected.delete(worker)
+  }
+
+  remove(worker: KnownWorker): void {
+    for (const set of [this.workers, this.#woken, this.#expected]) set.delete(worker)
+  }
+
+  /** Wakes the workers that are needed now. @param version the commit index */
+  advance(now: number, version: number): void {
+    if (now < this.#dueAt) return
+    const step = this.#stepAt(now)
+    if (this.#woken.size === this.workers.size) return
+    const jobs = Math.max(1, this.waiting)
+    let wanted = jobs * (SLOTS_PER_JOB[step] ?? Infinity)
+    for (const expected of this.#expected.values()) wanted -= expected
+    if (wanted <= 0) return
+    const asleep = [...this.workers].filter(worker => !this.#woken.has(worker))
+    const idle = asleep.filter(worker => worker.isIdle(now))
+    const busy = asleep.filter(worker => !worker.isIdle(now))
+    while (wanted > 0 && idle.length > 0) {
+      const worker = this.#takeAny(idle)
+      const expected = Math.min(worker.slots, wanted, jobs)
+      wanted -= expected
+      worker.slots -= expected
+      this.#expected.set(worker, expected)
+      this.#wake(worker, now, version)
+    }
+    // A worker with a backlog in other shards never becomes idle, but must give this shard its turn.
+    for (; wanted > 0 && busy.length > 0 && this.#woken.size < jobs + step; wanted--)
+      this.#wake(this.#takeAny(busy), now, version)
+  }
+
+  /** Returns the number of the current step, after starting the next one if it is time. */
+  #stepAt(now: number): number {
+    if (this.#step !== undefined && now < this.#step.endsAt) return this.#step.number
+    const number = this.#step === undefined ? 0 : this.#step.number + 1
+    this.#step = { number, endsAt: now + STEP_MS }
+    this.#expected.clear()
+    if (number % REMINDER_STEPS === 0)
+      for (const worker of this.#woken) if (worker.isIdle(now)) this.#woken.delete(worker)
+    return number
+  }
+
+  #takeAny(workers: KnownWorker[]): KnownWorker {
+    return workers.splice(Math.floor(this.#random.next() * workers.length), 1)[0]!
+  }
+
+  #wake(worker: KnownWorker, now: number, version: number): void {
+    this.#woken.add(worker)
+    worker.silentSince = Math.min(worker.silentSince, now)
+    worker.send({ shard: this.#shard, version, waiting: this.waiting })
+  }
+}
