@@ -104,6 +104,11 @@ export class Router {
     )
   }
 
+  /** True unless the node is suspect, or its last response is older than `time`. */
+  respondsSince(address: Address, time: number): boolean {
+    return !this.#health.isSuspect(address) && this.#health.respondedAtOf(address) >= time
+  }
+
   /** The addresses of former members, newest first. The cluster may have nodes there again. */
   get former(): readonly Address[] {
     return [...this.#formerAddresses].reverse()
@@ -324,6 +329,11 @@ export class Router {
       storeId,
       address: this.#view?.addresses[storeId]
     }))
+  }
+
+  /** True if the placement names the node as a current or former replica of the partition. */
+  isHolder(partition: number, address: Address): boolean {
+    return [...this.#holders(partition)].some(storeId => this.#view!.addresses[storeId] === address)
   }
 
   *#holders(partition: number): Generator<StoreId> {

@@ -161,7 +161,8 @@ export class WatchLinks {
 
   /** Returns the error for a watch that could not subscribe to `partitions` before its deadline. */
   deadlineError(partitions: readonly number[]): StoreError {
-    const lookup = partitions.map(partition => this.#lookups.get(partition)).find(found => found !== undefined)
+    // The oldest lookup has learned the most about the cause.
+    const lookup = [...this.#lookups.values()].find(({ call }) => partitions.includes(call.partition))
     return this.components.deadlineError(
       lookup?.call ?? new Call({ kind: 'lookup' }, partitions[0]!, 0, Infinity, ignore, ignore)
     )

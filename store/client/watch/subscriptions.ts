@@ -2,17 +2,17 @@
  * Keeps every partition of a watch subscribed at its leader, with one stream per node.
  *
  * A partition is first sent to the node that the router expects to lead it. If that node releases it, or the stream
- * breaks, the router's next guess is tried once. After that the leader is looked up (links.ts), with backoff.
+ * breaks, leader-search.ts finds the next node to try.
  *
- * Invariant: a partition is in at most one open stream. Otherwise it waits for a timer, a lookup or the next microtask.
+ * Invariant: a partition is in at most one open stream. Otherwise it waits in the search, or for the next microtask.
  *
- * Owns: the streams, the lookups and the backoff timers.
+ * Owns: the streams and the search.
  */
-import { backoff } from '../../../membership/base/index.ts'
-import { type Address, type CancelTimer, inMicrotask } from '../../../membership/environment/index.ts'
-import { StoreError } from '../../base/errors.ts'
+import { type Address, inMicrotask } from '../../../membership/environment/index.ts'
+import type { StoreError } from '../../base/errors.ts'
 import type { WatchBatch } from '../../protocol/watch-messages.ts'
 import type { WatchScope } from './cursor.ts'
+import { LeaderSearch } from './leader-search.ts'
 import type { Route, WatchLinks } from './links.ts'
 import { ClientStream, type ClientStreamOwner } from './stream.ts'
 
@@ -35,18 +35,7 @@ interface SubscriptionsOptions {
   readonly windowBytes: number
 }
 
-/** The recent failures of one partition. */
-interface Retry {
-  failures: number
-  /** Routes from the last lookup that have not been tried yet. */
-  routes: readonly Route[]
-  /** When a node last accepted the subscription. Infinity if none has since the last failure. */
-  acceptedAt: number
-}
-
 const STREAM_WINDOW_BYTES = Object.freeze({ min: 8 * 1024, max: 1024 * 1024 })
-/** A subscription that has lasted this long resets the backoff of its partition. */
-const STABLE_MS = 1000
 /**
  * A heartbeat can be stuck behind a large entry on a link whose progress the client cannot see, and so can a probe.
  * So each consecutive timeout of a node doubles the next one, at most this many times.
@@ -64,16 +53,18 @@ export class Subscriptions implements ClientStreamOwner {
   readonly #streams = new Map<string, ClientStream>()
   /** Subscriptions to send in the next microtask, by route. */
   readonly #unsent = new Map<string, { readonly route: Route; readonly partitions: number[] }>()
-  readonly #retries = new Map<number, Retry>()
+  readonly #search: LeaderSearch
   readonly #timeouts = new Map<Address, number>()
-  /** Cancels the backoff timers and the lookups. */
-  readonly #cancels = new Set<CancelTimer>()
   #closed = false
 
   constructor(links: WatchLinks, owner: SubscriptionsOwner, options: SubscriptionsOptions) {
     this.#links = links
     this.#owner = owner
     this.#options = options
+    this.#search = new LeaderSearch(links, {
+      offer: (partition, route) => this.#assign(partition, route),
+      failed: error => owner.failed(error)
+    })
   }
 
   get streams(): Iterable<ClientStream> {
@@ -81,26 +72,24 @@ export class Subscriptions implements ClientStreamOwner {
   }
 
   start(): void {
+    const unrouted: number[] = []
     for (const partition of this.#options.scope.partitions) {
       const node = this.#links.components.router.first(partition)
-      if (node === undefined) this.#lookUp(partition)
+      if (node === undefined) unrouted.push(partition)
       else this.#assign(partition, { node })
     }
+    this.#search.lost(unrouted)
   }
 
   /** A node has sent a segment of the partition. */
   accepted(partition: number): void {
-    const retry = this.#retries.size === 0 ? undefined : this.#retries.get(partition)
-    if (retry?.acceptedAt !== Infinity) return
-    retry.acceptedAt = this.#links.components.clock.now()
-    retry.routes = []
+    this.#search.accepted(partition)
   }
 
   close(): void {
     this.#closed = true
-    for (const cancel of this.#cancels) cancel()
+    this.#search.close()
     for (const stream of this.#streams.values()) stream.close()
-    this.#cancels.clear()
     this.#streams.clear()
     this.#unsent.clear()
   }
@@ -112,7 +101,7 @@ export class Subscriptions implements ClientStreamOwner {
     const released = batch.released.filter(partition => stream.partitions.delete(partition))
     if (stream.partitions.size === 0) {
       stream.close()
-      this.#streams.delete(keyOf(stream.route))
+      this.#remove(stream, false)
     }
     this.#reroute(stream, released)
     return true
@@ -122,56 +111,18 @@ export class Subscriptions implements ClientStreamOwner {
     const { node } = stream.route
     this.lastProblem = `${keyOf(stream.route)}: ${reason}`
     if (timedOut) this.#timeouts.set(node, (this.#timeouts.get(node) ?? 0) + 1)
-    this.#streams.delete(keyOf(stream.route))
+    this.#remove(stream, timedOut)
     this.#reroute(stream, [...stream.partitions])
   }
 
+  #remove({ route }: ClientStream, timedOut: boolean): void {
+    this.#streams.delete(keyOf(route))
+    this.#search.streamEnded(route, timedOut)
+  }
+
   #reroute(from: ClientStream, partitions: readonly number[]): void {
-    const { clock, router, options } = this.#links.components
     this.#owner.unsubscribed(from, partitions)
-    const now = clock.now()
-    const delayed: number[] = []
-    let failuresMax = 0
-    for (const partition of partitions) {
-      router.forgetLeader(partition, from.route.node)
-      let retry = this.#retries.get(partition)
-      if (retry === undefined || now - retry.acceptedAt >= STABLE_MS)
-        this.#retries.set(partition, (retry = { failures: 0, routes: [], acceptedAt: Infinity }))
-      retry.acceptedAt = Infinity
-      if (this.#tryNextRoute(partition, retry.routes)) continue
-      const guess = ++retry.failures === 1 ? router.first(partition) : undefined
-      if (guess !== undefined && guess !== from.route.node) this.#assign(partition, { node: guess })
-      else if (retry.failures <= 2) this.#lookUp(partition)
-      else {
-        delayed.push(partition)
-        failuresMax = Math.max(failuresMax, retry.failures)
-      }
-    }
-    if (delayed.length === 0) return
-    const cancel = clock.setTimer(backoff(failuresMax - 3, options.backoffStartMs, options.backoffMaxMs), () => {
-      this.#cancels.delete(cancel)
-      for (const partition of delayed) this.#lookUp(partition)
-    })
-    this.#cancels.add(cancel)
-  }
-
-  #tryNextRoute(partition: number, [route, ...rest]: readonly Route[]): boolean {
-    if (route === undefined) return false
-    const failures = this.#retries.get(partition)?.failures ?? 0
-    this.#retries.set(partition, { failures, routes: rest, acceptedAt: Infinity })
-    this.#assign(partition, route)
-    return true
-  }
-
-  #lookUp(partition: number): void {
-    if (this.#closed) return
-    let cancel: CancelTimer | undefined = undefined
-    cancel = this.#links.lookUp(partition, result => {
-      if (cancel !== undefined) this.#cancels.delete(cancel)
-      if (result instanceof StoreError) this.#owner.failed(result)
-      else this.#tryNextRoute(partition, result)
-    })
-    this.#cancels.add(cancel)
+    this.#search.lost(partitions, from.route)
   }
 
   #assign(partition: number, route: Route): void {
