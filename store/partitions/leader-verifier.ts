@@ -26,7 +26,7 @@ export interface LeaderVerifierComponents {
 }
 
 /** Receives each partition once, in either list. It is also called when the probes end, even if both are empty. */
-type VerificationListener = (confirmed: readonly number[], failed: readonly number[]) => void
+export type VerificationListener = (confirmed: readonly number[], failed: readonly number[]) => void
 
 interface LeaderVerification {
   readonly request: number

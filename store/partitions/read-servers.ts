@@ -14,6 +14,7 @@ import type { Leases } from '../replication/state/leases.ts'
 import type { StorageEngine } from '../storage/engine.ts'
 import { LeaderVerifier } from './leader-verifier.ts'
 import { ScanServer } from './scan-server.ts'
+import { SharedVerifier } from './shared-verifier.ts'
 import { SnapshotServer } from './snapshots/snapshot-server.ts'
 
 /** The verifier's read of a partition has this ticket plus the partition. No client request gets that far. */
@@ -50,6 +51,8 @@ export class ReadServers {
   readonly snapshots: SnapshotServer
   /** Verifies for snapshots, watches and progress checks that this node leads a partition. */
   readonly verifier: LeaderVerifier
+  /** The same for the subscriptions of watches, which arrive in crowds and can wait for each other. */
+  readonly sharedVerifier: SharedVerifier
   /** The verifier's reads in flight, by ticket. */
   readonly #verifierReads = new Map<Ticket, (succeeded: boolean) => void>()
 
@@ -68,6 +71,7 @@ export class ReadServers {
         readNoKeys(partition, ticket)
       }
     })
+    this.sharedVerifier = new SharedVerifier(clock, this.verifier)
     this.scans = new ScanServer({
       ...components,
       clock,
@@ -101,6 +105,7 @@ export class ReadServers {
 
   stop(): void {
     this.verifier.stop()
+    this.sharedVerifier.stop()
     this.scans.stop()
     this.snapshots.stop()
   }
