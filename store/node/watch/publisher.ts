@@ -143,7 +143,7 @@ export class Publisher {
    */
   subscribe(subscriber: Subscriber, partitions: readonly number[]): void {
     const { stream, worker } = subscriber
-    this.#components.host.reads.verifier.verify(partitions, (confirmed, failed) => {
+    this.#components.host.reads.sharedVerifier.verify(partitions, (confirmed, failed) => {
       if (subscriber.isClosed) return
       for (const partition of confirmed) {
         const data = this.#leaderData(partition)

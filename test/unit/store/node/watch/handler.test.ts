@@ -12,7 +12,8 @@ const UPDATE = { kind: 'watchUpdate', stream: 1, heartbeat: true, ...SUBSCRIPTIO
 
 function setUp() {
   const [clock, transport] = [new ManualClock(), new NotingTransport()]
-  const host = { reads: { verifier: { verify: () => {} } } } as unknown as WatchHandlerComponents['host']
+  const verifier = { verify: () => {} }
+  const host = { reads: { verifier, sharedVerifier: verifier } } as unknown as WatchHandlerComponents['host']
   const handler = new WatchHandler(
     {
       environment: { clock, random: new SeededRandom(1), transport, log: silentLog },

@@ -35,6 +35,10 @@ class Node {
   readonly publisher: Publisher
 
   constructor() {
+    const verifier = {
+      verify: (partitions: number[], listener: (confirmed: number[], failed: number[]) => void) =>
+        this.isVerifiable ? listener(partitions, []) : listener([], partitions)
+    }
     const host = {
       replica: (partition: number) => this.replicas[partition],
       readLog: (
@@ -46,12 +50,7 @@ class Node {
         const entries = this.replicas[partition]!.entries.slice(from, Math.min(to, from + 2) + 1)
         void Promise.resolve(entries).then(done)
       },
-      reads: {
-        verifier: {
-          verify: (partitions: number[], listener: (confirmed: number[], failed: number[]) => void) =>
-            this.isVerifiable ? listener(partitions, []) : listener([], partitions)
-        }
-      }
+      reads: { verifier, sharedVerifier: verifier }
     }
     this.publisher = new Publisher({
       clock: this.clock,
