@@ -28,6 +28,8 @@ interface Search {
   readonly partition: number
   failures: number
   lookups: number
+  /** How many of its replicas had a route in the last round. */
+  reachable: number
   /** The route that was tried last. */
   route: Route | undefined
   /** Routes from the last lookup that have not been tried yet. */
@@ -47,6 +49,10 @@ const STABLE_MS = 1000
 const FIRST_ROUNDS = Object.freeze({ count: 3, gapMs: 10 })
 /** A lookup's turn lasts this many attempt timeouts. It needs one to notice a silent node. */
 const TURN_ATTEMPTS = 2
+
+/** Takes turns, beginning with the partitions that are most likely available. All watches choose alike, and so share. */
+const byTurn = (a: Search, b: Search): number =>
+  a.lookups - b.lookups || b.reachable - a.reachable || a.partition - b.partition
 
 export class LeaderSearch {
   readonly #links: WatchLinks
@@ -84,7 +90,7 @@ export class LeaderSearch {
       if (from !== undefined) router.forgetLeader(partition, from.node)
       let search = this.#searches.get(partition)
       if (search === undefined || now - search.acceptedAt >= STABLE_MS) {
-        search = { partition, failures: 0, lookups: 0, route: from, routes: [], acceptedAt: Infinity }
+        search = { partition, failures: 0, lookups: 0, reachable: 0, route: from, routes: [], acceptedAt: Infinity }
         this.#searches.set(partition, search)
         this.#rounds = 0
       }
@@ -146,8 +152,9 @@ export class LeaderSearch {
         continue
       }
       for (const node of this.#unlisted) if (!nodes.includes(node)) nodes.push(node)
-      const routes = nodes.map(node => this.#routeTo(node))
-      const missing = nodes[routes.indexOf(undefined)]
+      const routes = nodes.flatMap(node => this.#routeTo(node) ?? [])
+      const missing = nodes.find(node => this.#routeTo(node) === undefined)
+      search.reachable = routes.length
       if (groups.has(missing)) groups.get(missing)!.push(search)
       else groups.set(missing, [search])
       const route = this.#nextRoute(search, routes)
@@ -173,9 +180,8 @@ export class LeaderSearch {
   }
 
   /** Chooses the leader if other requests have found it, and otherwise the route after the last one. */
-  #nextRoute({ partition, route: last }: Search, all: readonly (Route | undefined)[]): Route | undefined {
+  #nextRoute({ partition, route: last }: Search, routes: readonly Route[]): Route | undefined {
     const leader = this.#links.components.router.leader(partition)
-    const routes = all.filter(route => route !== undefined)
     const next = routes.findIndex(({ node }) => node === last?.node) + 1
     return routes.find(({ node }) => node === leader) ?? routes[next] ?? routes[0]
   }
@@ -189,7 +195,7 @@ export class LeaderSearch {
     const second = idle.length === 0 ? others[0] : others.find(isInTurn)
     for (const search of others) if (search !== second) this.#cancelLookup(search)
     if (idle.length === 0 || second !== undefined || (oldest !== undefined && isInTurn(oldest))) return
-    this.#lookUp(idle.reduce((best, search) => (search.lookups < best.lookups ? search : best)))
+    this.#lookUp(idle.reduce((best, search) => (byTurn(search, best) < 0 ? search : best)))
   }
 
   #lookUp(search: Search): void {
