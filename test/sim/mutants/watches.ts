@@ -193,5 +193,21 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     find: 'if (next.size > 0) this.#read(partition, next)',
     replace: 'for (const later of next) this.#report(later, [partition], [])',
     test: 'test/unit/store/partitions/leader-verifier.test.ts'
+  },
+  {
+    name: 'watch: a subscription joins a round that began before it arrived',
+    rule: 'watch',
+    file: 'store/partitions/shared-verifier.ts',
+    find: 'for (const request of requests) if',
+    replace: 'for (const request of [...requests, ...this.#waiting]) if',
+    test: 'test/unit/store/partitions/shared-verifier.test.ts'
+  },
+  {
+    name: 'watch: the lookup of an unavailable partition keeps the others from being looked up',
+    rule: 'watch',
+    file: 'store/client/watch/leader-search.ts',
+    find: '(oldest !== undefined && isInTurn(oldest))',
+    replace: 'oldest !== undefined',
+    test: 'test/unit/store/client/watch/leader-search.test.ts'
   }
 ]
