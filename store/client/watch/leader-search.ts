@@ -45,12 +45,12 @@ interface Lookup {
 
 /** If a subscription has lasted this long, or a lookup has taken this long, its end resets the backoff. */
 const STABLE_MS = 1000
-/** The rounds before the backoff begins, enough to try three replicas. The gap lets them collect the nodes' responses. */
+/** The rounds before the backoff begins, enough to try three replicas. The gap collects the nodes' responses. */
 const FIRST_ROUNDS = Object.freeze({ count: 3, gapMs: 10 })
 /** A lookup's turn lasts this many attempt timeouts. It needs one to notice a silent node. */
 const TURN_ATTEMPTS = 2
 
-/** Takes turns, beginning with the partitions that are most likely available. All watches choose alike, and so share. */
+/** Takes turns, beginning with the partitions that are most likely available. All watches choose alike. */
 const byTurn = (a: Search, b: Search): number =>
   a.lookups - b.lookups || b.reachable - a.reachable || a.partition - b.partition
 
