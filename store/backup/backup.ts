@@ -12,6 +12,7 @@ import type { ClientInternals } from '../client/internals.ts'
 import { readState } from '../client/routing/router.ts'
 import { takeClusterSnapshot } from '../client/snapshot/backup-snapshot.ts'
 import type { ClusterSnapshot } from '../client/snapshot/cluster-snapshot.ts'
+import type { RequestWindow } from '../client/pace.ts'
 import { StoreError } from '../base/errors.ts'
 import { codeOf } from '../base/files.ts'
 import { type BackupSummary, summaryOf } from './check.ts'
@@ -27,7 +28,7 @@ import {
   inParallel,
   internalsOf,
   RateLimit,
-  RequestWindow,
+  windowOf,
   type BackupWorkOptions
 } from './work.ts'
 import { isRestoring, RESTORE_UNFINISHED } from '../protocol/restore-state.ts'
@@ -136,7 +137,7 @@ class Backup {
     this.#earlier = earlier
     this.#options = options
     this.#warnings = earlier?.damagedFiles.map(describeFile) ?? []
-    this.#window = new RequestWindow(client, options.deadlineMs)
+    this.#window = windowOf(client, options.deadlineMs)
     this.#rate = new RateLimit(client.clock, options.bytesPerSecond)
   }
 

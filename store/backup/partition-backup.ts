@@ -31,7 +31,8 @@ import { DataFileWriter, locate, type LocatedFile } from './data-file.ts'
 import type { BackupDirectory } from './directory.ts'
 import { FILES_MAX, type PartitionEntry } from './manifest.ts'
 import { mergeFiles } from './merge.ts'
-import type { RateLimit, RequestWindow } from './work.ts'
+import type { RequestWindow } from '../client/pace.ts'
+import type { RateLimit } from './work.ts'
 
 /** The usual size of a full page. */
 const PAGE_BYTES = 1024 * 1024

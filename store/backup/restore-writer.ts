@@ -17,7 +17,8 @@ import { filesOf } from './check.ts'
 import type { Manifest } from './manifest.ts'
 import { mergeFiles } from './merge.ts'
 import { ProgressMeter } from './progress.ts'
-import { inParallel, RateLimit, repeatIfExpired, RequestWindow, type BackupWorkOptions } from './work.ts'
+import type { RequestWindow } from '../client/pace.ts'
+import { inParallel, RateLimit, repeatIfExpired, windowOf, type BackupWorkOptions } from './work.ts'
 
 /** Which keys to write, and how. */
 export type RestoreScope =
@@ -55,7 +56,7 @@ export class RestoreWriter {
     this.#source = source
     this.#scope = scope
     this.#options = options
-    this.#window = new RequestWindow(client, options.deadlineMs)
+    this.#window = windowOf(client, options.deadlineMs)
     this.#rate = new RateLimit(client.clock, options.bytesPerSecond)
   }
 

@@ -5,7 +5,7 @@ import { callSignal, optionChecks, refuseUnknownNames } from '../base/validation
 import type { AnyClient } from '../client/client.ts'
 import { type ClientInternals, INTERNALS } from '../client/internals.ts'
 import { callDeadlineMs } from '../client/options.ts'
-import { Pace } from '../client/pace.ts'
+import { Pace, RequestWindow } from '../client/pace.ts'
 import { forCaller } from '../base/caller-stack.ts'
 import { StoreError } from '../base/errors.ts'
 import type { ProgressListener } from './progress.ts'
@@ -112,34 +112,8 @@ export async function repeatIfExpired<T>(write: () => Promise<T>): Promise<T> {
 }
 
 /** Limits the requests that all workers have in flight to what the link carries well within their deadline. */
-export class RequestWindow {
-  readonly #pace: Pace
-  /** Wakes the workers that wait for room. */
-  readonly #waiting: (() => void)[] = []
-  #bytesInFlight = 0
-  #bytesDone = 0
-
-  constructor({ runner }: ClientInternals, deadlineMs: number) {
-    this.#pace = new Pace(() => runner.countdown({ deadlineMs }))
-  }
-
-  /** @param bytesOf returns the actual size, if `bytes` is an estimate */
-  async run<T>(bytes: number, request: () => Promise<T>, bytesOf: (result: T) => number = () => bytes): Promise<T> {
-    while (this.#bytesInFlight >= Math.max(WINDOW_BYTES_MIN, this.#pace.bytes))
-      await new Promise<void>(resolve => this.#waiting.push(resolve))
-    const [ended, doneBefore] = [this.#pace.start(), this.#bytesDone]
-    this.#bytesInFlight += bytes
-    try {
-      const result = await request()
-      this.#bytesDone += bytesOf(result)
-      ended(this.#bytesDone - doneBefore)
-      return result
-    } finally {
-      this.#bytesInFlight -= bytes
-      for (const wake of this.#waiting.splice(0)) wake()
-    }
-  }
-}
+export const windowOf = ({ runner }: ClientInternals, deadlineMs: number): RequestWindow =>
+  new RequestWindow(new Pace(() => runner.countdown({ deadlineMs })), WINDOW_BYTES_MIN)
 
 /** Limits the bytes per second of all workers together. */
 export class RateLimit {

@@ -2,7 +2,7 @@
  * Sizes the steps of a long operation, such as a scan or an import, so that each meets its deadline on a thin link. The
  * first step is small. Each later one gets what the previous step's rate carries in a quarter of the deadline.
  *
- * Pure, except that it reads the clock through `countdown`.
+ * `Pace` is pure, except that it reads the clock through `countdown`. `RequestWindow` owns the callers that wait for room.
  */
 
 const DEADLINE_SHARE = 1 / 4
@@ -14,10 +14,12 @@ export type Countdown = () => () => number
 
 export class Pace {
   readonly #countdown: Countdown
-  #bytes = STEP_BYTES_MIN
+  #bytes: number
 
-  constructor(countdown: Countdown) {
+  /** @param firstBytes the first step. Only steps that can outlast their deadline may start larger. */
+  constructor(countdown: Countdown, firstBytes = STEP_BYTES_MIN) {
     this.#countdown = countdown
+    this.#bytes = firstBytes
   }
 
   /** How many bytes may be in flight. */
@@ -35,6 +37,53 @@ export class Pace {
       // A small step that was quick says little about the link, so it lowers nothing.
       const least = tookMs < targetMs ? this.#bytes : STEP_BYTES_MIN
       this.#bytes = Math.max(least, Math.floor((bytes * targetMs) / tookMs))
+    }
+  }
+}
+
+/** Limits concurrent requests to what the link carries well within their deadline. */
+export class RequestWindow {
+  readonly #pace: Pace
+  readonly #bytesMin: number
+  /** Wakes the callers that wait for room. */
+  readonly #waiting: (() => void)[] = []
+  #bytesInFlight = 0
+  #bytesDone = 0
+
+  constructor(pace: Pace, bytesMin = 0) {
+    this.#pace = pace
+    this.#bytesMin = bytesMin
+  }
+
+  get bytes(): number {
+    return Math.max(this.#bytesMin, this.#pace.bytes)
+  }
+
+  get roomBytes(): number {
+    return Math.max(0, this.bytes - this.#bytesInFlight)
+  }
+
+  /** Like `send`, but waits until the window has any room. */
+  async run<T>(bytes: number, request: () => Promise<T>, bytesOf?: (result: T) => number): Promise<T> {
+    while (this.roomBytes === 0) await new Promise<void>(resolve => this.#waiting.push(resolve))
+    return await this.send(bytes, request, bytesOf)
+  }
+
+  /**
+   * Starts a request at once, and measures it.
+   * @param bytesOf returns the actual size, if `bytes` is an estimate
+   */
+  async send<T>(bytes: number, request: () => Promise<T>, bytesOf: (result: T) => number = () => bytes): Promise<T> {
+    const [ended, doneBefore] = [this.#pace.start(), this.#bytesDone]
+    this.#bytesInFlight += bytes
+    try {
+      const result = await request()
+      this.#bytesDone += bytesOf(result)
+      ended(this.#bytesDone - doneBefore)
+      return result
+    } finally {
+      this.#bytesInFlight -= bytes
+      for (const wake of this.#waiting.splice(0)) wake()
     }
   }
 }

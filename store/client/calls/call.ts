@@ -35,6 +35,16 @@ export interface RenewalOptions extends CallOptions {
   readonly [RENEWAL]?: boolean
 }
 
+/**
+ * Marks a read of unknown size that the client would only repeat. Its deadline is extended while its response may be
+ * arriving (progress-checks.ts).
+ */
+export const WHILE_ARRIVING = Symbol('whileArriving')
+
+export interface BulkReadOptions extends CallOptions {
+  readonly [WHILE_ARRIVING]?: boolean
+}
+
 type WithoutHeader<Request> = Request extends unknown ? Omit<Request, 'request' | 'cluster' | 'expects'> : never
 export type SnapshotCallBody = WithoutHeader<SnapshotRequest>
 
@@ -141,6 +151,8 @@ export class Call {
 
   /** See `RENEWAL`. */
   isRenewal = false
+  /** See `WHILE_ARRIVING`. */
+  waitsWhileArriving = false
   /** The highest log index of the partition that the client had seen when the session received the call. */
   seenIndex = 0
   /** When the call started to wait for an earlier write, or else when the session received it. */

@@ -99,6 +99,20 @@ export class ProgressChecks {
     return false
   }
 
+  /**
+   * Extends the deadline of a call by one timeout if data is moving on its attempt's connection. That data may belong to
+   * other calls, so a retry must also have outlived its timeout, which a request for a stalled partition does not. If
+   * the transport reports no progress, the attempt's checks decide alone.
+   */
+  extendIfArriving(now: number, call: Call): void {
+    const { attempt } = call
+    if (attempt === undefined || attempt.progress === 'stalled') return
+    if (call.abandoned !== undefined && now - attempt.sentAt <= this.timeoutMsOf(call)) return
+    const { links } = this.#components
+    if (!links.isReported || now - links.movedAt(now, attempt.to) < this.#timeoutMs)
+      call.deadline = now + this.#timeoutMs
+  }
+
   /** Handles the response to a check. */
   receive(now: number, { working, stalled, sending }: ProgressResponse, from: Address | undefined): void {
     const { health, links } = this.#components

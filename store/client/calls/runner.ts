@@ -29,11 +29,13 @@ import { isWatchResponse } from '../../protocol/watch-messages.ts'
 import { StoreError } from '../../base/errors.ts'
 import {
   type AdminCallBody,
+  type BulkReadOptions,
   Call,
   type CallPayload,
   RENEWAL,
   type RenewalOptions,
-  type SuccessResponse
+  type SuccessResponse,
+  WHILE_ARRIVING
 } from './call.ts'
 import { callDeadlineMs, type CallOptions, type FilledSessionOptions } from '../options.ts'
 import { callSignal } from '../../base/validation.ts'
@@ -292,7 +294,7 @@ export class Runner {
     payload: CallPayload,
     partition: number,
     bytes: number,
-    options: RenewalOptions | undefined
+    options: (RenewalOptions & BulkReadOptions) | undefined
   ): Promise<SuccessResponse> {
     return new Promise((resolve, reject) => {
       const deadlineMs = callDeadlineMs(options, this.#options.deadlineMs)
@@ -323,7 +325,8 @@ export class Runner {
     })
   }
 
-  #pass(calls: readonly Call[], options: RenewalOptions | undefined): void {
+  #pass(calls: readonly Call[], options: (RenewalOptions & BulkReadOptions) | undefined): void {
+    if (options?.[WHILE_ARRIVING] === true) for (const call of calls) call.waitsWhileArriving = true
     if (options?.[RENEWAL] !== true) return this.order.pass(calls, options)
     for (const call of calls) call.isRenewal = true
     this.#apply({ kind: 'submit', calls })

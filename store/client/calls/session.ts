@@ -490,6 +490,7 @@ export class Session {
   /** Handles a call's deadline, the timeout of its attempt, or the end of its backoff. */
   #onCallDue(now: number, call: Call): void {
     if (now - call.submittedAt >= SLOW_MS && this.#blameForDelay(now, call) !== undefined) this.delays++
+    if (now >= call.deadline && call.waitsWhileArriving) this.#attempts.checks.extendIfArriving(now, call)
     if (now >= call.deadline) {
       if (this.#isAtBusyNode(call)) this.#limiter.congested(call)
       this.#fail(call, this.deadlineError(now, call))

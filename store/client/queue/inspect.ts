@@ -21,6 +21,7 @@ import { decodeUserValue } from '../../protocol/user-values.ts'
 import type { CallOptions } from '../options.ts'
 import { recordPages } from '../records.ts'
 import { INTERNAL, readMany } from '../requests.ts'
+import type { BulkReadOptions } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import type { JobInfo, JobState, QueueCounts } from './job-info.ts'
 
@@ -54,9 +55,9 @@ type Expired = ReadonlyMap<string, { readonly job: JobRecord; readonly since: nu
 export class ShardReader {
   readonly #runner: Runner
   readonly #prefix: string
-  readonly #options: CallOptions | undefined
+  readonly #options: BulkReadOptions | undefined
 
-  constructor(runner: Runner, prefix: string, options?: CallOptions) {
+  constructor(runner: Runner, prefix: string, options?: BulkReadOptions) {
     this.#runner = runner
     this.#prefix = prefix
     this.#options = options

@@ -73,8 +73,10 @@ export class Slots implements GateMember {
   }
 
   get #stalledAt(): number {
-    const [oldest] = this.#unstarted.keys()
-    return oldest !== undefined && this.#running >= this.#concurrency ? oldest.arrivedAt + STALL_MS : Infinity
+    if (this.#running < this.#concurrency) return Infinity
+    // A job whose value is still on its way is not waiting for a slot.
+    for (const job of this.#unstarted.keys()) if (job.value !== undefined) return job.arrivedAt + STALL_MS
+    return Infinity
   }
 
   /** How many more jobs the worker wants. */
@@ -116,7 +118,7 @@ export class Slots implements GateMember {
     if (link.mustHandBack || now < this.#closedUntil(now)) for (const job of claimed) this.handBack(job)
   }
 
-  /** Call it once the jobs of a claim have their values. Their wait for a slot counts from here. */
+  /** Call it once jobs of a claim have their values. Their wait for a slot counts from here. */
   ready(claimed: readonly RunningJob[], claimSentAt: number, now: number): void {
     for (const job of claimed) job.arrivedAt = now
     this.#lookahead.recordClaim(now - claimSentAt)

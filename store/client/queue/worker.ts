@@ -26,7 +26,7 @@ import {
   SHARDS,
   STAGES
 } from '../../protocol/queue-records.ts'
-import { RENEWAL } from '../calls/call.ts'
+import { RENEWAL, WHILE_ARRIVING } from '../calls/call.ts'
 import type { CommandEntry } from '../commands.ts'
 import { isTransient, RETRY_MS, startLease } from '../outages.ts'
 import type { CoordinationComponents } from '../locks/coordination.ts'
@@ -42,6 +42,7 @@ import { LEASE_LOST, RunningJob, type Transact } from './running-job.ts'
 import { type ClaimLimits, INBOX_MAX, NO_CLAIM, type Round, ShardLink } from './shard-link.ts'
 import { afterTurn, Slots } from './slots.ts'
 import type { Job, WorkOptions } from './types.ts'
+import { ValueReader } from './value-reader.ts'
 
 export interface QueueComponents extends CoordinationComponents {
   readonly runner: Runner
@@ -69,6 +70,7 @@ export class Worker {
   readonly #links: ShardLink[]
   readonly #news: QueueNews
   readonly #slots: Slots
+  readonly #values: ValueReader
   /** Aborted when the worker stops claiming. */
   readonly #stopping = new AbortController()
   #failure: { readonly error: unknown } | undefined
@@ -116,6 +118,16 @@ export class Worker {
         onHeldUp: job => this.#handler.heldUp(job)
       },
       slots
+    )
+    this.#values = new ValueReader(
+      {
+        runner,
+        slots: this.#slots,
+        stopping: this.#stopping.signal,
+        warn: text => this.#handler.warnOnce('values', text)
+      },
+      queue,
+      this.#deadlineMs
     )
     this.#news = new QueueNews(runner, queue, links, {
       random,
@@ -347,16 +359,7 @@ export class Worker {
   }
 
   #readValues(link: ShardLink, jobs: readonly RunningJob[], claimSentAt: number): Promise<void> {
-    return this.#request(link, 'isReading', async () => {
-      let values: (Buffer | undefined)[] = []
-      try {
-        values = await this.#reader(link).values(jobs.map(({ id }) => id))
-        this.#slots.ready(jobs, claimSentAt, this.#components.clock.now())
-      } finally {
-        for (const [index, job] of jobs.entries())
-          if ((job.value = values[index]) === undefined) this.#slots.handBack(job)
-      }
-    })
+    return this.#request(link, 'isReading', () => this.#values.read(link, jobs, claimSentAt))
   }
 
   /** The notice of a last attempt leaves the process just before the handler starts, and is not awaited (rule Q8). */
@@ -377,7 +380,7 @@ export class Worker {
   }
 
   #reader({ prefix }: ShardLink): ShardReader {
-    return new ShardReader(this.#components.runner, prefix, { deadlineMs: this.#deadlineMs })
+    return new ShardReader(this.#components.runner, prefix, { deadlineMs: this.#deadlineMs, [WHILE_ARRIVING]: true })
   }
 
   #hasStages(): boolean {

@@ -1,6 +1,6 @@
 /** The workers of a backup or a restore meet their deadlines on a thin link, and all run at once on a fast one. */
 import { expect, test } from 'vitest'
-import { DEADLINE_MS, inParallel, RequestWindow } from '../../../../store/backup/work.ts'
+import { DEADLINE_MS, inParallel, windowOf } from '../../../../store/backup/work.ts'
 import { INTERNALS } from '../../../../store/client/internals.ts'
 import { inWorld, range } from '../client/queue/world.ts'
 
@@ -11,7 +11,7 @@ test.each([
   [1000, 16]
 ])('at %i Mbit/s, %i of 16 workers have a request in flight', (mbit, expected) =>
   inWorld(async ({ world, db }) => {
-    const window = new RequestWindow(db[INTERNALS](), DEADLINE_MS)
+    const window = windowOf(db[INTERNALS](), DEADLINE_MS)
     let [freeAt, inFlight, most] = [0, 0, 0]
     await inParallel(range(24), 16, new AbortController().signal, () =>
       window.run(BYTES, async () => {

@@ -116,12 +116,15 @@ describe('a worker', () => {
     inWorld(async ({ db, work, until }) => {
       const { claimMax, idLengthMax } = QUEUE_LIMITS
       const values = range(claimMax).map(number => `${number}`.padEnd(bytes))
+      const seen: unknown[] = []
+      work(({ value }) => seen.push(value), { concurrency: claimMax })
+      // A worker that has read no value yet sends several requests at once (worker-values.test.ts).
+      await db.queue('jobs').add('x'.repeat(10_000))
+      await until(() => seen.pop())
+      const read = vi.spyOn(ShardReader.prototype, 'values')
       await Promise.all(
         values.map((value, number) => db.queue('jobs').add(value, { id: `{t}${number}`.padEnd(idLengthMax, '語') }))
       )
-      const seen: unknown[] = []
-      const read = vi.spyOn(ShardReader.prototype, 'values')
-      work(({ value }) => seen.push(value), { concurrency: claimMax })
       await until(() => seen.length === claimMax)
       expect(seen).toEqual(values)
       expect(read).toHaveBeenCalledTimes(reads)
