@@ -14,7 +14,7 @@
 import { DeadlineQueue } from '../../../membership/base/index.ts'
 import { CallSet } from './call-collections.ts'
 import type { Call } from './call.ts'
-import { Pace } from './pace.ts'
+import { BatchPace } from './batch-pace.ts'
 import type { FilledSessionOptions } from '../options.ts'
 
 type Limits = Pick<FilledSessionOptions, 'operationsInFlightMax' | 'bytesInFlightMax' | 'operationsWaitingMax'>
@@ -46,7 +46,7 @@ class Lane {
   weight = 0
   waitingWeight = 0
   /** Only the lanes of batch writes use it. */
-  readonly pace = new Pace(0)
+  readonly pace = new BatchPace(0)
   #weightMax: number
 
   constructor(windowMax = Infinity) {
@@ -60,7 +60,7 @@ class Lane {
   /** Returns the call to start next, and sets the weight that may be in flight for its deadline. */
   head(now: number): Call | undefined {
     const call = this.waiting.peek(now)
-    const needed = call === undefined ? 0 : Pace.needed(this.weight + this.waitingWeight, call.deadline - now)
+    const needed = call === undefined ? 0 : BatchPace.needed(this.weight + this.waitingWeight, call.deadline - now)
     this.#weightMax = Math.max(this.windowMax, Math.min(needed, this.pace.provenWeight))
     return call
   }

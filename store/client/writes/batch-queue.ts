@@ -19,7 +19,7 @@ import type { Clock } from '../../../membership/environment/index.ts'
 import { callSignal } from '../../base/validation.ts'
 import { hasTrait } from '../../base/error-traits.ts'
 import { StoreError } from '../../base/errors.ts'
-import { Pace } from '../calls/pace.ts'
+import { BatchPace } from '../calls/batch-pace.ts'
 import { callDeadlineMs, type CallOptions, CLIENT_LIMITS, type FilledSessionOptions } from '../options.ts'
 
 /** Maximum weight of the batches of a lane that have had their turn. A single batch may weigh more. */
@@ -67,7 +67,7 @@ class Lane {
   readonly inFlight = { inTurn: 0, outOfTurn: 0, parts: 0 }
   /** How long the last successful batch was in flight. */
   commitMs = 0
-  readonly pace = new Pace(FIRST_WEIGHT_MAX)
+  readonly pace = new BatchPace(FIRST_WEIGHT_MAX)
 
   get weightInFlight(): number {
     return this.inFlight.inTurn + this.inFlight.outOfTurn
@@ -80,7 +80,7 @@ class Lane {
   /** True while less is in flight than the batch's deadline needs, and than the cluster can take. */
   mayHurry({ weight, parts, remainingMs }: QueuedBatch): boolean {
     if (this.inFlight.parts + parts > PARTS_IN_FLIGHT_MAX) return false
-    const neededWeight = Pace.needed(this.backlog, remainingMs() - 2 * this.commitMs)
+    const neededWeight = BatchPace.needed(this.backlog, remainingMs() - 2 * this.commitMs)
     // One batch may always pass an import that saturates the cluster.
     const harmlessWeight = this.inFlight.outOfTurn === 0 ? Infinity : this.pace.provenWeight
     return this.weightInFlight + weight / 2 <= Math.min(neededWeight, harmlessWeight)

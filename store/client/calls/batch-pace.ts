@@ -13,7 +13,7 @@ const ROUND_MS = 2000
 /** The tolerated latency, as a multiple of the lowest. It is also the most that the weight can grow in one round. */
 const GAIN = 3
 
-export class Pace {
+export class BatchPace {
   readonly #initialWeight: number
   #fastestMs = Infinity
   #latest: { readonly weight: number; readonly ms: number } | undefined
