@@ -113,7 +113,7 @@ export async function repeatIfExpired<T>(write: () => Promise<T>): Promise<T> {
 
 /** Limits the requests that all workers have in flight to what the link carries well within their deadline. */
 export const windowOf = ({ runner }: ClientInternals, deadlineMs: number): RequestWindow =>
-  new RequestWindow(new Pace(() => runner.countdown({ deadlineMs })), WINDOW_BYTES_MIN)
+  new RequestWindow(new Pace(() => runner.countdown({ deadlineMs })), { bytesMin: WINDOW_BYTES_MIN })
 
 /** Limits the bytes per second of all workers together. */
 export class RateLimit {

@@ -41,22 +41,43 @@ export class Pace {
   }
 }
 
+/** Returns how many leading items fit into `bytesMax`, but at least one if there are any. */
+export function countFitting<Item>(items: readonly Item[], bytesMax: number, bytesOf: (item: Item) => number): number {
+  let bytes = 0
+  const count = items.findIndex((item, index) => (bytes += bytesOf(item)) > bytesMax && index > 0)
+  return count < 0 ? items.length : count
+}
+
+interface WindowOptions {
+  /** @default 0 */
+  readonly bytesMin?: number
+  /** The number of concurrent requests that `shareBytes` allows for. @default 1 */
+  readonly shares?: number
+}
+
 /** Limits concurrent requests to what the link carries well within their deadline. */
 export class RequestWindow {
   readonly #pace: Pace
   readonly #bytesMin: number
+  readonly #shares: number
   /** Wakes the callers that wait for room. */
   readonly #waiting: (() => void)[] = []
   #bytesInFlight = 0
   #bytesDone = 0
 
-  constructor(pace: Pace, bytesMin = 0) {
+  constructor(pace: Pace, { bytesMin = 0, shares = 1 }: WindowOptions = {}) {
     this.#pace = pace
     this.#bytesMin = bytesMin
+    this.#shares = shares
   }
 
   get bytes(): number {
     return Math.max(this.#bytesMin, this.#pace.bytes)
+  }
+
+  /** The size of a request that does not wait for the others, because their partitions may be unavailable. */
+  get shareBytes(): number {
+    return Math.floor(this.bytes / this.#shares)
   }
 
   get roomBytes(): number {
@@ -79,9 +100,10 @@ export class RequestWindow {
     try {
       const result = await request()
       this.#bytesDone += bytesOf(result)
-      ended(this.#bytesDone - doneBefore)
       return result
     } finally {
+      // A request that has timed out shrinks the window too.
+      ended(this.#bytesDone - doneBefore)
       this.#bytesInFlight -= bytes
       for (const wake of this.#waiting.splice(0)) wake()
     }

@@ -7,6 +7,7 @@ import type { KeyRange } from '../protocol/key-range.ts'
 import { featureRefusal, RECORDS_LEVEL } from '../protocol/levels.ts'
 import { type Page, PAGE_BYTES_MAX, type ScanSpec } from '../protocol/scan-messages.ts'
 import { callDeadlineMs, type CallOptions } from './options.ts'
+import { Pace, RequestWindow } from './pace.ts'
 import { INTERNAL, readOne } from './requests.ts'
 import type { RenewalOptions } from './calls/call.ts'
 import type { Runner } from './calls/runner.ts'
@@ -55,21 +56,42 @@ export async function writeRecords(runner: Runner, operations: Operation[], opti
   return response.seq
 }
 
+/** Returns a window for requests with these options, `shares` of which may be in flight at a time. */
+export const windowFor = (runner: Runner, options: CallOptions | undefined, shares = 1): RequestWindow =>
+  new RequestWindow(new Pace(() => runner.countdown(options)), { shares })
+
 /** Reads a range of listed records within one tag. The options apply to each page. */
 export async function* recordPages(
   runner: Runner,
   { from, to }: KeyRange,
   { returns, limit }: Pick<ScanSpec, 'returns' | 'limit'>,
-  options?: CallOptions
+  options?: CallOptions,
+  window = windowFor(runner, options)
 ): AsyncGenerator<Page, void> {
   const partition = runner.router.partitionOf(from)
-  const spec = { partitions: [partition], to, reverse: false, returns, limit, bytesMax: PAGE_BYTES_MAX }
-  for (let next: Uint8Array | null = from; next !== null; ) {
-    const scan: ScanSpec = { ...spec, from: next, only: 'records', ...(returns === 'entries' && { ttls: true }) }
-    const response = await runner.perform({ kind: 'scan', scan }, partition, next.length, options)
+  const spec = { partitions: [partition], to, reverse: false, returns, limit }
+  const read = async (start: Uint8Array, bytesMax: number): Promise<Page> => {
+    const scan: ScanSpec = {
+      ...spec,
+      bytesMax,
+      from: start,
+      only: 'records',
+      ...(returns === 'entries' && { ttls: true })
+    }
+    const response = await runner.perform({ kind: 'scan', scan }, partition, start.length, options)
     if (response.kind !== 'page') throw new Error(`invariant: a scan was settled by '${response.kind}'`)
-    yield response.page
-    next = response.page.next
+    return response.page
+  }
+  for (let last: Pick<Page, 'next' | 'nextBytes'> = { next: from }; last.next !== null; ) {
+    const start = last.next
+    const bytesMax = Math.min(PAGE_BYTES_MAX, Math.max(window.shareBytes, last.nextBytes ?? 0))
+    const page = await window.send(
+      bytesMax,
+      () => read(start, bytesMax),
+      ({ bytes }) => bytes.length
+    )
+    yield page
+    last = page
   }
 }
 

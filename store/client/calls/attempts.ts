@@ -475,6 +475,11 @@ export class Attempts {
     if (attempt.abandoned) call.abandoned = call.abandoned?.filter(other => other !== attempt)
   }
 
+  /** False if the next write to the partition must first fetch its base. */
+  hasBase(partition: number): boolean {
+    return this.#baseIndexes.has(partition)
+  }
+
   /** Records a committed log position of a partition, for the base of writes and for session reads. */
   observePosition(partition: number, seq: number): void {
     const known = this.#baseIndexes.get(partition)

@@ -131,7 +131,7 @@ export interface Attempt {
 }
 
 /** A larger write, or one of a load, omits its operations while it has no base, because the node would discard them. */
-const BASELESS_BYTES_MAX = 16 * 1024
+export const BASELESS_BYTES_MAX = 16 * 1024
 
 /** Each step of a transaction may add a partition that has to prepare and finish. */
 const TRANSACTION_WAIT = Object.freeze({ stepMs: 4, msMax: 4000 })

@@ -279,6 +279,11 @@ export class Runner {
     return operation
   }
 
+  /** See `Attempts.hasBase`. */
+  hasBase(partition: number): boolean {
+    return this.#session.hasBase(partition)
+  }
+
   /** Records a committed log index that the client has seen, for session reads. */
   observePosition(partition: number, logIndex: number): void {
     this.#session.observePosition(partition, logIndex)
@@ -350,7 +355,7 @@ export class Runner {
    */
   performAll(
     parts: readonly Pick<Call, 'payload' | 'partition' | 'bytes'>[],
-    options: CallOptions | undefined
+    options: BulkReadOptions | undefined
   ): Promise<(SuccessResponse | StoreError)[]> {
     return new Promise(resolve => {
       const deadline = this.#clock.now() + callDeadlineMs(options, this.#options.deadlineMs)
@@ -367,6 +372,7 @@ export class Runner {
         return new Call(payload, partition, bytes, deadline, settle, settle)
       })
       const unlisten = signal === undefined ? undefined : this.#abortOn(signal, calls)
+      if (options?.[WHILE_ARRIVING] === true) for (const call of calls) call.waitsWhileArriving = true
       this.order.pass(calls, options)
     })
   }

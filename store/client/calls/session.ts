@@ -213,6 +213,11 @@ export class Session {
     this.#attempts.observePosition(partition, position)
   }
 
+  /** See `Attempts.hasBase`. */
+  hasBase(partition: number): boolean {
+    return this.#attempts.hasBase(partition)
+  }
+
   /** See `Attempts.isUnderway`. */
   isUnderway(call: Call): boolean {
     return this.#attempts.isUnderway(call)

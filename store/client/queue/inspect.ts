@@ -19,17 +19,23 @@ import { type ShardState, shardState } from '../../protocol/queue-state.ts'
 import { entriesOf } from '../../protocol/scan-messages.ts'
 import { decodeUserValue } from '../../protocol/user-values.ts'
 import type { CallOptions } from '../options.ts'
-import { recordPages } from '../records.ts'
+import { countFitting, type RequestWindow } from '../pace.ts'
+import { recordPages, windowFor } from '../records.ts'
 import { INTERNAL, readMany } from '../requests.ts'
 import type { BulkReadOptions } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import type { JobInfo, JobState, QueueCounts } from './job-info.ts'
 
 const PAGE_RECORDS = 1024
-/** A listing holds the values of this many jobs at a time. */
+/** A listing holds the values of at most this many jobs at a time. */
 const LISTED_JOBS = 32
+/** It looks up the sizes of this many at once. A record with an error has up to 10 KB, so they fit into any window. */
+const SIZED_JOBS = 2 * LISTED_JOBS
 
 const parse = <Value>(bytes: Buffer): Value => JSON.parse(bytes.toString()) as Value
+
+export const bytesOf = (found: readonly (Buffer | undefined)[]): number =>
+  found.reduce((sum, bytes) => sum + (bytes?.length ?? 0), 0)
 
 const rangeOf = (prefix: string, from = ''): KeyRange => ({
   from: Buffer.from(prefix + from),
@@ -56,8 +62,11 @@ export class ShardReader {
   readonly #runner: Runner
   readonly #prefix: string
   readonly #options: BulkReadOptions | undefined
+  readonly #window: RequestWindow
 
-  constructor(runner: Runner, prefix: string, options?: BulkReadOptions) {
+  /** @param window sizes the pages. The readers of one operation share it. */
+  constructor(runner: Runner, prefix: string, options?: BulkReadOptions, window = windowFor(runner, options)) {
+    this.#window = window
     this.#runner = runner
     this.#prefix = prefix
     this.#options = options
@@ -140,21 +149,30 @@ export class ShardReader {
   async *list(list: JobState): AsyncGenerator<JobInfo, void> {
     const { expired } = await this.#expired(await this.state(0))
     const read = async (ids: readonly string[]): Promise<Iterable<JobInfo>> =>
-      decodeJobs(ids, await this.#readJobs(ids), expired, list)
+      decodeJobs(ids, await this.#window.send(0, () => this.#readJobs(ids), bytesOf), expired, list)
     if (list === 'running') {
       for await (const [, { jobs }] of this.#workers()) for (const [id] of Object.values(jobs)) yield* await read([id])
       return
     }
     const moved = new Set([...expired].filter(([, { job }]) => job.state === list).map(([id]) => id))
     for (const id of moved) yield* await read([id])
-    for await (const page of this.#pages(rangeOf(`${this.#prefix}${list}/`), 'entries', LISTED_JOBS))
-      yield* await read(
-        entriesOf(page)
-          .map(([, item]) => parse<ListItem>(item)[0])
-          .filter(id => !moved.has(id))
-      )
+    for await (const page of this.#pages(rangeOf(`${this.#prefix}${list}/`), 'entries', SIZED_JOBS)) {
+      const ids = entriesOf(page).map(([, item]) => parse<ListItem>(item)[0])
+      for await (const step of this.#steps(ids.filter(id => !moved.has(id)))) yield* await read(step)
+    }
     if (list === 'dead') return
     for (const [id] of (await this.state()).inbox) yield* await read([id])
+  }
+
+  /** Splits IDs into groups whose jobs fit into the window. A record is read again with its value, to match it. */
+  async *#steps(ids: string[]): AsyncGenerator<string[], void> {
+    const records = ids.length > 1 ? await this.#read(ids.map(PATHS.job)) : []
+    const sizeOf = (record: Buffer | undefined): number => (record ? record.length + parse<JobRecord>(record).bytes : 0)
+    for (const sizes = ids.map((_, index) => sizeOf(records[index])); ids.length > 0; ) {
+      const count = countFitting(sizes.slice(0, LISTED_JOBS), this.#window.shareBytes, bytes => bytes)
+      sizes.splice(0, count)
+      yield ids.splice(0, count)
+    }
   }
 
   async job(id: string): Promise<JobInfo | undefined> {
@@ -188,7 +206,7 @@ export class ShardReader {
   }
 
   #pages(range: KeyRange, returns: 'entries' | 'count', limit: number): ReturnType<typeof recordPages> {
-    return recordPages(this.#runner, range, { returns, limit }, this.#options)
+    return recordPages(this.#runner, range, { returns, limit }, this.#options, this.#window)
   }
 }
 

@@ -2,7 +2,8 @@
  * Adds the jobs of a client to their shards, directly or in a transaction.
  *
  * Each shard has at most one command in flight, and the calls that arrive meanwhile share the next one. So jobs reach a
- * shard in the order of their calls, and a bulk load takes few log entries.
+ * shard in the order of their calls, and a bulk load takes few log entries. On a thin link the commands are smaller,
+ * because those of all shards must meet their deadlines together.
  *
  * A transaction cannot run a command. It writes the job and a record in the shard's inbox, and its client then asks the
  * shard to take the job from there. If that client dies, the shard's leader or a worker does so (rule Q6).
@@ -23,7 +24,8 @@ import {
   QUEUE_LIMITS,
   type QueueInput,
   shardOfJob,
-  shardPrefix
+  shardPrefix,
+  SHARDS
 } from '../../protocol/queue-records.ts'
 import { REMOVAL_LEVEL } from '../../protocol/levels.ts'
 import { type AddResult, type ReportedState, reportedState } from '../../protocol/queue-duplicates.ts'
@@ -32,7 +34,9 @@ import type { WarnOnce } from '../../base/warnings.ts'
 import { runCommand } from '../commands.ts'
 import { isTransient, RETRY_MS } from '../outages.ts'
 import { CALL_NAMES, callDeadlineMs, type CallOptions } from '../options.ts'
-import { awaitShared, requireLevel, writeRecords } from '../records.ts'
+import type { RequestWindow } from '../pace.ts'
+import { awaitShared, requireLevel, windowFor, writeRecords } from '../records.ts'
+import { BASELESS_BYTES_MAX } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import type { TransactionRun } from '../transactions/run.ts'
 import { ShardReader } from './inspect.ts'
@@ -42,6 +46,8 @@ import { type DuplicateJob, JOB_NAMES, type JobOptions, newJob, queueName } from
 const ENQUEUE_NAMES = Object.freeze([...JOB_NAMES, 'onDuplicate'])
 const ADD_NAMES = Object.freeze([...ENQUEUE_NAMES, ...CALL_NAMES])
 const BATCH_BYTES_MAX = 1024 * 1024
+/** What a job adds to a command besides its ID and its value. */
+const JOB_BYTES = 64
 /** A million calls for one queue, like the client's other requests. */
 const WAITING_MAX = 65_536
 const REGISTRATIONS_MAX = 10_000
@@ -63,6 +69,7 @@ export class Producer {
   readonly #runner: Runner
   readonly #warn: WarnOnce
   readonly #ids: JobIds
+  readonly #window: RequestWindow
   /** By shard prefix. Invariant: a shard is here exactly while `#drain` runs for it. */
   readonly #waiting = new Map<string, Fifo<AddCall>>()
   /** By queue, its first registration, and the epoch of its latest. */
@@ -72,6 +79,7 @@ export class Producer {
     this.#runner = runner
     this.#warn = warn
     this.#ids = new JobIds(runner.random)
+    this.#window = windowFor(runner, undefined, SHARDS)
   }
 
   /**
@@ -196,14 +204,21 @@ export class Producer {
       let calls: AddCall[] = []
       try {
         await this.register(queue)
-        calls = takeBatch(waiting)
-        if (calls.length > 0) await this.#send(prefix, calls)
+        calls = takeBatch(waiting, this.#batchBytes())
+        const bytes = calls.reduce((sum, call) => sum + bytesOf(call), 0)
+        if (calls.length > 0) await this.#window.send(bytes, () => this.#send(prefix, calls, bytes))
       } catch (error) {
         for (const call of calls) call.reject(error)
         await this.#failWaiting(waiting, error)
       }
     }
     this.#waiting.delete(prefix)
+  }
+
+  /** The busy shards divide the window between them. Each gets its share even if the others have filled it. */
+  #batchBytes(): number {
+    const { bytes, roomBytes, shareBytes } = this.#window
+    return Math.min(BATCH_BYTES_MAX, Math.max(shareBytes, Math.min(roomBytes, bytes / this.#waiting.size)))
   }
 
   /** The waiting calls would each meet the same failure in turn. Those with their own deadline may outlast an outage. */
@@ -217,12 +232,17 @@ export class Producer {
     if (waiting.size > 0) await delay(this.#runner.clock, RETRY_MS)
   }
 
-  async #send(prefix: string, calls: readonly AddCall[]): Promise<void> {
+  async #send(prefix: string, calls: readonly AddCall[], bytes: number): Promise<void> {
     const adding = calls.filter(({ job }) => typeof job !== 'string')
     const inbox = calls.flatMap(({ job }) => (typeof job === 'string' ? [job] : []))
     const input: QueueInput = { add: adding.map(({ job }) => job as NewJob), ...(inbox.length > 0 && { inbox }) }
     const deadlineMs = Math.max(this.#runner.countdown(undefined)(), ...calls.map(call => call.deadlineMs))
-    const { value } = await runCommand(this.#runner, QUEUE_COMMAND, input, { tag: prefix, deadlineMs })
+    const remainingMs = this.#runner.countdown({ deadlineMs })
+    const partition = this.#runner.router.partitionOf(Buffer.from(prefix))
+    // A command without a base travels twice. It cannot omit its input the first time, because nodes authorize that.
+    if (bytes > BASELESS_BYTES_MAX && !this.#runner.hasBase(partition))
+      await this.#runner.perform({ kind: 'lookup' }, partition, 0, { deadlineMs })
+    const { value } = await runCommand(this.#runner, QUEUE_COMMAND, input, { tag: prefix, deadlineMs: remainingMs() })
     const { done, existing } = value as AddResult
     adding.forEach((call, index) => call.resolve(done[index]! ? 'added' : (existing?.[index] ?? 'exists')))
   }
@@ -230,14 +250,18 @@ export class Producer {
 
 const stateIn = (record: Buffer): ReportedState => reportedState(JSON.parse(record.toString()) as JobRecord)
 
-function takeBatch(waiting: Fifo<AddCall>): AddCall[] {
+const bytesOf = ({ job }: AddCall): number =>
+  typeof job === 'string' ? Buffer.byteLength(job) : JOB_BYTES + Buffer.byteLength(job.id) + job.value.length
+
+/** Takes the calls that fit into `bytesMax`, or else the first. */
+function takeBatch(waiting: Fifo<AddCall>, bytesMax: number): AddCall[] {
   const calls: AddCall[] = []
-  for (let bytes = 0; waiting.size > 0 && calls.length < QUEUE_LIMITS.batchMax && bytes < BATCH_BYTES_MAX; ) {
-    const call = waiting.shift()!
+  for (let bytes = 0; waiting.size > 0 && calls.length < QUEUE_LIMITS.batchMax; waiting.shift()) {
+    const call = waiting.peek()!
     if (call.state === 'cancelled') continue
+    if ((bytes += bytesOf(call)) > bytesMax && calls.length > 0) break
     call.state = 'sent'
     calls.push(call)
-    if (typeof call.job !== 'string') bytes += call.job.value.length
   }
   return calls
 }

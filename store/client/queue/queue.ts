@@ -13,7 +13,7 @@ import { REMOVAL_LEVEL } from '../../protocol/levels.ts'
 import { PURGE_STATES } from '../../protocol/queue-removal.ts'
 import type { Runner } from '../calls/runner.ts'
 import { CALL_NAMES, type CallOptions } from '../options.ts'
-import { requireLevel } from '../records.ts'
+import { requireLevel, windowFor } from '../records.ts'
 import { ShardReader } from './inspect.ts'
 import { checkJobId, checkQueueName } from './job-options.ts'
 import { type QueueRemoval, Remover } from './removal.ts'
@@ -88,7 +88,7 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
    * @throws {StoreError} as `Client.get`
    */
   async counts(options?: CallOptions): Promise<QueueCounts> {
-    const { runner, readers } = await this.#readers(options)
+    const { runner, readers } = await this.#readers(options, SHARDS)
     const shards = await runner.foreground(Promise.all(readers.map(reader => reader.counts())))
     return shards.reduce((sum, shard) => ({
       waiting: sum.waiting + shard.waiting,
@@ -197,10 +197,15 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
     return value.done[0]!
   }
 
-  async #readers(options: CallOptions | undefined): Promise<{ runner: Runner; readers: ShardReader[] }> {
+  /** @param concurrency how many of the readers are used at a time */
+  async #readers(
+    options: CallOptions | undefined,
+    concurrency = 1
+  ): Promise<{ runner: Runner; readers: ShardReader[] }> {
     const { runner } = await this.#checked(options)
     const prefixes = Array.from({ length: SHARDS }, (_, shard) => shardPrefix(this.name, shard))
-    return { runner, readers: prefixes.map(prefix => new ShardReader(runner, prefix, options)) }
+    const window = windowFor(runner, options, concurrency)
+    return { runner, readers: prefixes.map(prefix => new ShardReader(runner, prefix, options, window)) }
   }
 
   async #checked(options: CallOptions | undefined, feature = 'a queue', level?: number): Promise<QueueComponents> {

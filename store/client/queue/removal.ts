@@ -27,7 +27,8 @@ import { entriesOf } from '../../protocol/scan-messages.ts'
 import type { Runner } from '../calls/runner.ts'
 import { runCommand } from '../commands.ts'
 import type { CallOptions } from '../options.ts'
-import { readRecord, recordPages, writeRecords } from '../records.ts'
+import type { RequestWindow } from '../pace.ts'
+import { readRecord, recordPages, windowFor, writeRecords } from '../records.ts'
 import { ShardReader } from './inspect.ts'
 
 /** Bounds the IDs in memory, and the load on the nodes. It divides `SHARDS`. */
@@ -56,12 +57,14 @@ export class Remover {
   readonly #runner: Runner
   readonly #queue: string
   readonly #options: CallOptions | undefined
+  readonly #window: RequestWindow
   #count = 0
 
   constructor(runner: Runner, queue: string, options: CallOptions | undefined) {
     this.#runner = runner
     this.#queue = queue
     this.#options = options
+    this.#window = windowFor(runner, options, CONCURRENT_SHARDS)
   }
 
   async purge(state: PurgeState): Promise<number> {
@@ -108,7 +111,7 @@ export class Remover {
   async #endExpiredLeases(prefix: string): Promise<void> {
     for (let until = Infinity; ; ) {
       await this.#run(prefix, { kind: 'expire' })
-      const { head, now } = await new ShardReader(this.#runner, prefix, this.#options).state(0)
+      const { head, now } = await new ShardReader(this.#runner, prefix, this.#options, this.#window).state(0)
       until = Math.min(until, now)
       if ((head.earliest.expiry ?? Infinity) > until) return
     }
@@ -119,7 +122,7 @@ export class Remover {
     const list = (name: PurgeState, from: number, to?: number): Promise<string[]> =>
       this.#list(`${prefix}${name}/`, sortable(from), to === undefined ? to : sortable(to), idOfItem)
     if (state === 'dead') return await list('dead', 0)
-    const reader = new ShardReader(this.#runner, prefix, this.#options)
+    const reader = new ShardReader(this.#runner, prefix, this.#options, this.#window)
     const ids = (await reader.state()).inbox.map(([id]) => id)
     const { head, now } = await reader.state(0)
     if (state === 'delayed') return ids.concat(await list('delayed', now + 1))
@@ -138,7 +141,13 @@ export class Remover {
     const end = to === undefined ? prefixEnd(Buffer.from(prefix)) : Buffer.from(prefix + to)
     const range = { from: Buffer.from(prefix + from), to: end }
     const ids: string[] = []
-    const pages = recordPages(this.#runner, range, { returns: 'entries', limit: PAGE_RECORDS }, this.#options)
+    const pages = recordPages(
+      this.#runner,
+      range,
+      { returns: 'entries', limit: PAGE_RECORDS },
+      this.#options,
+      this.#window
+    )
     for await (const page of pages) for (const [key, value] of entriesOf(page)) ids.push(idOf(key, value))
     return ids
   }

@@ -11,7 +11,7 @@ import { SHARDS } from '../../protocol/queue-records.ts'
 import { WHILE_ARRIVING } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import { Pace, RequestWindow } from '../pace.ts'
-import { ShardReader } from './inspect.ts'
+import { bytesOf, ShardReader } from './inspect.ts'
 import type { RunningJob } from './running-job.ts'
 import type { ShardLink } from './shard-link.ts'
 import type { Slots } from './slots.ts'
@@ -31,8 +31,6 @@ interface ValueReaderComponents {
 
 type Values = readonly (Buffer | undefined)[]
 
-const bytesOf = (values: Values): number => values.reduce((sum, value) => sum + (value?.length ?? 0), 0)
-
 export class ValueReader {
   readonly #components: ValueReaderComponents
   readonly #queue: string
@@ -47,7 +45,9 @@ export class ValueReader {
     this.#components = components
     this.#queue = queue
     this.#deadlineMs = deadlineMs
-    this.#window = new RequestWindow(new Pace(() => components.runner.countdown({ deadlineMs }), Infinity))
+    this.#window = new RequestWindow(new Pace(() => components.runner.countdown({ deadlineMs }), Infinity), {
+      shares: SHARDS
+    })
   }
 
   /**
@@ -71,7 +71,7 @@ export class ValueReader {
   /** The jobs of each request that is sent now. */
   #nextParts(jobs: readonly RunningJob[]): RunningJob[][] {
     if (this.#valueBytes !== undefined) {
-      const roomBytes = Math.max(this.#window.roomBytes, this.#window.bytes / SHARDS)
+      const roomBytes = Math.max(this.#window.roomBytes, this.#window.shareBytes)
       return [jobs.slice(0, Math.max(1, Math.floor(roomBytes / this.#valueBytes)))]
     }
     const parts: RunningJob[][] = []

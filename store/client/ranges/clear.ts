@@ -3,7 +3,8 @@
  *
  * It scans the keys in order, without values, and deletes them in rounds with one write per partition. A round has many
  * keys because they spread over all partitions, and small writes would cost more. A scan returns no key before every
- * partition has responded, so the rounds of a clear that cannot read some partition have no effect.
+ * partition has responded, so the rounds of a clear that cannot read some partition have no effect. On a thin link, only
+ * some partitions get their writes at a time (../pace.ts).
  *
  * The client's later writes do not wait for the scan (../writes/write-order.ts). Their keys are cleared ahead of it, and
  * the rounds leave them out. With a `limit`, only the scan can tell whether an existing key is to be deleted, so a write
@@ -14,6 +15,7 @@
 import { StoreError } from '../../base/errors.ts'
 import { compareKeys, type KeyRange, keyText } from '../../protocol/key-range.ts'
 import type { CallOptions } from '../options.ts'
+import { countFitting, Pace } from '../pace.ts'
 import { type FetchOptions, PageFetcher, type Pages, type ScanComponents } from './page-fetcher.ts'
 import { KEYS_ONLY, readMany } from '../requests.ts'
 import { readFromSnapshot } from '../snapshot/reads.ts'
@@ -23,6 +25,8 @@ import { MergedScan, SCAN_BYTES_MAX } from './scan.ts'
 
 /** Maximum number of keys in one write. */
 const WRITE_KEYS_MAX = 1000
+/** The bytes that a write and each of its deletions take on the wire, besides the keys. */
+const OVERHEAD_BYTES = Object.freeze({ write: 128, key: 16 })
 /** A round ends when it has this many keys, or this many bytes of keys. */
 const ROUND = Object.freeze({ keys: 100_000, bytes: SCAN_BYTES_MAX / 4 })
 
@@ -45,6 +49,8 @@ class Clearing implements RangeWrite {
   readonly #pages: PageFetcher
   readonly #scanned: Pages
   readonly #scan: MergedScan
+  /** Separate from the scan's, because a link may be thinner in one direction. */
+  readonly #pace: Pace
   /** By partition, the latest write of the rounds. */
   readonly #sent = new Map<number, { readonly lastKey: Uint8Array; readonly write: Promise<void> }>()
   /** The keys that later writes have claimed, and whether the rounds leave them out. */
@@ -68,6 +74,7 @@ class Clearing implements RangeWrite {
     this.#options = options
     this.#call = { deadlineMs, signal }
     this.#pages = new PageFetcher(components, options)
+    this.#pace = new Pace(() => components.runner.countdown({ deadlineMs }))
     this.range = this.#pages.range
     this.isLimited = limit >= 0
     this.#left = this.isLimited ? limit : Infinity
@@ -131,12 +138,26 @@ class Clearing implements RangeWrite {
     return round
   }
 
-  /** Sends the next write of each partition, and removes its keys from the round. */
+  /** Removes the next write of each partition from the round, until they are as large as the pace allows. */
+  #takeStep(round: Round): { step: Round; bytes: number } {
+    const step: Round = new Map()
+    let bytes = 0
+    for (const [partition, left] of round) {
+      const roomBytes = this.#pace.bytes - bytes
+      if (roomBytes <= 0) break
+      const count = countFitting(left.slice(0, WRITE_KEYS_MAX), roomBytes, key => OVERHEAD_BYTES.key + key.length)
+      const keys = left.splice(0, count)
+      if (left.length === 0) round.delete(partition)
+      step.set(partition, keys)
+      bytes += OVERHEAD_BYTES.write + count * OVERHEAD_BYTES.key + bytesOf(keys)
+    }
+    return { step, bytes }
+  }
+
   async #deleteNext(round: Round, isOfScan: boolean): Promise<void> {
     const failures: StoreError[] = []
-    const writes = Array.from(round, async ([partition, left]) => {
-      const next = left.splice(0, WRITE_KEYS_MAX)
-      if (left.length === 0) round.delete(partition)
+    const [{ step, bytes }, ended] = [this.#takeStep(round), this.#pace.start()]
+    const writes = Array.from(step, async ([partition, next]) => {
       const keys = isOfScan ? this.#unclaimed(next) : next
       if (keys.length === 0) return
       const write = this.#delete(partition, keys, failures)
@@ -144,6 +165,7 @@ class Clearing implements RangeWrite {
       await write
     })
     await Promise.all(writes)
+    ended(bytes)
     if (failures.length > 0) throw failures.find(({ definite }) => !definite) ?? failures[0]!
   }
 

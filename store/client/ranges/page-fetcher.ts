@@ -10,7 +10,7 @@ import { JointSignal } from '../../../membership/base/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import { isEmpty, type KeyRange, type RangeBounds, rangeOf } from '../../protocol/key-range.ts'
 import { NOT_COVERED, type Page, type ScanSpec } from '../../protocol/scan-messages.ts'
-import type { Call, SuccessResponse } from '../calls/call.ts'
+import { type Call, type SuccessResponse, WHILE_ARRIVING } from '../calls/call.ts'
 import { callDeadlineMs, type CallOptions } from '../options.ts'
 import { Pace } from '../pace.ts'
 import type { Runner } from '../calls/runner.ts'
@@ -24,7 +24,12 @@ export interface ScanComponents {
   readonly deadlineMs: number
 }
 
-export type FetchOptions = RangeBounds & CallOptions & { readonly snapshot?: unknown }
+export type FetchOptions = RangeBounds &
+  CallOptions & {
+    readonly snapshot?: unknown
+    /** Internal. It stands for `WHILE_ARRIVING`, because abstract-level drops symbols from the options of an iterator. */
+    readonly waitsWhileArriving?: boolean
+  }
 export type PartitionGroup = readonly number[]
 export type FetchRequest = ScanSpec
 
@@ -53,6 +58,7 @@ export class PageFetcher implements Pages {
   readonly pace: Pace
   readonly #components: ScanComponents
   readonly #deadlineMs: number
+  readonly #waitsWhileArriving: boolean
   readonly #ending: JointSignal
 
   /** @throws {StoreError} STORE_INVALID_KEY for a bound; STORE_INVALID_OPTIONS */
@@ -62,6 +68,7 @@ export class PageFetcher implements Pages {
     const signal = callSignal(options)
     this.#components = components
     this.#deadlineMs = callDeadlineMs(options, deadlineMs)
+    this.#waitsWhileArriving = options.waitsWhileArriving === true
     this.pace = new Pace(() => components.runner.countdown({ deadlineMs: this.#deadlineMs }))
     this.#ending = new JointSignal(signal === undefined ? [closing] : [closing, signal])
   }
@@ -102,7 +109,9 @@ export class PageFetcher implements Pages {
   ): Promise<(SuccessResponse | StoreError)[]> {
     const { runner, closing } = this.#components
     const outcomes = await this.#ending
-      .during(signal => runner.performAll(calls, { deadlineMs: this.#deadlineMs, signal }))
+      .during(signal =>
+        runner.performAll(calls, { deadlineMs: this.#deadlineMs, signal, [WHILE_ARRIVING]: this.#waitsWhileArriving })
+      )
       .catch((error: unknown) => {
         if (error instanceof StoreError) return calls.map(() => error)
         throw error

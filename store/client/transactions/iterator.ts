@@ -28,7 +28,7 @@ import type { TransactionRun } from './run.ts'
 
 /** The first page is small, since many callers want only a few keys. Each later page is `growth` times as large. */
 const PAGE_KEYS = Object.freeze({ first: 64, growth: 4, max: 4096 })
-const PAGE_BYTES = 1024 * 1024
+const PAGE_BYTES_MAX = 1024 * 1024
 
 interface MergedPage extends ConsumedRange {
   /** The range that the page covers. */
@@ -92,7 +92,7 @@ export class RunIterator<Database, K, V> extends AbstractIterator<Database, K, V
 
   async #fetch(unread: KeyRange): Promise<void> {
     const { reverse } = this.#options
-    const bytesMax = Math.max(PAGE_BYTES, this.#nextBytes)
+    const bytesMax = Math.max(Math.min(PAGE_BYTES_MAX, this.#run.pace.bytes), this.#nextBytes)
     const page = await this.#run.readPage({ ...unread, reverse, limit: this.#pageKeys, bytesMax })
     const covers = upTo(unread, reverse, page.next)
     const items = new Map<string, KnownKey>()

@@ -20,7 +20,8 @@ import { splitTransaction } from '../../protocol/transaction-parts.ts'
 import { isTransient, RETRY_MS } from '../outages.ts'
 import type { Fence, FenceCheck } from './fence.ts'
 import type { CallOptions, FilledSessionOptions } from '../options.ts'
-import { awaitShared, readRecord, requireLevel, writeRecords } from '../records.ts'
+import { countFitting } from '../pace.ts'
+import { awaitShared, readRecord, requireLevel, windowFor, writeRecords } from '../records.ts'
 import { KEYS_ONLY, readMany } from '../requests.ts'
 import { RENEWAL, type RenewalOptions } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
@@ -242,14 +243,16 @@ class EphemeralSession implements Fence {
   async #prune(): Promise<void> {
     this.#pruneAt = Infinity
     const all = [...this.#ties.values()]
+    const window = windowFor(this.#runner, undefined)
     try {
-      for (let from = 0; from < all.length && !this.#isOver; from += PRUNE_BATCH) {
-        const [ties, versions]: [Tie[], number[]] = [all.slice(from, from + PRUNE_BATCH), []]
-        await readMany(
-          this.#runner,
-          ties.map(({ key }) => key),
-          { [KEYS_ONLY]: true, [VERSIONS]: versions }
+      while (all.length > 0 && !this.#isOver) {
+        const ties = all.splice(
+          0,
+          countFitting(all.slice(0, PRUNE_BATCH), window.bytes, ({ key }) => key.length)
         )
+        const [keys, versions]: [Uint8Array[], number[]] = [ties.map(({ key }) => key), []]
+        const bytes = keys.reduce((sum, key) => sum + key.length, 0)
+        await window.send(bytes, () => readMany(this.#runner, keys, { [KEYS_ONLY]: true, [VERSIONS]: versions }))
         await this.#untie(ties.filter((tie, index) => tie.version !== versions[index]))
       }
       this.#pruneAt = Math.max(PRUNE_FROM, 2 * this.#ties.size)

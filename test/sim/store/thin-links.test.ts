@@ -1,9 +1,14 @@
 /** Long operations on thin links: each finishes and sends its data once, and still notices loss and dead peers. */
+import { EventEmitter } from 'node:events'
 import { Readable } from 'node:stream'
 import { describe, expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
+import { createSessionStore } from '../../../store/adapters/express-session.ts'
+import { CoterieRateLimitStore } from '../../../store/adapters/express-rate-limit.ts'
+import { CoterieKeyv } from '../../../store/adapters/keyv.ts'
 import { Importer } from '../../../store/bulk/importer.ts'
-import { createService } from '../../../store/index.ts'
+import { WHILE_ARRIVING } from '../../../store/client/calls/call.ts'
+import { type Client, createService, type Queue } from '../../../store/index.ts'
 import { createTestWorld } from '../../../store/testing/index.ts'
 
 const NODES = ['a', 'b', 'c']
@@ -85,6 +90,156 @@ const handover =
       while (arrived < partitions) await world.sleep(10)
     }
   }
+
+/** 1.6 MB, which takes longer than the default deadline at 1 Mbit/s. */
+const BULK = Object.freeze({ count: 400, bytes: 4000 })
+const bulkValues = (prefix = 'k') => puts(BULK.count, BULK.bytes, prefix)
+const bulkKeys = (prefix = 'k') => range(BULK.count).map(key => put(`${prefix}${key}/`.padEnd(BULK.bytes, 'k'), 1))
+const keysOf = (entries: readonly { key: string }[]): string[] => entries.map(({ key }) => key)
+
+async function countOf(items: AsyncIterable<unknown>): Promise<number> {
+  let count = 0
+  for await (const _ of items) count++
+  return count
+}
+
+/** An operation on stored entries that resolves to the number of entries that it has handled. */
+const onEntries =
+  (entries: ReturnType<typeof puts>, run: (db: Client) => Promise<number>): Operation =>
+  async ({ db }) => {
+    await db.batch(entries, { atomic: false })
+    return async () => expect(await run(db)).toBe(entries.length)
+  }
+
+const clearing = (prefix: string, clear: (db: Client) => Promise<unknown>): Operation =>
+  onEntries(bulkKeys(prefix), async db => {
+    await clear(db)
+    return BULK.count - (await db.count())
+  })
+
+const initialWatch = (entries: ReturnType<typeof puts>): Operation =>
+  onEntries(entries, async db => {
+    let count = 0
+    for await (const { type } of db.watch('k', { initial: true })) {
+      if (type === 'synced') break
+      if (type === 'put') count++
+    }
+    return count
+  })
+
+const sessionsOf = (db: Client) =>
+  createSessionStore({ Store: EventEmitter }, db) as EventEmitter &
+    Record<'all' | 'clear', (done: (error: unknown, result?: object) => void) => void> & {
+      set(id: string, session: object, done: (error: unknown) => void): void
+    }
+
+const calledBack = <Result>(call: (done: (error: unknown, result?: Result) => void) => void) =>
+  new Promise<Result | undefined>((resolve, reject) =>
+    call((error, result) => (error == null ? resolve(result) : reject(error as Error)))
+  )
+
+interface Jobs {
+  readonly count: number
+  readonly bytes: number
+  readonly idOf: (index: number) => string
+}
+
+const JOBS = Object.freeze({
+  spread: { count: 200, bytes: 10_000, idOf: index => `${index}` },
+  oneShard: { count: 32, bytes: 50_000, idOf: index => `{tag}${index}` },
+  longIds: { count: 500, bytes: 1, idOf: index => `{tag}${index}`.padEnd(200, '語') },
+  one: { count: 1, bytes: 1.5e6, idOf: () => 'job' }
+} satisfies Record<string, Jobs>)
+
+const addAll = (queue: Queue, { count, bytes, idOf }: Jobs): Promise<unknown> =>
+  Promise.all(range(count).map(index => queue.add('x'.repeat(bytes), { id: idOf(index) })))
+
+/** Like `onEntries`. */
+const onJobs =
+  (jobs: Jobs, run: (queue: Queue, count: number) => Promise<number>): Operation =>
+  async ({ db }) => {
+    await addAll(db.queue('jobs'), jobs)
+    return async () => expect(await run(db.queue('jobs'), jobs.count)).toBe(jobs.count)
+  }
+
+async function workOff(queue: Queue, count: number): Promise<number> {
+  const stop = new AbortController()
+  let runs = 0
+  await queue.work(() => (++runs === count ? stop.abort() : undefined), { concurrency: count, signal: stop.signal })
+  return runs
+}
+
+const countFound = async (found: Promise<unknown[]>): Promise<number> => (await found).filter(Boolean).length
+
+/** The pages of a purge are a quarter of the usual size, so that it can meet this deadline. */
+const HASTY = { deadlineMs: 2500 }
+
+/**
+ * With OPERATIONS, this lists every public operation that moves bulk data. Each row gives the megabytes that have to
+ * cross the client's link. Only a call whose deadline covers data of the caller's choice may be PATIENT.
+ *
+ * Backups and restores need real files, so request-window.test.ts covers them. An export is a scan. The requests of
+ * `count` and of taking a snapshot do not grow with the data.
+ */
+const CLIENT_OPERATIONS: [name: string, megabytes: number, Operation][] = [
+  [
+    'a put',
+    1.5,
+    async ({ db }) =>
+      () =>
+        db.put('k', 'x'.repeat(1.5e6), PATIENT)
+  ],
+  [
+    'a batch',
+    1.6,
+    async ({ db }) =>
+      () =>
+        db.batch(bulkValues(), { ...PATIENT, atomic: false })
+  ],
+  ['a get', 1.5, onEntries([put('k', 1.5e6)], async db => (await db.get('k', PATIENT))!.length / 1.5e6)],
+  ['a getMany', 1.6, onEntries(bulkValues(), db => countFound(db.getMany(keysOf(bulkValues()), PATIENT)))],
+  [
+    'a getMany of a snapshot',
+    1.6,
+    onEntries(bulkValues(), db => countFound(db.getMany(keysOf(bulkValues()), { ...PATIENT, snapshot: db.snapshot() })))
+  ],
+  ['a hasMany', 1.6, onEntries(bulkKeys(), db => countFound(db.hasMany(keysOf(bulkKeys()), PATIENT)))],
+  [
+    'a scan in a transaction',
+    1.6,
+    onEntries(bulkValues('{tag}'), db => db.transaction(tx => countOf(tx.iterator({ prefix: '{tag}' })), PATIENT))
+  ],
+  ['a clear', 3.2, clearing('k', db => db.clear())],
+  ['a clear of a sublevel in one partition', 3.2, clearing('!sub!{tag}', db => db.sublevel('sub').clear())],
+  ['a clear of Keyv', 3.2, clearing('keyv//', db => new CoterieKeyv(db).clear())],
+  ['a clear of sessions', 3.2, clearing('session/', db => calledBack(done => sessionsOf(db).clear(done)))],
+  ['a reset of rate limits', 3.2, clearing('rate-limit/', db => new CoterieRateLimitStore(db).resetAll())],
+  // It reads a value again for its TTL.
+  ['an iterator of Keyv', 3.2, onEntries(bulkValues('keyv//'), db => countOf(new CoterieKeyv(db).iterator()))],
+  [
+    'a list of sessions',
+    1.6,
+    async ({ db }) => {
+      const [store, session] = [sessionsOf(db), { cookie: {}, text: 'x'.repeat(40_000) }]
+      await Promise.all(range(40).map(id => calledBack(done => store.set(`${id}`, session, done))))
+      return async () => expect(Object.keys((await calledBack<object>(done => store.all(done)))!)).toHaveLength(40)
+    }
+  ],
+  [
+    'adding jobs',
+    2,
+    async ({ db }) =>
+      () =>
+        addAll(db.queue('jobs'), JOBS.spread)
+  ],
+  ['a worker', 1.6, onJobs(JOBS.oneShard, workOff)],
+  ['a worker with a large job', 1.5, onJobs(JOBS.one, workOff)],
+  ['a list of jobs', 1.6, onJobs(JOBS.oneShard, queue => countOf(queue.jobs('waiting')))],
+  ['a purge', 0.65, onJobs(JOBS.longIds, queue => queue.purge('waiting', HASTY))],
+  ['the removal of a queue', 0.7, onJobs(JOBS.longIds, async queue => (await queue.remove(HASTY)).count)],
+  ['a watch of the contents', 1.6, initialWatch(bulkValues())],
+  ['a watch of large contents', 1.5, initialWatch([put('k', 1.5e6)])]
+]
 
 /** The link separates the client from the nodes, or else the nodes from each other. */
 const OPERATIONS: [name: string, behind: 'client' | 'nodes', mbit: number, Operation][] = [
@@ -178,6 +333,17 @@ describe('data travels once', { timeout: 60_000 }, () => {
     expect((await carried(behind, mbit, operation)) / (await carried(behind, 10_000, operation))).toBeLessThan(1.15)
   })
 
+  test.each(CLIENT_OPERATIONS)('%s (%f MB), with the client behind 1 Mbit/s', async (_, megabytes, operation) => {
+    const scene = await setUp(1)
+    const { world } = scene
+    await world.run(async () => {
+      const start = await operation(scene)
+      const link = world.link([CLIENT], NODES, { latencyMs: 20, bandwidthBytesPerMs: 125 })
+      await start()
+      expect(link.bytes / 1e6 / megabytes).toBeLessThan(1.15)
+    })
+  })
+
   test.each(OPERATIONS.filter(([name]) => name.includes('large')))(
     '%s, if the transport reports no progress',
     async (_, behind, __, operation) => {
@@ -231,6 +397,25 @@ describe('faults are noticed', () => {
       await world.sleep(100)
       await Promise.all([other.put(b, 'free', { deadlineMs: 1300 }), expect(batch).rejects.toThrow()])
     })
+  })
+
+  test.each([
+    ['on time if it is an ordinary one', false],
+    ['only once its node has died if it waits while data arrives', true]
+  ])('a slow read misses its deadline %s', async (_, waits) => {
+    const { world, db, keyAt } = await setUp(1)
+    await world.run(async () => {
+      await db.put(keyAt('c'), 'x'.repeat(1e6))
+      const link = world.link([CLIENT], NODES, { bandwidthBytesPerMs: 125 })
+      const options = { deadlineMs: 2000, [WHILE_ARRIVING]: waits }
+      const outcome = db.get(keyAt('c'), options).catch((error: unknown) => ({ error, bytes: link.bytes }))
+      await world.sleep(4000)
+      world.crash('c', { power: true })
+      expect(await outcome).toMatchObject({
+        error: { code: 'STORE_DEADLINE_EXCEEDED' },
+        bytes: expect.toSatisfy((bytes: number) => bytes > 400_000 === waits) as unknown
+      })
+    }, 7000)
   })
 
   test('a lost state is handed over again within a second', async () => {
