@@ -2,7 +2,7 @@
  * Sizes the steps of a long operation, such as a scan or an import, so that each meets its deadline on a thin link. The
  * first step is small. Each later one gets what the previous step's rate carries in a quarter of the deadline.
  *
- * `Pace` is pure, except that it reads the clock through `countdown`. `RequestWindow` owns the callers that wait for room.
+ * `Pace` is pure, except that it reads the clock through `countdown`. `RequestWindow` owns its waiting callers.
  */
 
 const DEADLINE_SHARE = 1 / 4

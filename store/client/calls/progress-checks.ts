@@ -100,9 +100,9 @@ export class ProgressChecks {
   }
 
   /**
-   * Extends the deadline of a call by one timeout if data is moving on its attempt's connection. That data may belong to
-   * other calls, so a retry must also have outlived its timeout, which a request for a stalled partition does not. If
-   * the transport reports no progress, the attempt's checks decide alone.
+   * Extends the deadline of a call by one timeout if data is moving on its attempt's connection. That data may belong
+   * to other calls, so a retry must also have outlived its timeout, which a request for a stalled partition does not.
+   * If the transport reports no progress, the attempt's checks decide alone.
    */
   extendIfArriving(now: number, call: Call): void {
     const { attempt } = call

@@ -3,7 +3,8 @@
  *
  * A claim does not say how large its values are, so a read can have any size up to that of a claim. It therefore
  * outlasts its deadline while data arrives. The window only decides how soon jobs start: it is unlimited until a read
- * has been slow, and claims are then read in steps. A shard never waits for room, so one that is down holds up no other.
+ * has been slow, and claims are then read in steps. A shard never waits for room, so one that is down holds up no
+ * other.
  *
  * Owns the reads in flight.
  */
@@ -16,7 +17,7 @@ import type { RunningJob } from './running-job.ts'
 import type { ShardLink } from './shard-link.ts'
 import type { Slots } from './slots.ts'
 
-/** Until the size of a value is known, a claim is read in concurrent parts, each this many times as long as the last. */
+/** Until the size of a value is known, a claim is read in concurrent parts, whose lengths grow by this factor. */
 const PART_GROWTH = 4
 /** An outage fails one read per shard, because it also stops the claims. */
 const FAILURES_TO_WARN = 3

@@ -3,8 +3,8 @@
  *
  * It scans the keys in order, without values, and deletes them in rounds with one write per partition. A round has many
  * keys because they spread over all partitions, and small writes would cost more. A scan returns no key before every
- * partition has responded, so the rounds of a clear that cannot read some partition have no effect. On a thin link, only
- * some partitions get their writes at a time (../pace.ts).
+ * partition has responded, so the rounds of a clear that cannot read some partition have no effect. On a thin link,
+ * only some partitions get their writes at a time (../pace.ts).
  *
  * The client's later writes do not wait for the scan (../writes/write-order.ts). Their keys are cleared ahead of it, and
  * the rounds leave them out. With a `limit`, only the scan can tell whether an existing key is to be deleted, so a write

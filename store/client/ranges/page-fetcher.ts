@@ -27,7 +27,7 @@ export interface ScanComponents {
 export type FetchOptions = RangeBounds &
   CallOptions & {
     readonly snapshot?: unknown
-    /** Internal. It stands for `WHILE_ARRIVING`, because abstract-level drops symbols from the options of an iterator. */
+    /** Internal. Stands for `WHILE_ARRIVING`, because abstract-level drops symbols from an iterator's options. */
     readonly waitsWhileArriving?: boolean
   }
 export type PartitionGroup = readonly number[]
