@@ -1,13 +1,13 @@
 /**
- * Splits a transaction into one part per partition, and chooses its home and its age. Clients and nodes both do so, and
- * must agree.
+ * Splits a transaction into one part per partition, and chooses its home and its age. Clients and nodes must agree
+ * on the parts and the age. The client chooses the home, and a node accepts any.
  *
  * Pure.
  */
 import { partitionOf } from '../../ring/index.ts'
-import { stepsBytes, type TransactionStep, WIRE_LIMITS } from './client-messages.ts'
+import { isWrite, stepsBytes, type TransactionStep, WIRE_LIMITS } from './client-messages.ts'
 
-/** Maximum bytes of a part other than the home's, which is the largest. Its record must fit into one value. */
+/** Maximum bytes of a part other than the home's. Only the largest can exceed it. Its record must fit into one value. */
 export const PART_BYTES_MAX: number = WIRE_LIMITS.transactionBytesMax / 2
 
 /** From this size on, a transaction costs too much to be sent again only because it is slow. */
@@ -41,7 +41,8 @@ export interface TransactionPart {
 
 /**
  * Returns the parts, the home's first. The home is the partition with the most bytes, because its part is logged once
- * and the other parts twice.
+ * and the other parts twice. But if only one partition is written, that one is the home, because the client then waits
+ * for no finish (rule X7). This is not worth logging a large part of checks, which a home does not log at all.
  */
 export function splitTransaction(steps: readonly TransactionStep[], partitions: number): TransactionPart[] {
   const parts = new Map<number, { partition: number; steps: TransactionStep[]; indexes: number[] }>()
@@ -52,10 +53,14 @@ export function splitTransaction(steps: readonly TransactionStep[], partitions: 
     part.steps.push(step)
     part.indexes.push(index)
   }
-  return [...parts.values()]
+  const bySize = [...parts.values()]
     .map(part => ({ part, bytes: stepsBytes(part.steps) }))
     .sort((a, b) => b.bytes - a.bytes)
     .map(({ part }) => part)
+  const [home, otherWriter] = bySize.filter(part => part.steps.some(isWrite))
+  if (home === undefined || home === bySize[0] || otherWriter !== undefined) return bySize
+  if (stepsBytes(bySize[0]!.steps) >= LARGE_TRANSACTION_BYTES) return bySize
+  return [home, ...bySize.filter(part => part !== home)]
 }
 
 /**

@@ -56,7 +56,10 @@ export class Reserver {
     if (this.#clock.now() - startedAt > HOLD_MS / 2) await reserveAll()
   }
 
-  /** Releases all reservations, without waiting for the responses. */
+  /**
+   * Releases all reservations, without waiting for the responses. A commit ends only those in its own partitions, and
+   * none at nodes up to 0.5.0.
+   */
   release(): void {
     this.#keepOnly([])
   }

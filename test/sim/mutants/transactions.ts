@@ -11,6 +11,7 @@ const DECISIONS = `${LEADER}/transactions/decisions.ts`
 const GATE = `${LEADER}/transactions/gate.ts`
 const LOCKS = `${LEADER}/transactions/locks.ts`
 const PARTICIPANT = `${LEADER}/transactions/participant.ts`
+const RESERVATIONS = `${LEADER}/transactions/reservations.ts`
 const STALE_READS = `${LEADER}/stale-reads.ts`
 const TRANSACTIONS = `${LEADER}/transactions/transactions.ts`
 const EXCHANGE = 'store/node/call-exchange.ts'
@@ -20,6 +21,7 @@ const SCAN_SERVER = 'store/partitions/scan-server.ts'
 const STAGED = 'test/unit/store/replication/leader/transactions/transactions.test.ts'
 const EXCHANGED = 'test/unit/store/node/call-exchange.test.ts'
 const BLOCKS = 'test/sim/store/call-blocks.test.ts'
+const TRIPS = 'test/sim/store/transaction-trips.test.ts'
 const SCANS = 'test/unit/store/partitions/scan-server.test.ts'
 
 const MUTANTS: readonly Mutant[] = [
@@ -234,6 +236,72 @@ const MUTANTS: readonly Mutant[] = [
     file: DECISIONS,
     find: 'decision.requests.set(request, state.now)',
     replace: 'out.respond(request.ticket, committed(seq, decision.finished, false))'
+  },
+  {
+    name: 'checks: the client does not wait for a participant that writes beside one that only checks',
+    rule: 'X7',
+    file: DECISIONS,
+    find: 'remote.some(({ steps }) => steps.some(isWrite))',
+    replace: 'remote.every(({ steps }) => steps.some(isWrite))'
+  },
+  {
+    name: "checks: the client gets its response before the decision is synced, with durability 'os'",
+    rule: 'X12',
+    file: DECISIONS,
+    find: 'commits.after(seq, () => { if (requests.delete(request))',
+    replace: ';((then: () => void) => then())(() => { if (requests.delete(request))'
+  },
+  {
+    name: 'checks: a late retry reports no log index of a participant',
+    rule: 'X7',
+    file: DECISIONS,
+    find: 'decision.slot === undefined || hasRemoteWrites(request)',
+    replace: 'hasRemoteWrites(request)'
+  },
+  {
+    name: 'checks: a participant that only checks makes the version inexact',
+    rule: 'X6',
+    file: DECISIONS,
+    find: 'isInexact && hasRemoteWrites(request)',
+    replace: 'isInexact'
+  },
+  {
+    name: 'checks: a write lock is released with the shared locks, when the finish is logged',
+    rule: 'X3',
+    file: PARTICIPANT,
+    find: 'if (operations.length === 0) locks.release(prepared)',
+    replace: 'locks.release(prepared)'
+  },
+  {
+    name: 'checks: the lock of a small put is its home',
+    rule: 'X7',
+    file: 'store/protocol/transaction-parts.ts',
+    find: 'return [home, ...bySize.filter(part => part !== home)]',
+    replace: 'return bySize',
+    test: TRIPS
+  },
+  {
+    name: 'turns: the home ends a reservation when it logs the decision',
+    rule: 'X10',
+    file: COORDINATOR,
+    find: 'if (seq === undefined) return this.#retryLater(transaction)',
+    replace:
+      'if (seq === undefined) return this.#retryLater(transaction); this.#context.reservations.end(transaction.age)'
+  },
+  {
+    name: 'turns: a participant keeps the reservation until the client releases it',
+    rule: 'X10',
+    file: PARTICIPANT,
+    find: 'reservations.end(prepared.age)',
+    replace: '',
+    test: TRIPS
+  },
+  {
+    name: 'turns: a commit drops a waiting request of the same age',
+    rule: 'X10',
+    file: RESERVATIONS,
+    find: 'reservation === undefined || reservation.request !== undefined',
+    replace: 'reservation === undefined'
   },
   {
     name: '14: locks are tested only when a scan arrives',

@@ -7,6 +7,7 @@ import type { DurableCommits } from './commits.ts'
 import type { TransactionGate } from './gate.ts'
 import type { LockTable } from './locks.ts'
 import type { TransactionRecords } from './records.ts'
+import type { Reservations } from './reservations.ts'
 
 export interface TransactionContext {
   readonly state: ReplicaState
@@ -17,4 +18,5 @@ export interface TransactionContext {
   readonly records: TransactionRecords
   readonly commits: DurableCommits
   readonly calls: Calls
+  readonly reservations: Reservations
 }

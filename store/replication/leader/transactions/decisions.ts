@@ -3,12 +3,14 @@
  *
  * A decision record stays until every participant's finish is durable, so a new leader can resume from the records
  * alone. Nothing is erased because of its age (rule X7). The client gets its response only after the finishes, with
- * their log indexes, so that its session reads see the whole transaction.
+ * their log indexes, so that its session reads see the whole transaction. If the participants only check, their
+ * finishes change no data, so the client gets its response with the indexes of their votes once the decision is durable.
  *
  * Pure.
  */
 import { operationName } from '../../../log/entries.ts'
 import {
+  isWrite,
   type Operation,
   type OperationId,
   type TwoPhaseMessage,
@@ -105,9 +107,9 @@ export class Decisions implements LeaderModule {
     return decision
   }
 
-  /** Responds to a request whose transaction has committed at `seq`, once all participants have finished. */
+  /** Responds to a request whose transaction has committed at `seq`, once all of its writes are durable. */
   respond(request: TransactionRequest, seq: number): void {
-    const { state, out } = this.#context
+    const { state, out, commits } = this.#context
     if (request.remote.length === 0) return out.respond(request.ticket, committed(seq, new Map(), false))
     const operation = operationName(request.id)
     let decision = this.#unfinished.get(operation)
@@ -118,6 +120,12 @@ export class Decisions implements LeaderModule {
     }
     decision.requests.set(request, state.now)
     this.#start(decision)
+    // A late retry has no votes to report, and waits for the participants' log indexes.
+    if (decision.slot === undefined || hasRemoteWrites(request)) return
+    const { requests, record } = decision
+    commits.after(seq, () => {
+      if (requests.delete(request)) out.respond(request.ticket, committed(seq, record.votes, false))
+    })
   }
 
   #start(decision: UnfinishedDecision): void {
@@ -148,7 +156,9 @@ export class Decisions implements LeaderModule {
   #complete({ record, slot, seq, finished, isInexact, requests }: UnfinishedDecision): void {
     const { state, out } = this.#context
     this.#unfinished.delete(record.operation)
-    for (const { ticket } of requests.keys()) out.respond(ticket, committed(seq, finished, isInexact))
+    for (const request of requests.keys())
+      out.respond(request.ticket, committed(seq, finished, isInexact && hasRemoteWrites(request)))
+    requests.clear()
     if (slot === undefined) return
     this.#spareSlots.push({ slot, eraseAt: state.now + ERASE_AFTER_MS })
     if (this.#wakeAt === Infinity) this.#wakeForErasure()
@@ -203,10 +213,12 @@ export class Decisions implements LeaderModule {
   }
 }
 
-const committed = (seq: number, finished: ReadonlyMap<number, number>, isInexact: boolean): ReplicaResponse => ({
+const hasRemoteWrites = ({ remote }: TransactionRequest): boolean => remote.some(({ steps }) => steps.some(isWrite))
+
+const committed = (seq: number, indexes: ReadonlyMap<number, number>, isInexact: boolean): ReplicaResponse => ({
   kind: 'committed',
   seq,
-  partitions: [...finished.keys()],
-  seqs: [...finished.values()],
+  partitions: [...indexes.keys()],
+  seqs: [...indexes.values()],
   ...(isInexact && { inexact: true })
 })

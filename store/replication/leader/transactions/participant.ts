@@ -129,7 +129,7 @@ export class Participant implements LeaderModule {
 
   /** Applies the writes of a committed transaction. Responds once they are durable, however often it is asked. */
   finish(request: TwoPhaseRequest, message: Message<'finish'>): void {
-    const { term, gate, records, commits, locks } = this.#context
+    const { term, gate, records, commits, locks, reservations } = this.#context
     this.#requests.add(request)
     const prepared = this.#prepared.get(message.attempt)
     if (prepared?.seq !== message.seq) return this.#confirmFinished(request, message)
@@ -145,6 +145,10 @@ export class Participant implements LeaderModule {
         this.#prepared.delete(message.attempt)
         locks.release(prepared)
       })
+      reservations.end(prepared.age)
+      // The client may have its response already, and its next write should not wait for this entry. Shared locks
+      // hold back only writes, which now follow the finish in the log.
+      if (operations.length === 0) locks.release(prepared)
     }
     commits.after(prepared.finishSeq, () => this.#respond(request, { kind: 'done', seq: prepared.finishSeq }))
   }

@@ -6,8 +6,9 @@
  * function that conflicts with it. So contending functions take turns, oldest first, however slow they are. Waits lead
  * only from younger to older transactions, so there is no deadlock.
  *
- * Reservations are advisory, and safety never depends on them. They are not logged, and end with the term, when the
- * client releases them, or after a timeout. Plain writes, commands and batches ignore them.
+ * Reservations are advisory, and safety never depends on them. They are not logged, and end when their transaction
+ * commits, when the client releases them, with the term, or after a timeout. Plain writes, commands and batches ignore
+ * them.
  *
  * Pure.
  */
@@ -53,6 +54,18 @@ export class Reservations implements LeaderModule {
     } else {
       this.#reservations.set(age, { access: Access.of(steps), request, dueAt: this.#state.now + RESERVE_WAIT_MS_MAX })
     }
+    this.#grant()
+  }
+
+  /**
+   * Ends the reservation of a transaction that has committed, so that the next one need not wait for its client. Call it
+   * only once reads here see the transaction's writes or wait for them, or the next run would be in vain.
+   */
+  end(age: number): void {
+    const reservation = this.#reservations.get(age)
+    // Ages are not unique, and a request that still waits belongs to another transaction.
+    if (reservation === undefined || reservation.request !== undefined) return
+    this.#reservations.delete(age)
     this.#grant()
   }
 

@@ -12,6 +12,7 @@ import type { Expiry } from '../expiry.ts'
 import type { ReadLease } from '../read-lease.ts'
 import type { TransactionStep, TwoPhaseMessage } from '../../../protocol/client-messages.ts'
 import type { DecidedPart } from '../../../protocol/snapshot-messages.ts'
+import { ageOf } from '../../../protocol/transaction-parts.ts'
 import type { EffectQueue, ReplicaResponse } from '../../protocol/effects.ts'
 import type { Request, ReserveRequest, TransactionRequest, TwoPhaseRequest, ValidateRequest } from '../../state/host.ts'
 import { conditionFailed, definiteError } from '../../state/rejections.ts'
@@ -47,21 +48,21 @@ export class Transactions implements LeaderModule {
   readonly #coordinator: Coordinator
   readonly #decisions: Decisions
   readonly #participant: Participant
-  readonly #reservations: Reservations
   /** Requests that wait for the records, the gate or a confirmation of the ballot. None has had any effect. */
   readonly #waiting = new Set<Request>()
   #isLoading = false
 
   constructor({ state, term, out, locks, conditions, expiry, lease, respondOnCommit }: TransactionsComponents) {
     const calls = new Calls(state, term, out)
-    this.#reservations = new Reservations(state, term, out)
+    const reservations = new Reservations(state, term, out)
     const context = (this.#context = {
       state,
       term,
       out,
       locks,
       calls,
-      gate: new TransactionGate(term, conditions, expiry, locks, this.#reservations),
+      reservations,
+      gate: new TransactionGate(term, conditions, expiry, locks, reservations),
       records: new TransactionRecords(term, conditions, expiry),
       commits: new DurableCommits(term)
     })
@@ -69,7 +70,7 @@ export class Transactions implements LeaderModule {
     this.#decisions = new Decisions(context)
     this.#coordinator = new Coordinator(context, this.#decisions, respondOnCommit)
     this.#participant = new Participant(context)
-    this.modules = [this, calls, this.#coordinator, this.#decisions, this.#participant, this.#reservations]
+    this.modules = [this, calls, this.#coordinator, this.#decisions, this.#participant, reservations]
   }
 
   /** Number of client requests in progress. Two-phase messages do not count, because they free locks (rule X11). */
@@ -109,13 +110,15 @@ export class Transactions implements LeaderModule {
     this.#coordinator.begin(request)
   }
 
-  /** Responds to a transaction whose commit at `seq` is in the log. */
+  /** Responds to a transaction whose entry at `seq` is committed. */
   respond(request: TransactionRequest, seq: number): void {
+    const { startedAt, rank } = request
+    if (rank !== undefined) this.#context.reservations.end(ageOf(startedAt, rank))
     this.#decisions.respond(request, seq)
   }
 
   reserve(request: ReserveRequest): void {
-    this.#reservations.request(request)
+    this.#context.reservations.request(request)
   }
 
   /** Holds a request back until the records are loaded, and then handles it again. @returns false if they are */

@@ -37,6 +37,8 @@ type Untracked<R> = R extends Request ? Omit<R, 'ticket'> : never
 interface CommitOptions {
   readonly id?: OperationId
   readonly startedAt?: number
+  /** Set for a function, which respects reservations. */
+  readonly rank?: number
   /** @default the partition of the key `a` */
   readonly home?: ReplicaNet
 }
@@ -84,14 +86,14 @@ export class Partitions {
 
   /** Sends a transaction to its home. Returns the ticket. */
   commit(steps: readonly TransactionStep[], options: CommitOptions = {}): number {
-    const { home = this.home, id = this.newId(home), startedAt = 0 } = options
+    const { home = this.home, id = this.newId(home), startedAt = 0, rank } = options
     const parts = this.all.map(({ partition }) => {
       const indexes = [...steps.keys()].filter(index => steps[index]!.key[0] === bytes('abc')[partition])
       return { partition, indexes, steps: indexes.map(index => steps[index]!) }
     })
     const local = parts[home.partition]!
     const remote = parts.filter(part => part !== local && part.steps.length > 0)
-    return this.request(home, { kind: 'transaction', id, startedAt, local, remote })
+    return this.request(home, { kind: 'transaction', id, startedAt, rank, local, remote })
   }
 
   deliver(call: Call, at?: string): void {

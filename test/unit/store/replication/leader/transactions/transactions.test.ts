@@ -4,9 +4,10 @@
  */
 import { describe, expect } from 'vitest'
 import { type TransactionStep, TwoPhaseMessage, WIRE_LIMITS } from '../../../../../../store/protocol/client-messages.ts'
+import { ageOf } from '../../../../../../store/protocol/transaction-parts.ts'
 import { LOCK_WAIT_MS_MAX, STUCK_MS } from '../../../../../../store/replication/leader/transactions/locks.ts'
 import type { Durability } from '../../../../../../store/replication/protocol/effects.ts'
-import { bytes, of, OPTIONS, put } from '../../replica-harness.ts'
+import { bytes, of, OPTIONS, put, type ReplicaNet } from '../../replica-harness.ts'
 import { test } from '../../routes.ts'
 import { check, checkRange, leaderOf, Partitions, TIMED_OUT } from './harness.ts'
 
@@ -400,6 +401,173 @@ describe('retries (X6, X7)', () => {
   test('the client gets its response only after the finishes', () => {
     const [world, ticket] = decided()
     expect(world.home.answer(ticket)).toBe('waits')
+  })
+})
+
+describe('participants that only check (X7, X12)', () => {
+  const FENCED = [put('a', 'new'), check('b', OLD)]
+  /** The decision and the vote. */
+  const AT_DECISION = { kind: 'committed', seq: OLD + 1, partitions: [1], seqs: [OLD + 1] }
+
+  test('the client gets its response before their finishes, which still follow', () => {
+    const [world, ticket] = decided(FENCED)
+    expect(world.home.answers.get(ticket)).toEqual(AT_DECISION)
+    const write = world.participant.write('A', 'b', 'later')
+    release(world, CLEANUP_MS)
+    expect([world.participant.answer(write), world.records()]).toEqual(['written 5', []])
+    expect(world.home.answers.get(ticket)).toEqual(AT_DECISION)
+  })
+
+  test('the client waits until the decision is committed', () => {
+    const world = formed()
+    world.home.lost = of('append')
+    const [, ticket] = decided(FENCED, world)
+    expect(world.home.answer(ticket)).toBe('waits')
+  })
+
+  test.each([
+    ['a put', put('c', 'new')],
+    ['a delete', { kind: 'del', key: bytes('c') }],
+    ['a put beside the check', put('b1', 'new')]
+  ] as const)('the client waits for the finishes if a participant has %s', (_, write) => {
+    const [world, ticket] = decided([...FENCED, write])
+    expect(world.home.answer(ticket)).toBe('waits')
+  })
+
+  test('a write to the checked key is logged behind the finish, without waiting for its commit', () => {
+    const [world] = decided(FENCED)
+    const { participant } = world
+    const { log } = participant.replica('A').data!
+    const write = participant.write('A', 'b', 'later')
+    participant.lost = of('append')
+    world.settle()
+    expect(log.last).toBe(OLD + 1)
+    release(world)
+    expect([log.last, participant.answer(write)]).toEqual([OLD + 3, 'waits'])
+  })
+
+  test('a transaction on the checked key waits for the finish, and commits', () => {
+    const [world] = decided(FENCED)
+    const next = world.commit([{ ...put('b', 'next'), ifVersion: OLD }, put('c', 'next')], { startedAt: 1 })
+    world.pass(100)
+    expect(world.home.answer(next)).toBe('waits')
+    release(world, 200)
+    expect([world.home.answer(next), ...values(world)]).toEqual(['committed', 'value new', 'value next'])
+  })
+
+  test.each([false, true])('a retry gets the same response, and the lock is released; failover: %s', failsOver => {
+    const world = formed()
+    const id = world.newId()
+    world.hold('finish')
+    world.commit(FENCED, { id })
+    world.settle()
+    world.home.write('A', 'a', 'later')
+    world.settle()
+    if (failsOver) world.failOver(world.home)
+    const retry = world.commit(FENCED, { id })
+    world.settle()
+    expect(world.home.answers.get(retry)).toEqual(AT_DECISION)
+    if (failsOver) world.take('finish')
+    release(world, CLEANUP_MS)
+    expect([values(world), world.records()]).toEqual([['value later', 'value old'], []])
+  })
+
+  test('a late retry gets the exact version, although the participant has forgotten its finish', () => {
+    const world = formed()
+    const id = world.newId()
+    world.commit(FENCED, { id })
+    for (let index = 0; index < 3 * OPTIONS.logEntriesMax; index++) {
+      world.pass(50)
+      world.participant.write('A', 'b', 'later')
+    }
+    world.settle()
+    const retry = world.commit(FENCED, { id })
+    world.settle()
+    const { commit } = world.participant.replica('A').data!
+    expect(world.home.answers.get(retry)).toEqual({ ...AT_DECISION, seqs: [commit] })
+  })
+
+  test("with durability 'os', the home syncs before it responds", () => {
+    const world = formed('os')
+    const { home } = world
+    const [, ticket] = prepared(FENCED, world)
+    const vote = world.take('prepare')
+    vote.reply(world.participant.answers.get(vote.ticket!)!)
+    for (let round = 0; round < 20 && home.answer(ticket) === 'waits'; round++) {
+      home.turn()
+      home.deliver(home.take(of('*')))
+      for (const name of 'ABC') if (home.answer(ticket) === 'waits') home.sync(name)
+    }
+    expect(home.answer(ticket)).toBe('committed')
+    for (const name of 'ABC') home.losePower(name)
+    for (const name of 'ABC') home.restart(name)
+    home.view(2, 'ABC', 'ABC')
+    release(world, 1000)
+    expect(values(world)).toEqual(['value new', 'value old'])
+  })
+})
+
+describe('turns (X10)', () => {
+  const FIRST = { startedAt: 1, rank: 0 }
+
+  function reserve(world: Partitions, net: ReplicaNet, key: string, startedAt: number): number {
+    const steps = [{ kind: 'del', key: bytes(key) } as const]
+    const ticket = world.request(net, { kind: 'reserve', age: ageOf(startedAt, 0), holdMs: 10_000, steps })
+    world.settle()
+    return ticket
+  }
+
+  /** Has three transactions reserve a key. @returns a function that shows the responses of the second and the third */
+  function lineUp(world: Partitions, net: ReplicaNet, key: string): () => string[] {
+    const tickets = [1, 2, 3].map(startedAt => reserve(world, net, key, startedAt))
+    return () => tickets.slice(1).map(ticket => net.answer(ticket))
+  }
+
+  test.each([
+    ['one partition', [put('a', 'new')]],
+    ['two partitions', BOTH]
+  ])('the home passes the turn on when a transaction in %s commits, and no earlier', (_, steps) => {
+    const world = formed()
+    const turns = lineUp(world, world.home, 'a')
+    world.hold('finish')
+    world.home.lost = of('append')
+    world.commit(steps, FIRST)
+    world.settle()
+    expect(turns()).toEqual(['waits', 'waits'])
+    world.home.lost = () => false
+    world.pass(500)
+    expect(turns()).toEqual(['done', 'waits'])
+  })
+
+  test('a participant passes the turn on when it logs the finish, and the next read waits for its commit', () => {
+    const world = formed()
+    const { participant } = world
+    const turns = lineUp(world, participant, 'b')
+    world.hold('finish')
+    world.commit(BOTH, FIRST)
+    world.settle()
+    expect(turns()).toEqual(['waits', 'waits'])
+    participant.lost = of('append')
+    release(world)
+    expect([turns(), world.get(participant, 'b')]).toEqual([['done', 'waits'], 'waits'])
+  })
+
+  test('a run that fails keeps its turn', () => {
+    const world = formed()
+    const turns = [lineUp(world, world.home, 'a'), lineUp(world, world.participant, 'b')]
+    const ticket = world.commit([...BOTH, check('c', OLD)], FIRST)
+    world.pass(100)
+    expect(world.home.answer(ticket)).toBe('CONDITION_FAILED')
+    expect(turns.flatMap(shown => shown())).toEqual(Array(4).fill('waits'))
+  })
+
+  test('a commit leaves the waiting request of another transaction with the same age', () => {
+    const world = formed()
+    const turns = lineUp(world, world.home, 'a')
+    world.commit([put('a1', 'new')], { startedAt: 2, rank: 0 })
+    world.commit([put('a', 'new')], FIRST)
+    world.settle()
+    expect(turns()).toEqual(['done', 'waits'])
   })
 })
 
