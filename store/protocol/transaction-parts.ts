@@ -7,7 +7,7 @@
 import { partitionOf } from '../../ring/index.ts'
 import { isWrite, stepsBytes, type TransactionStep, WIRE_LIMITS } from './client-messages.ts'
 
-/** Maximum bytes of a part other than the home's. Only the largest can exceed it. Its record must fit into one value. */
+/** Maximum bytes of a participant's part, whose record must fit into one value. Only the largest part can exceed it. */
 export const PART_BYTES_MAX: number = WIRE_LIMITS.transactionBytesMax / 2
 
 /** From this size on, a transaction costs too much to be sent again only because it is slow. */

@@ -40,7 +40,7 @@ export function sizeProblem(steps: readonly TransactionStep[]): string | undefin
 
 /**
  * Commits steps atomically, exactly once.
- * @returns by written partition, the log index of its writes; undefined if a retry came too late to find them in the logs
+ * @returns by partition, the log index of its writes, if any; undefined if a retry came too late to find them
  * @throws {StoreError} CONDITION_FAILED with an index into the steps; otherwise as any write
  */
 export async function commit(

@@ -4,7 +4,7 @@
  * A decision record stays until every participant's finish is durable, so a new leader can resume from the records
  * alone. Nothing is erased because of its age (rule X7). The client gets its response only after the finishes, with
  * their log indexes, so that its session reads see the whole transaction. If the participants only check, their
- * finishes change no data, so the client gets its response with the indexes of their votes once the decision is durable.
+ * finishes change no data, so the response has the indexes of their votes, and is sent once the decision is durable.
  *
  * Pure.
  */

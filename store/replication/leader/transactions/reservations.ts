@@ -58,8 +58,8 @@ export class Reservations implements LeaderModule {
   }
 
   /**
-   * Ends the reservation of a transaction that has committed, so that the next one need not wait for its client. Call it
-   * only once reads here see the transaction's writes or wait for them, or the next run would be in vain.
+   * Ends the reservation of a transaction that has committed, so that the next one need not wait for its client. Call
+   * it only once reads here see the transaction's writes or wait for them, or the next run would be in vain.
    */
   end(age: number): void {
     const reservation = this.#reservations.get(age)
