@@ -45,6 +45,7 @@ import { largeValuesBench } from './store/large-values.ts'
 import { memoryBench } from './store/memory.ts'
 import { rangesBench } from './store/ranges.ts'
 import { rebalanceBench } from './store/rebalance.ts'
+import { SCALE_OUT_PARTS, scaleOutBench } from './store/scale-out.ts'
 import { snapshotBench } from './store/snapshot.ts'
 import { WATCH_PARTS, watchesBench } from './store/watches.ts'
 
@@ -67,7 +68,8 @@ const OPTIONS = {
   against: { type: 'string', multiple: true },
   etcd: { type: 'boolean', default: false },
   counts: { type: 'boolean', default: false },
-  nodes: { type: 'string' }
+  nodes: { type: 'string' },
+  'warm-up': { type: 'string' }
 } as const
 
 const progress = (text: string): void => {
@@ -87,7 +89,7 @@ interface Benchmark {
 /** Parses an integer option, or returns `otherwise` if it is absent. */
 const integerOption = <Default extends number | undefined>(
   values: Values,
-  name: 'n' | 'nodes' | 'runs' | 'seconds' | 'seeds' | 'value-bytes',
+  name: 'n' | 'nodes' | 'runs' | 'seconds' | 'seeds' | 'value-bytes' | 'warm-up',
   otherwise: Default
 ): number | Default => {
   const text = values[name]
@@ -328,6 +330,23 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     summary:
       'time, CPU, memory and disk of a cluster from its load to its restore (--gigabytes N or --n RECORDS, --value-bytes N, --seconds S, --directory DIRECTORY, --until PHASE)',
     run: scale
+  },
+  'scale-out': {
+    partitions: PARTITIONS,
+    summary:
+      'CPU and frames per operation on 3 to 24 nodes, beside separate clusters of three (--n NODES,..., --only put|get|transfer, --nodes SIZE_OF_VARIANTS, --warm-up OPERATIONS_PER_NODE, --runs ROUNDS, --seconds S)',
+    run: values =>
+      inScratchDirectory(() =>
+        scaleOutBench({
+          sizes: listOption(values),
+          parts: choicesOption(values, SCALE_OUT_PARTS),
+          variantNodes: integerOption(values, 'nodes', undefined),
+          warmUp: integerOption(values, 'warm-up', undefined),
+          rounds: integerOption(values, 'runs', undefined),
+          windowMs: durationOption(values, 'seconds'),
+          progress
+        })
+      )
   },
   moves: {
     partitions: PARTITIONS,

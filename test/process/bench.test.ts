@@ -11,6 +11,7 @@ import { failoverBench } from '../bench/store/failover.ts'
 import { idleBench } from '../bench/store/idle.ts'
 import { kvBench } from '../bench/store/kv.ts'
 import { rebalanceBench } from '../bench/store/rebalance.ts'
+import { scaleOutBench } from '../bench/store/scale-out.ts'
 import { sessionsBench } from '../bench/store/sessions.ts'
 import { startupBench } from '../bench/store/startup.ts'
 import { LINUX, POSIX } from '../platform.ts'
@@ -98,6 +99,22 @@ describe('benchmarks', () => {
     // The leader serves reads by itself under its lease.
     const [, , , read] = rows
     if (LINUX) expect(read!.leaderCpuUs).toBeGreaterThan(read!.followerCpuUs!)
+  })
+
+  test.runIf(LINUX)('scale-out: compares a cluster with the smallest one, its control and its variants', async () => {
+    const size = { sizes: [3, 6], variantNodes: 6, partitions: 8, rounds: 1, windowMs: 200, warmUp: 32 }
+    const rows = await scaleOutBench(size)
+    expect(rows.map(({ table, nodes, workload }) => `${table} ${nodes} ${workload}`)).toEqual([
+      ...['put', 'get', 'transfer'].map(workload => `cluster 3 ${workload}`),
+      ...['cluster 6 put', 'control 6 put', 'variants 6 put-128', 'variants 6 batch', 'variants 6 tagged-batch'],
+      ...['cluster 6 get', 'control 6 get', 'cluster 6 transfer', 'control 6 transfer', 'variants 6 tagged-transfer']
+    ])
+    for (const { errors, cpuUs, frames } of rows)
+      expect([errors, Number(cpuUs) > 0, Number(frames) > 0]).toEqual([0, true, true])
+    const [three, , , six, control, variant] = rows as unknown as Record<string, number>[]
+    expect(six!.cpuRatio).toBeCloseTo(six!.cpuUs! / three!.cpuUs!)
+    expect(six!.cpuRatioToControl).toBeCloseTo(six!.cpuUs! / control!.cpuUs!)
+    expect(variant!.cpuRatio).toBeCloseTo(variant!.cpuUs! / six!.cpuUs!)
   })
 
   test('engines: one row for each engine and operation, with its ratio to LevelDB', async () => {

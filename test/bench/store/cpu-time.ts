@@ -12,9 +12,15 @@ let ticksPerSecond: number | undefined
 /** Returns the CPU time that a process has used so far, or undefined outside Linux. */
 export function cpuTimeMs(pid: number, { withChildren = false } = {}): number | undefined {
   if (process.platform !== 'linux') return undefined
+  return timeMsIn(`/proc/${pid}/stat`, withChildren ? [...OWN_FIELDS, ...CHILD_FIELDS] : OWN_FIELDS)
+}
+
+/** Returns the CPU time of the thread that runs a process's event loop. Linux only. */
+export const mainThreadCpuMs = (pid: number): number => timeMsIn(`/proc/${pid}/task/${pid}/stat`, OWN_FIELDS)
+
+function timeMsIn(path: string, counted: readonly number[]): number {
   ticksPerSecond ??= Number(execFileSync('getconf', ['CLK_TCK'], { encoding: 'utf8' }))
-  const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
+  const stat = readFileSync(path, 'utf8')
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-  const counted = withChildren ? [...OWN_FIELDS, ...CHILD_FIELDS] : OWN_FIELDS
   return (counted.reduce((ticks, field) => ticks + Number(fields[field]), 0) / ticksPerSecond) * 1000
 }
