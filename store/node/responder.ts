@@ -8,7 +8,7 @@ import { encodeResponse } from '../protocol/client-codec.ts'
 import { type NodeResponse, WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { NO_CLUSTER } from '../protocol/cluster-number.ts'
 import type { ReplicaErrorResponse, ReplicaResponse } from '../replication/protocol/effects.ts'
-import { ResponseBudget, responseBytes } from './response-budget.ts'
+import { type Reservation, ResponseBudget, responseBytes } from './response-budget.ts'
 
 type ProgressReport = Omit<Extract<NodeResponse, { kind: 'progress' }>, 'kind' | 'request' | 'cluster'>
 
@@ -31,10 +31,9 @@ export class Responder {
     return { kind: 'error', code, message: message.slice(0, WIRE_LIMITS.textMax), definite, epoch: this.epoch }
   }
 
-  /** Returns STORE_OVERLOADED if a response of this size cannot be queued for the client now. */
-  checkBudget(remote: Remote, bytes: number): ReplicaErrorResponse | undefined {
-    if (this.budget.fits(remote, bytes)) return undefined
-    const message = `this node cannot queue a response of ${bytes} bytes now: ${remote.queuedBytes()} bytes are already queued for this client, and more may be queued for others`
+  /** The error for a response that the budget has no room for. It states the size, which the retry then reserves. */
+  overBudget(remote: Remote, bytes: number): ReplicaErrorResponse {
+    const message = `this node cannot queue a response of ${bytes} bytes now: ${remote.queuedBytes()} bytes are already queued for this client, and more may be queued for others or reserved for reads in progress`
     return { ...this.error('STORE_OVERLOADED', message), bytes: Math.min(bytes, WIRE_LIMITS.answerBytesMax) }
   }
 
@@ -42,13 +41,21 @@ export class Responder {
    * Sends a response in its own stream, so that small responses do not wait behind large responses. A response that
    * exceeds the budget is replaced with an error. That is safe to retry, because only reads count against the budget.
    * @param isShort true if the request used the short encoding, so that the response may use it too
+   * @param reservation the request's room in the budget, which this call releases
    */
-  send(remote: Remote, request: number, response: ReplicaResponse, isShort = false, stream = request): void {
+  send(
+    remote: Remote,
+    request: number,
+    response: ReplicaResponse,
+    isShort = false,
+    stream = request,
+    reservation?: Reservation
+  ): void {
+    const releasedBytes = this.budget.release(reservation)
     const bytes = responseBytes(response)
     if (bytes > 0) {
-      const overloaded = this.checkBudget(remote, bytes)
-      if (overloaded !== undefined) {
-        this.#reply(remote, request, overloaded, false)
+      if (!this.budget.fits(remote, bytes, releasedBytes)) {
+        this.#reply(remote, request, this.overBudget(remote, bytes), false)
         return
       }
       this.budget.add(remote, bytes)

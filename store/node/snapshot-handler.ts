@@ -30,17 +30,16 @@ export class SnapshotHandler {
     const responder = this.#responder
     const server = this.#server
     const { partitions, keyBytesMax } = state
-    const respond: Respond = response =>
-      responder.send(
-        remote,
-        request.request,
-        response.kind === 'error' ? { ...response, epoch: responder.epoch } : response
-      )
+    const expects = request.kind === 'snapshot' ? undefined : request.expects
+    const reservation = expects === undefined ? undefined : responder.budget.reserve(remote, expects)
+    const respond: Respond = response => {
+      const body = response.kind === 'error' ? { ...response, epoch: responder.epoch } : response
+      responder.send(remote, request.request, body, false, request.request, reservation)
+    }
     const isClose = request.kind === 'snapshot' && request.step.kind === 'close'
     if (state.controls.restore?.phase === 'writing' && !isClose) return respond(responder.error(...RESTORING))
     if (request.kind === 'snapshot') return server.step(request.step, tag => partitionOf(tag, partitions), respond)
-    const overBudget = request.expects === undefined ? undefined : responder.checkBudget(remote, request.expects)
-    if (overBudget !== undefined) return respond(overBudget)
+    if (expects !== undefined && reservation === undefined) return respond(responder.overBudget(remote, expects))
     if (request.kind === 'snapshotScan') {
       if (request.scan.clears !== undefined) logClear(this.#log, callerOf(remote), request.scan.clears)
       return server.readPage(request.pin, clampRange(request.scan, keyBytesMax), respond)

@@ -322,6 +322,22 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/node/client-relay.test.ts'
   },
   {
+    name: 'a retried read reserves no room for its response',
+    rule: 'overload',
+    file: 'store/node/data-handler.ts',
+    find: 'this.#responder.budget.reserve(remote, expects)',
+    replace: 'this.#responder.budget.reserve(remote, 1)',
+    test: 'test/sim/store/large-reads.test.ts'
+  },
+  {
+    name: 'a cancelled read keeps the room for its response',
+    rule: 'overload',
+    file: 'store/node/data-handler.ts',
+    find: 'this.#responder.budget.release(reservation)',
+    replace: 'void reservation',
+    test: 'test/unit/store/node/client-handler.test.ts'
+  },
+  {
     name: 'a copy of a directory is admitted with an incarnation that the cluster has seen',
     rule: 'R3',
     file: 'store/protocol/agreed-state.ts',

@@ -309,8 +309,8 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     'E5',
     'renewals share the limits of the node',
     'store/node/data-handler.ts',
-    '(request, account, remote, bytes)',
-    '(request, kind, remote, bytes)',
+    '(request, account, bytes)',
+    '(request, kind, bytes)',
     RENEWALS
   ),
   ephemeral(

@@ -257,6 +257,24 @@ test('replaces a response above the budget with an error that has its size, and 
   expect(answers.at(-1)).toMatchObject({ request: 4, kind: 'values' })
 })
 
+test('a retry keeps its room until it completes, fails, is cancelled or loses its connection', () => {
+  const endings: Record<string, (node: Service) => void> = {
+    completes: ({ answer }) => answer(0, values(300)),
+    fails: ({ answer }) => answer(0, { kind: 'error', code: 'NOT_LEADER', message: '', definite: true, epoch: 3 }),
+    'is cancelled': ({ ask }) => ask({ kind: 'cancel', request: 9, cluster, requests: [1] }),
+    'loses its connection': ({ hangUp }) => hangUp()
+  }
+  for (const [name, end] of Object.entries(endings)) {
+    const node = service(1000)
+    node.get(1, 400)
+    node.get(2, 400)
+    expect(node.answers, name).toMatchObject([{ request: 2, code: 'STORE_OVERLOADED', bytes: 400 }])
+    end(node)
+    node.get(3, 400)
+    expect(node.taken, name).toHaveLength(2)
+  }
+})
+
 test('always sends write acknowledgements and errors', () => {
   const { put, get, answer, queue, answers } = service(1000, 1)
   put(1, 10)

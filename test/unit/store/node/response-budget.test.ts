@@ -38,6 +38,45 @@ class Client implements Recipient {
   }
 }
 
+describe.each([
+  ['a connection', (): ResponseBudget => new ResponseBudget(100 * LONG, 8 * LONG), (): number => 1],
+  ['a node', (): ResponseBudget => new ResponseBudget(8 * LONG, 100 * LONG), (index: number): number => index]
+])('reservations within the limit of %s', (_, create, connectionOf) => {
+  /** Reserves all that can be reserved, and fills the rest of the budget with large and then small responses. */
+  function fill(room: ResponseBudget) {
+    const first = new Client(1)
+    const tries = [1, 2, 3, 4, 5, 6].map(index => room.reserve(new Client(connectionOf(index)), LONG))
+    const asked = (bytes: number): number => Array.from({ length: 200 }).filter(() => first.ask(room, bytes)).length
+    return { first, reserved: tries.filter(one => one !== undefined), large: asked(LONG), asked }
+  }
+
+  test('take at most half, and leave the rest to first attempts and small responses', () => {
+    const { reserved, large, asked } = fill(create())
+    expect([reserved.length, large, asked(SHORT)]).toEqual([4, 3, 100])
+  })
+
+  test('keep their room when other responses have used up the rest', () => {
+    const room = create()
+    const { first, reserved, asked } = fill(room)
+    asked(SHORT)
+    expect(room.fits(first, LONG, room.release(reserved[0]))).toBe(true)
+  })
+
+  test('admit a response that has grown a little, but not one of any size', () => {
+    const room = create()
+    const { first, reserved } = fill(room)
+    const releasedBytes = room.release(reserved[0])
+    expect([LONG + SHORT, 2 * LONG].map(bytes => room.fits(first, bytes, releasedBytes))).toEqual([true, false])
+  })
+
+  test('are released only once', () => {
+    const room = create()
+    const reservation = room.reserve(new Client(1), LONG)
+    expect([room.release(reservation), room.release(reservation)]).toEqual([LONG, 0])
+    expect(fill(room).reserved).toHaveLength(4)
+  })
+})
+
 describe('the response budget', () => {
   test("lets large responses use seven eighths of a connection's limit, and small responses all of it", () => {
     const room = new ResponseBudget(100 * LONG, 8 * LONG)
