@@ -330,6 +330,14 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     test: 'test/sim/store/large-reads.test.ts'
   },
   {
+    name: 'a retried read of a snapshot reserves no room for its response',
+    rule: 'overload',
+    file: 'store/node/snapshot-handler.ts',
+    find: 'responder.budget.reserve(remote, expects)',
+    replace: 'responder.budget.reserve(remote, 1)',
+    test: 'test/sim/store/large-reads.test.ts'
+  },
+  {
     name: 'a cancelled read keeps the room for its response',
     rule: 'overload',
     file: 'store/node/data-handler.ts',

@@ -86,6 +86,8 @@ async function setUp(seed: number, answerBytesMax = BUDGET_BYTES, valueBytes = V
     const clients: Client[] = []
     for (const _ of CLIENTS) clients.push(await world.connect())
     await world.sleep(3000)
+    // Retries compete for room only if they arrive while others are being read.
+    for (const name of NODES) world.disk(name).readSlowness = 40
     const keyOf = (index: number): string => keys[index % KEYS]!
     return { world, clients, db: clients[0]!, small, keys, keyOf, seen: observe() }
   })
