@@ -25,6 +25,11 @@ const LARGE_SHARE = 7 / 8
  * lock. If retries could reserve everything, all those reads would be discarded while the connection is idle.
  */
 const RESERVED_SHARE = 1 / 2
+/**
+ * A connection that has this fraction of the node's limit gets no further large response. A small limit would otherwise
+ * go entirely to one slow client.
+ */
+const CONNECTION_SHARE = 5 / 8
 /** When this many connections are tracked, the idle connections are dropped from the map. */
 const TRACKED_MAX = 1000
 
@@ -80,11 +85,13 @@ export class ResponseBudget {
    * @param releasedBytes the size of the response's reservation, which has just been released
    */
   fits(recipient: Recipient, bytes: number, releasedBytes = 0): boolean {
-    const share = bytes - releasedBytes > LARGE_BYTES ? LARGE_SHARE : 1
+    const isLarge = bytes - releasedBytes > LARGE_BYTES
+    const share = isLarge ? LARGE_SHARE : 1
     // A reservation does not skip this check, because messages that are never limited share the transport's queue.
     const own = recipient.queuedBytes() + this.#reservedFor(recipient)
     if (own > 0 && own + bytes > this.#connectionBytesMax * share) return false
     if (releasedBytes > 0 && bytes <= releasedBytes) return true
+    if (isLarge && own > this.#nodeBytesMax * CONNECTION_SHARE) return false
     const limit = this.#nodeBytesMax * share
     if (this.#bytesAtMost + this.#reservedBytes + bytes <= limit) return true
     this.#measure()

@@ -338,6 +338,14 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     test: 'test/sim/store/large-reads.test.ts'
   },
   {
+    name: 'one slow client takes all the room for large responses',
+    rule: 'overload',
+    file: 'store/node/response-budget.ts',
+    find: 'isLarge && own > this.#nodeBytesMax * CONNECTION_SHARE',
+    replace: 'own < 0 * CONNECTION_SHARE',
+    test: 'test/sim/store/large-reads.test.ts'
+  },
+  {
     name: 'a cancelled read keeps the room for its response',
     rule: 'overload',
     file: 'store/node/data-handler.ts',

@@ -23,7 +23,7 @@ const GETS = 120
 const LINK = Object.freeze({ latencyMs: 1, bandwidthBytesPerMs: 12_500 })
 
 const range = (count: number): number[] => Array.from({ length: count }, (_, index) => index)
-const valueOf = (key: string, bytes = VALUE_BYTES): string => key.padEnd(bytes, '.')
+const valueOf = (key: string): string => key.padEnd(VALUE_BYTES, '.')
 
 afterEach(() => {
   vi.restoreAllMocks()
@@ -31,7 +31,13 @@ afterEach(() => {
 
 /** Observes all nodes. */
 function observe() {
-  const seen = { reads: 0, smallRefusals: 0, queuedBytesMax: 0, reservations: [] as Reservation[] }
+  const seen = {
+    reads: 0,
+    smallRefusals: 0,
+    refusedConnections: new Set<number>(),
+    queuedBytesMax: 0,
+    reservations: [] as Reservation[]
+  }
   const count = (response: ReplicaResponse): ReplicaResponse => {
     if (response.kind === 'values')
       seen.reads += response.values.filter(value => (value?.length ?? 0) >= VALUE_BYTES).length
@@ -51,6 +57,7 @@ function observe() {
   })
   vi.spyOn(Responder.prototype, 'overBudget').mockImplementation(function (this: Responder, remote, bytes) {
     if (bytes < VALUE_BYTES) seen.smallRefusals++
+    seen.refusedConnections.add(remote.connectionId)
     return overBudget.call(this, remote, bytes)
   })
   vi.spyOn(ResponseBudget.prototype, 'reserve').mockImplementation(function (this: ResponseBudget, ...args) {
@@ -70,7 +77,7 @@ function observe() {
 }
 
 /** Starts a cluster in which node `c` leads all of `keys`, and has never read a large value. */
-async function setUp(seed: number, answerBytesMax = BUDGET_BYTES, valueBytes = VALUE_BYTES) {
+async function setUp(seed: number, answerBytesMax = BUDGET_BYTES) {
   const world = createTestWorld(seed)
   return await world.run(async () => {
     const options = { expect: NODES.length, partitions: PARTITIONS, answerBytesMax }
@@ -82,7 +89,7 @@ async function setUp(seed: number, answerBytesMax = BUDGET_BYTES, valueBytes = V
       .filter(key => nodes[2]!.replicas.get(partitionOf(key, PARTITIONS))?.isLeading)
       .slice(0, KEYS + 1) as [string, ...string[]]
     await writer.put(small, 'small')
-    for (const key of keys) await writer.put(key, valueOf(key, valueBytes))
+    for (const key of keys) await writer.put(key, valueOf(key))
     const clients: Client[] = []
     for (const _ of CLIENTS) clients.push(await world.connect())
     await world.sleep(3000)
@@ -157,15 +164,14 @@ describe('a burst of large reads', () => {
     expect(seen.reads).toBeLessThanOrEqual(2 * KEYS)
   })
 
-  test('a client behind a thin link does not hold up the large gets of another', async () => {
-    const { world, clients, db, keys, keyOf, seen } = await setUp(1, 256 * 2 ** 20, 1_000_000)
-    world.link([CLIENTS[0]!], NODES, { ...LINK, bandwidthBytesPerMs: 125 })
+  test('a client behind a thin link leaves room for the large gets of another', async () => {
+    const { world, clients, db, keys, keyOf, seen } = await setUp(1)
+    world.link([CLIENTS[0]!], NODES, { ...LINK, bandwidthBytesPerMs: 10 })
     await world.run(async () => {
-      const slow = Promise.allSettled(range(60).map(n => db.get(keyOf(n))))
+      const slow = Promise.allSettled(range(30).map(n => db.get(keyOf(n))))
       await world.sleep(1000)
-      const [reads, reservations] = [seen.reads, seen.reservations.length]
-      await Promise.all(keys.map(key => clients[1]!.get(key)))
-      expect([seen.reads - reads, seen.reservations.length - reservations]).toEqual([KEYS, 0])
+      for (const key of keys) await clients[1]!.get(key)
+      expect(seen.refusedConnections.size).toBe(1)
       await db.close()
       await slow
     })
