@@ -72,8 +72,8 @@ const KEYS_PER_NODE = 1000
 const ACCOUNTS_PER_NODE = 3000
 const BATCH_KEYS = 32
 const VALUE = 'v'.repeat(100)
-/** Hundreds of operations queue for a few cores. */
-const DEADLINE_MS = 30_000
+/** Hundreds of operations queue for a few cores. On separate machines, they would cause no checks or resends. */
+const PATIENT = Object.freeze({ deadlineMs: 30_000, attemptTimeoutMs: 10_000 })
 
 const range = (length: number): number[] => Array.from({ length }, (_, index) => index)
 const randomKey = ({ cluster }: Site): string => `key/${randomBelow(KEYS_PER_NODE * cluster.size)}`
@@ -139,7 +139,7 @@ async function startSite(nodes: number, partitions: number): Promise<Site> {
   const cluster = await ProcessCluster.form({ nodes, partitions, waitsForMissingNodes: true })
   let db: Client | undefined
   try {
-    db = await connect(cluster.addresses, { deadlineMs: DEADLINE_MS })
+    db = await connect(cluster.addresses, PATIENT)
     await cluster.settled(db)
     for (const node of range(nodes)) {
       const keys = range(KEYS_PER_NODE).map(index => `key/${node * KEYS_PER_NODE + index}`)
