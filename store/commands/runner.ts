@@ -452,8 +452,11 @@ export class CommandRunner {
         else this.#finish(job, response)
       }
     })
-    if (apply(job.scope.partition, { kind: 'write', ticket, id, operations, command, isRenewal })) order.logged(job)
-    else if (this.#replicaRequests.has(ticket)) order.delayed(job)
+    const hasLogged = apply(job.scope.partition, { kind: 'write', ticket, id, operations, command, isRenewal })
+    // A command that has to run again keeps its place, even if it has logged the removal of an overdue value.
+    if (!this.#replicaRequests.has(ticket)) return
+    if (hasLogged) order.logged(job)
+    else order.delayed(job)
   }
 
   /** Reruns a command whose reads were invalidated, ahead of the other commands with its tag. */
