@@ -179,10 +179,12 @@ export class DiskTasks {
         return
       }
       case 'readPage': {
-        const { token, range, changes } = effect
+        const { token, range, changes, overdueTime } = effect
         const dataIds: number[] = []
         dataIds[partition] = dataId
-        const source = { partitions: [partition], dataIds, unapplied: [{ partition, changes }], remainingMs: () => 0 }
+        const overdueTimes = new Map(overdueTime === undefined ? [] : [[partition, overdueTime]])
+        const unapplied = [{ partition, changes }]
+        const source = { partitions: [partition], dataIds, unapplied, overdueTimes, remainingMs: () => 0 }
         this.#host.found(partition, { kind: 'pageRead', token, page: await this.#reader.pages.read(range, source) })
         return
       }

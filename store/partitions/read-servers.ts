@@ -59,7 +59,6 @@ export class ReadServers {
   constructor(components: ReadServersComponents) {
     const { environment, engine, leases, apply, sendLease } = components
     const { clock, random } = environment
-    const readNoKeys = (partition: number, ticket: Ticket): void => apply(partition, { kind: 'read', ticket, keys: [] })
     this.verifier = new LeaderVerifier({
       ...components,
       clock,
@@ -68,14 +67,14 @@ export class ReadServers {
       read: (partition, done) => {
         const ticket = VERIFIER_TICKETS + partition
         this.#verifierReads.set(ticket, done)
-        readNoKeys(partition, ticket)
+        apply(partition, { kind: 'read', ticket, keys: [] })
       }
     })
     this.sharedVerifier = new SharedVerifier(clock, this.verifier)
     this.scans = new ScanServer({
       ...components,
       clock,
-      probe: readNoKeys,
+      probe: (partition, ticket, overdue) => apply(partition, { kind: 'read', ticket, keys: [], overdue }),
       readPage: (scan, source) => engine.reader.pages.read(scan, source)
     })
     this.snapshots = new SnapshotServer({ ...components, clock, random, pins: engine.pins, verifier: this.verifier })

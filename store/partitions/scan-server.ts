@@ -14,6 +14,9 @@
  * committed elsewhere (rule X3). A scan that meets a lock fences off its range in all its partitions, which keeps new
  * locks out, and returns to the queue once the current locks are gone. It does so once, and never for a stuck lock.
  *
+ * A page never shows an overdue value. If the read finds some, their leaders remove them, and the same part of the
+ * range is read again once that has committed. A partition other than the anchor is left out if this fails or is slow.
+ *
  * A probe is a linearizable read of no keys. The replica handles it like any read, so an anchor that this node cannot
  * serve gets the usual redirect or error. Other partitions are left out of the page, and the client requests them
  * again.
@@ -26,7 +29,8 @@
 import { type CancelTimer, type Clock, inMicrotask } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { DeadlineQueue } from '../../membership/base/index.ts'
-import { NOT_COVERED, type PageContents, type ScanSpec } from '../protocol/scan-messages.ts'
+import { upTo } from '../protocol/key-range.ts'
+import { NOT_COVERED, type PageResult, type ScanSpec } from '../protocol/scan-messages.ts'
 import type { Leader } from '../replication/leader/leader.ts'
 import { Access, STUCK_MS } from '../replication/leader/transactions/locks.ts'
 import type { ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
@@ -37,7 +41,7 @@ import type { PageSource } from '../storage/reads/page-reader.ts'
 
 /** Maximum number of pages being read. It leaves one of libuv's four threads free for gets and for the log. */
 export const PAGES_AT_ONCE_MAX = 3
-/** Maximum number of scans that are being confirmed, are queued or wait for locks. Further scans are refused. */
+/** Maximum number of scans that are being confirmed, are queued or wait for their leaders. Further scans are refused. */
 export const SCANS_MAX = 1024
 /** After this time a scan stops waiting for every partition, and is served as soon as its anchor is confirmed. */
 export const CONFIRM_WAIT_MS = 50
@@ -50,11 +54,11 @@ export interface ScanServerComponents {
   readonly replica: (partition: number) => Replica | undefined
   /** Sends a lease request to a peer at the end of the turn. */
   readonly requestLease: (peer: StoreId) => void
-  /** Gives a replica a read of no keys. Its response must be passed to `probed`. */
-  readonly probe: (partition: number, ticket: Ticket) => void
+  /** Gives a replica a read of no keys, which first removes `overdue`. Its response must be passed to `probed`. */
+  readonly probe: (partition: number, ticket: Ticket, overdue?: readonly Uint8Array[]) => void
   /** Gives a replica a tick, so that it handles the requests that a fence held back. */
   readonly resume: (partition: number) => void
-  readonly readPage: (scan: ScanSpec, source: PageSource) => Promise<PageContents>
+  readonly readPage: (scan: ScanSpec, source: PageSource) => Promise<PageResult>
   /** Runs disk work, and runs it again after a transient error. Any other error stops the node. */
   readonly runOnDisk: (work: () => Promise<void>) => void
   readonly respond: (ticket: Ticket, anchor: number, response: ReplicaResponse) => void
@@ -63,10 +67,17 @@ export interface ScanServerComponents {
 interface Scan {
   readonly ticket: Ticket
   readonly anchor: number
-  readonly spec: ScanSpec
+  /** After a removal of overdue values, the range is only the part that the first read has examined. */
+  spec: ScanSpec
+  /** Where the client's range continues after that of `spec`. */
+  end: Uint8Array | null
+  /** When the page was first read. Values that expire later do not count, or the removals might never end. */
+  readAt?: number
+  /** The partitions that are removing overdue values for this scan. */
+  removing?: Set<number>
   /** The number of the last lease request before the scan arrived. Only later requests can confirm it. */
   readonly lastRequest: number
-  phase: 'confirming' | 'queued' | 'locked' | 'done'
+  phase: 'confirming' | 'queued' | 'locked' | 'removing' | 'done'
   /** Indexed by partition. */
   readonly isConfirmed: (true | undefined)[]
   /** The partitions that wait for a peer's response to a lease request. */
@@ -81,7 +92,7 @@ interface Scan {
   /** The range, in the form that lock tables compare. Created when a partition has locks. */
   access?: Access
   /** By partition, the function that removes the fence. Set once the scan has met a lock. */
-  fences?: Map<number, () => boolean>
+  fences?: Map<number, () => boolean> | undefined
 }
 
 export class ScanServer {
@@ -90,7 +101,7 @@ export class ScanServer {
   /** The scans that have pending probes. A scan stays here after its response, to absorb their responses. */
   readonly #probing = new Map<Ticket, Scan>()
   readonly #queue = new DeadlineQueue<Scan>()
-  /** The scans that have waited for locks. They go before the queue. */
+  /** The scans that have waited for locks or removals. They go before the queue. */
   readonly #unlocked: Scan[] = []
   /** The scans that are being confirmed or are queued. */
   readonly #waiting = new Map<Ticket, Scan>()
@@ -99,7 +110,7 @@ export class ScanServer {
    * stays true until the key changes or the leader stops serving. Checking 341 leases took a fifth of a short scan.
    */
   #leased = { key: '', leaders: new Array<Leader | undefined>() }
-  /** The scans that wait for locks. */
+  /** The scans that wait for locks, or for the removal of overdue values. */
   readonly #locked = new Set<Scan>()
   #reading = 0
   #stopped = false
@@ -115,6 +126,7 @@ export class ScanServer {
       ticket,
       anchor,
       spec,
+      end: null,
       lastRequest: this.#components.leases.lastRequest,
       phase: 'confirming',
       isConfirmed: new Array<true | undefined>(spec.partitions.reduce((a, b) => Math.max(a, b), 0) + 1),
@@ -193,12 +205,12 @@ export class ScanServer {
     }
   }
 
-  #probe(scan: Scan, partitions: readonly number[]): void {
+  #probe(scan: Scan, partitions: readonly number[], overdue?: ReadonlyMap<number, readonly Uint8Array[]>): void {
     // A replica may respond at once, so all probes are recorded before the first one is sent.
     const fresh = partitions.filter(partition => !scan.probes.has(partition))
     for (const partition of fresh) scan.probes.add(partition)
     if (fresh.length > 0) this.#probing.set(scan.ticket, scan)
-    for (const partition of fresh) this.#components.probe(partition, scan.ticket)
+    for (const partition of fresh) this.#components.probe(partition, scan.ticket, overdue?.get(partition))
   }
 
   /** Takes a replica's response if it is the response to a probe. Returns false for any other response. */
@@ -207,6 +219,7 @@ export class ScanServer {
     if (scan === undefined) return false
     scan.probes.delete(partition)
     if (scan.probes.size === 0) this.#probing.delete(ticket)
+    if (scan.phase === 'removing') this.#onRemoved(scan, partition, response)
     if (scan.phase !== 'confirming') return true
     if (response.kind !== 'error') scan.isConfirmed[partition] = true
     if (response.kind === 'error' && partition === scan.anchor) this.#respond(scan, response)
@@ -309,6 +322,9 @@ export class ScanServer {
     const dataIds = new Array<number | undefined>(scan.isConfirmed.length)
     const unapplied: PageSource['unapplied'][number][] = []
     const leaders = new Array<Leader | undefined>(spec.ttls === true ? dataIds.length : 0)
+    const overdueTimes = new Map<number, number>()
+    const now = this.#components.clock.now()
+    const readAt = (scan.readAt ??= now)
     const logIndexes = spec.partitions.map(partition => {
       const leader = this.#coveringLeader(scan, partition)
       if (leader === undefined) return NOT_COVERED
@@ -317,6 +333,8 @@ export class ScanServer {
       dataIds[partition] = data.id
       if (spec.ttls === true) leaders[partition] = leader
       if (data.applied < data.commit) unapplied.push({ partition, changes: data.changesWithin(spec) })
+      const overdueTime = leader.expiry.overdueTime(readAt)
+      if (overdueTime !== undefined) overdueTimes.set(partition, overdueTime)
       return data.commit
     })
     // Only a partition that is left out can have a lock, so most pages need no second pass.
@@ -329,12 +347,42 @@ export class ScanServer {
       this.#refuse(scan, 'NOT_READY', message)
       return
     }
-    const now = this.#components.clock.now()
     const remainingMs = (partition: number, expires: number): number =>
       leaders[partition]!.expiry.remainingMs(expires, now)
-    const contents = this.#components.readPage(spec, { partitions, dataIds, unapplied, remainingMs })
+    const result = this.#components.readPage(spec, { partitions, dataIds, unapplied, overdueTimes, remainingMs })
     this.#removeFences(scan)
-    this.#respond(scan, { kind: 'page', page: { logIndexes, ...(await contents) } })
+    const { overdue, ...contents } = await result
+    const next = contents.next ?? scan.end
+    if (overdue === undefined) this.#respond(scan, { kind: 'page', page: { logIndexes, ...contents, next } })
+    else if (!this.#stopped) this.#removeOverdue(scan, overdue, next)
+  }
+
+  /** Takes a scan out of the queue until the overdue values before `next` are gone. */
+  #removeOverdue(scan: Scan, overdue: NonNullable<PageResult['overdue']>, next: Uint8Array | null): void {
+    const keys = new Map<number, Uint8Array[]>()
+    for (const { partition, key } of overdue) (keys.get(partition) ?? keys.set(partition, []).get(partition)!).push(key)
+    const removing = (scan.removing = new Set(keys.keys()))
+    scan.spec = { ...scan.spec, ...upTo(scan.spec, scan.spec.reverse, next) }
+    scan.end = next
+    scan.fences = undefined
+    scan.phase = 'removing'
+    this.#locked.add(scan)
+    scan.cancelTimer = this.#components.clock.setTimer(STUCK_MS, () => {
+      for (const partition of removing) if (partition !== scan.anchor) this.#onRemoved(scan, partition, undefined)
+    })
+    this.#probe(scan, [...removing], keys)
+  }
+
+  /** @param response undefined if the scan has waited long enough */
+  #onRemoved(scan: Scan, partition: number, response: ReplicaResponse | undefined): void {
+    if (!scan.removing!.delete(partition)) return
+    if (response?.kind === 'error' && partition === scan.anchor) {
+      this.#locked.delete(scan)
+      return this.#respond(scan, response)
+    }
+    if (response === undefined || response.kind === 'error') scan.isConfirmed[partition] = undefined
+    // A response arrives in the middle of its replica's input.
+    if (scan.removing!.size === 0) inMicrotask(() => this.#requeue(scan))
   }
 
   #refuse(scan: Scan, code: 'STORE_OVERLOADED' | 'NOT_READY' | 'STORE_ABORTED', message: string): void {

@@ -80,6 +80,14 @@ export type Page = wire.Infer<typeof Page>
 export type PageSpec = Omit<ScanSpec, 'partitions'>
 export type PageContents = Omit<Page, 'logIndexes'>
 
+/**
+ * What a node reads from its disk. If there are `overdue` keys, only `next` is valid. The leaders must then remove
+ * them, and the range up to `next` is read again.
+ */
+export interface PageResult extends PageContents {
+  readonly overdue?: readonly { readonly partition: number; readonly key: Uint8Array }[]
+}
+
 /** The keys and values of a page of entries, as views of its bytes. */
 export function entriesOf({ bytes, lengths }: PageContents): [key: Buffer, value: Buffer][] {
   const all = asBuffer(bytes)

@@ -8,22 +8,30 @@
  *
  * A key or a range may change while it is read from disk. That is detected when the command finishes, like any other conflict.
  *
+ * Overdue values are removed first (expiry.ts). A command never waits for a lock, so it may read an overdue value that
+ * is locked. It then runs again, because the value is removed before its entry can be logged.
+ *
  * Pure.
  */
 import type { CommandReadResult, EffectQueue } from '../protocol/effects.ts'
 import type { StoredValues } from '../../log/item-block.ts'
-import type { PageContents, PageSpec } from '../../protocol/scan-messages.ts'
+import { upTo } from '../../protocol/key-range.ts'
+import type { PageResult, PageSpec } from '../../protocol/scan-messages.ts'
 import type { CommandReadRequest } from '../state/host.ts'
+import { definiteError } from '../state/rejections.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
 import type { Conditions } from './conditions.ts'
 import type { Expiry } from './expiry.ts'
+
+/** A command that meets more overdue keys in one page is sent back to its client, so that it does not time out. */
+const OVERDUE_KEYS_MAX = 1000
 
 export class CommandReads implements LeaderModule {
   readonly #term: Term
   readonly #out: EffectQueue
   readonly #conditions: Conditions
   readonly #expiry: Expiry
-  readonly #pageReads = new Map<number, (page: PageContents) => void>()
+  readonly #pageReads = new Map<number, (page: PageResult) => void>()
 
   constructor(term: Term, out: EffectQueue, conditions: Conditions, expiry: Expiry) {
     this.#expiry = expiry
@@ -34,7 +42,8 @@ export class CommandReads implements LeaderModule {
 
   /** Delivers the values to the command, then calls `then`. Clearing the modules drops the read. */
   read(request: CommandReadRequest, then: () => void): void {
-    if (request.range !== undefined) return this.#readPage(request, request.range, then)
+    if (request.range !== undefined)
+      return this.#readPage(request, request.range, this.#expiry.overdueTime(), null, then)
     const missing = request.keys.filter(key => this.#conditions.latest(key) === undefined)
     const respond = (found: StoredValues): void => {
       this.#respond(request, new Map(missing.map((key, index) => [key, found[index]!])), then)
@@ -43,18 +52,40 @@ export class CommandReads implements LeaderModule {
     else respond([])
   }
 
-  #readPage({ ticket }: CommandReadRequest, range: PageSpec, then: () => void): void {
+  /** @param end where the command's range continues after `range` */
+  #readPage(
+    request: CommandReadRequest,
+    range: PageSpec,
+    overdueTime: number | undefined,
+    end: Uint8Array | null,
+    then: () => void
+  ): void {
+    const { ticket } = request
     const { ballot, data } = this.#term
     const [token, since] = [this.#out.token(), data.log.last]
-    this.#pageReads.set(token, page => {
-      const commandReadResult = { ballot, values: [], versions: [], page: { ...page, since } }
-      this.#out.push({ kind: 'commandReadResult', ticket, commandReadResult })
-      then()
+    this.#pageReads.set(token, ({ overdue, ...page }) => {
+      const next = page.next ?? end
+      if (overdue === undefined) {
+        const commandReadResult = { ballot, values: [], versions: [], page: { ...page, next, since } }
+        this.#out.push({ kind: 'commandReadResult', ticket, commandReadResult })
+        return then()
+      }
+      this.#expiry.findOverdue(
+        overdue.map(({ key }) => key),
+        deletions => {
+          if (this.#expiry.tryRemove(deletions) && overdue.length <= OVERDUE_KEYS_MAX)
+            return this.#readPage(request, { ...range, ...upTo(range, range.reverse, next) }, overdueTime, next, then)
+          const message = 'a range that the command reads has expired keys, which are being removed'
+          this.#out.respond(ticket, definiteError(this.#term, 'NOT_READY', message))
+          then()
+        }
+      )
     })
-    this.#out.push({ kind: 'readPage', token, dataId: data.id, range, changes: this.#conditions.changesWithin(range) })
+    const changes = this.#conditions.changesWithin(range)
+    this.#out.push({ kind: 'readPage', token, dataId: data.id, range, changes, overdueTime })
   }
 
-  pageRead(token: number, page: PageContents): void {
+  pageRead(token: number, page: PageResult): void {
     const respond = this.#pageReads.get(token)
     this.#pageReads.delete(token)
     respond?.(page)
@@ -70,6 +101,7 @@ export class CommandReads implements LeaderModule {
     found: ReadonlyMap<Uint8Array, StoredValues[number]>,
     then: () => void
   ): void {
+    this.#expiry.tryRemove(this.#expiry.overdue(keys))
     const items = keys.map(key => {
       const latest = this.#conditions.latest(key)
       return latest === undefined ? found.get(key) : latest

@@ -29,14 +29,17 @@ const CACHED_MAX = 1000
 const CREDIT_MAX = 8
 
 /** A key that may have a condition, keep its TTL, or be deleted only if it is tied to a session. */
-type Conditional = Pick<Operation, 'key' | 'ifVersion' | 'session'> & {
+export type Conditional = Pick<Operation, 'key' | 'ifVersion' | 'session'> & {
   readonly kind?: string
   readonly keepTtl?: true
 }
 
 /** True if the effect of an operation depends on the state of its key. */
-export const needsState = ({ kind, ifVersion, keepTtl, session }: Conditional): boolean =>
-  (ifVersion ?? keepTtl) !== undefined || (session !== undefined && kind === 'del')
+export const needsState = (operation: Conditional): boolean =>
+  observesValue(operation) || (operation.session !== undefined && operation.kind === 'del')
+
+/** True if an operation must not meet an overdue value (expiry.ts). A blind write simply replaces one. */
+export const observesValue = ({ ifVersion, keepTtl }: Conditional): boolean => (ifVersion ?? keepTtl) !== undefined
 
 /** A key whose version is being read. Invariant: `readers >= 1`. */
 interface Reading {

@@ -8,26 +8,30 @@
  * since the last entry that carries the time. So while any value has a TTL, the leader logs the time periodically, and
  * before it hands over or closes.
  *
- * **Removal.** An expired value exists until an entry that removes it commits, like any deletion (rule S10). Reads
- * never consult a clock to hide a value. The leader finds expired values in the expiry index on disk
- * (../../storage/reads/reader.ts). Its records may be stale, so a key is removed only if it still has the recorded
- * version at the end of the log.
+ * **Removal.** A value exists until an entry that removes it commits, like any deletion (rule S10). The leader finds
+ * expired values in the expiry index on disk (../../storage/reads/reader.ts). Its records may be stale, so a key is
+ * removed only if it still has the recorded version at the end of the log.
  *
  * No value is missed. The index is searched up to `time` only after every entry logged by then is applied, and later
  * entries expire after `time`. That also holds for a put with `keepTtl`, because an expired value is removed before
  * such a put is logged. A value that a transaction locks is set aside until the lock is released, so that a stuck
  * transaction does not keep other values from expiring.
  *
+ * **Overdue values** have reached their expiry time, but have not been removed yet. A request that meets one has it
+ * removed at once, ahead of the search, and responds only after that entry has committed. Hiding the value would not be
+ * enough: the next leader may continue from an earlier time, and would show it again.
+ *
  * Pure.
  */
+import { Fifo } from '../../../membership/base/index.ts'
 import { keyText } from '../../protocol/key-range.ts'
-import type { EffectQueue, ExpiryRecord } from '../protocol/effects.ts'
+import type { EffectQueue, ExpiryRecord, ReplicaErrorResponse } from '../protocol/effects.ts'
 import { type EntryChange, CHANGED_KEYS_BYTES_MAX, ownOperation } from '../../log/entries.ts'
 import { type Operation, WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import { ephemeralExpiry, isEphemeral } from '../../protocol/ephemeral-records.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
-import type { Conditions, KeyState } from './conditions.ts'
+import { type Conditional, type Conditions, type KeyState, observesValue } from './conditions.ts'
 import { Access, type LockTable, plainClaim } from './transactions/locks.ts'
 
 /**
@@ -35,6 +39,8 @@ import { Access, type LockTable, plainClaim } from './transactions/locks.ts'
  * record in the expiry index.
  */
 const STEPS_MIN = 32
+
+const NO_DELETIONS: readonly Operation[] = Object.freeze([])
 
 /** The state of a search of the expiry index. */
 type Search =
@@ -45,6 +51,9 @@ type Search =
   | { readonly kind: 'checking' }
   /** Waits until the entries up to `seq`, which remove the values, are committed. */
   | { readonly kind: 'removing'; readonly seq: number }
+
+/** `paused` means that the leader accepts no writes. An error means that a key stayed locked for too long. */
+export type RemovalOutcome = 'removed' | 'paused' | ReplicaErrorResponse
 
 export class Expiry implements LeaderModule {
   readonly #state: ReplicaState
@@ -71,6 +80,10 @@ export class Expiry implements LeaderModule {
   #after: ExpiryRecord | null = null
   /** The records before `#after` whose keys were locked. The next tick retries those that are `due`. */
   readonly #locked = new Map<ExpiryRecord, 'due' | 'waiting'>()
+  /** Once this index is committed, so is the removal or the overwrite of every value that has left `#locked`. */
+  #unlockedUpTo = 0
+  /** The requests that wait for the commit of a removal, in the order of `seq`. */
+  #commitWaiters = new Fifo<{ readonly seq: number; readonly then: () => void }>()
 
   constructor(state: ReplicaState, term: Term, out: EffectQueue, conditions: Conditions, locks: LockTable) {
     this.#state = state
@@ -95,8 +108,8 @@ export class Expiry implements LeaderModule {
     return this.#base + Math.floor(now - this.#since)
   }
 
-  /** The partition time at this monotonic time. */
-  timeAt(now: number): number {
+  /** The partition time at this monotonic time, by default the current one. */
+  timeAt(now = this.#state.now): number {
     return this.#time(now)
   }
 
@@ -106,20 +119,85 @@ export class Expiry implements LeaderModule {
   }
 
   /**
-   * Logs the removal of the expired values whose TTL these operations would keep. Call it before their conditions are
-   * checked.
+   * Returns the partition time at the monotonic time `at`, or undefined if it is certain that neither the committed
+   * state nor the end of the log has a value that expires by then.
    */
-  removeExpired(operations: readonly Operation[]): void {
-    if (!operations.some(keepsTtl)) return
-    const time = this.#time(this.#state.now)
-    const expired = operations.filter(
-      operation => keepsTtl(operation) && (this.#conditions.stateOf(operation.key)!.expires ?? Infinity) <= time
+  overdueTime(at = this.#state.now): number | undefined {
+    const time = this.#time(Math.max(at, this.#since))
+    const isRemoving =
+      this.#search !== undefined || this.#locked.size > 0 || this.#term.data.commit < this.#unlockedUpTo
+    return isRemoving || this.#earliest <= time ? time : undefined
+  }
+
+  /**
+   * Returns the deletions of the overdue values that operations depend on, one per key. Call it before their conditions
+   * are checked.
+   * @param reads the keys that a command has read
+   */
+  overdueFor(operations: readonly Conditional[], reads?: readonly Conditional[]): readonly Operation[] {
+    if (this.overdueTime() === undefined) return NO_DELETIONS
+    return this.overdue([...operations, ...(reads ?? [])].filter(observesValue).map(({ key }) => key))
+  }
+
+  /**
+   * Returns the deletions of the keys whose values at the end of the log are overdue, one per key. It skips keys whose
+   * state is not in memory.
+   */
+  overdue(keys: readonly Uint8Array[]): readonly Operation[] {
+    const time = this.overdueTime()
+    if (time === undefined) return NO_DELETIONS
+    const deletions = new Map<string, Operation>()
+    for (const key of keys)
+      if ((this.#conditions.stateOf(key)?.expires ?? Infinity) <= time)
+        deletions.set(keyText(key), { kind: 'del', key })
+    return [...deletions.values()]
+  }
+
+  /**
+   * Logs the deletions that `overdue` or `overdueFor` has just returned. Returns false, and logs nothing, if the
+   * leader accepts no writes or a transaction locks one of the keys.
+   */
+  tryRemove(deletions: readonly Operation[]): boolean {
+    if (deletions.length === 0) return true
+    if (this.#term.phase !== 'serving') return false
+    if (!this.#locks.isFree && this.#locks.blocks(Access.of(deletions))) return false
+    this.#remove(
+      deletions.map(({ key }) => key),
+      0
     )
-    if (expired.length > 0)
-      this.#remove(
-        expired.map(({ key }) => key),
-        0
-      )
+    return true
+  }
+
+  /** Calls `then` with the result of `overdue`, after reading the keys if necessary. `clear` drops the call. */
+  findOverdue(keys: readonly Uint8Array[], then: (deletions: readonly Operation[]) => void): void {
+    const find = (): void => then(this.overdue(keys))
+    if (keys.every(key => this.#conditions.stateOf(key) !== undefined)) find()
+    else this.#conditions.read(keys, find)
+  }
+
+  /**
+   * Removes the overdue values of keys, and calls `then` once the committed state has none of them. `clear` drops the
+   * call.
+   */
+  removeOverdue(keys: readonly Uint8Array[], then: (outcome: RemovalOutcome) => void): void {
+    this.findOverdue(keys, deletions => {
+      if (this.tryRemove(deletions)) {
+        // An uncommitted entry may have removed or overwritten a value already.
+        this.#commitWaiters.push({ seq: this.#term.data.log.last, then: () => then('removed') })
+        this.committed()
+      } else if (this.#term.phase !== 'serving') then('paused')
+      else
+        this.#locks.wait(plainClaim(Access.of(deletions)), timeout => {
+          if (timeout === undefined) this.removeOverdue(keys, then)
+          else then(timeout)
+        })
+    })
+  }
+
+  /** Called when the commit index has advanced. */
+  committed(): void {
+    const waiters = this.#commitWaiters
+    while (waiters.size > 0 && waiters.peek()!.seq <= this.#term.data.commit) waiters.shift()!.then()
   }
 
   /** Converts operations that are about to be logged into changes, with TTLs converted to expiry times. */
@@ -247,14 +325,19 @@ export class Expiry implements LeaderModule {
     const access = Access.of([deletion])
     this.#locked.set(record, 'waiting')
     this.#conditions.filterByVersion([deletion], ([current]) => {
-      if (current === undefined) this.#locked.delete(record)
+      if (current === undefined) this.#forgetLocked(record)
       else if (this.#term.phase !== 'serving') this.#locked.set(record, 'due')
       else if (this.#locks.blocks(access)) this.#locks.wait(plainClaim(access), () => this.#removeWhenUnlocked(record))
       else {
-        this.#locked.delete(record)
         this.#remove([record.key], 0)
+        this.#forgetLocked(record)
       }
     })
+  }
+
+  #forgetLocked(record: ExpiryRecord): void {
+    this.#locked.delete(record)
+    this.#unlockedUpTo = this.#term.data.log.last
   }
 
   /** Logs the removal of keys. The last entry records that all values expiring by `swept` are gone. */
@@ -278,6 +361,7 @@ export class Expiry implements LeaderModule {
   }
 
   clear(): void {
+    this.#commitWaiters = new Fifo()
     for (const record of this.#locked.keys()) this.#locked.set(record, 'due')
     this.#abandonSearch()
   }

@@ -5,6 +5,8 @@
  * Either way, no other leader had committed anything when the values were taken (rule S7). If values come from disk,
  * the lease is checked again when they arrive. If it has expired by then, the read waits for a confirmation.
  *
+ * A read that finds overdue values has them removed (expiry.ts), and takes the values again once that has committed.
+ *
  * Pure.
  */
 import type { ReplicaData } from '../../log/replica-data.ts'
@@ -14,7 +16,7 @@ import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import type { ReadRequest } from '../state/host.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
 import type { Conditions } from './conditions.ts'
-import { remainingMs } from './expiry.ts'
+import { type Expiry, remainingMs } from './expiry.ts'
 import type { ReadLease } from './read-lease.ts'
 import { Access, type LockTable, plainClaim } from './transactions/locks.ts'
 
@@ -73,6 +75,14 @@ export class KeyLookup {
     }
   }
 
+  /** Returns the keys whose values expire by this partition time. */
+  overdue(time: number): readonly Uint8Array[] {
+    let keys: Uint8Array[] | undefined
+    for (const item of this.#values)
+      if (item?.expires !== undefined && item.expires <= time) (keys ??= []).push(item.key)
+    return keys ?? NO_KEYS
+  }
+
   /**
    * Builds the response. It names the current commit index, because the disk may have returned values committed after
    * the read started, and the client must not see older state later.
@@ -102,6 +112,11 @@ export class KeyLookup {
 interface PendingRead {
   readonly lookup: KeyLookup
   readonly leased: boolean
+  /**
+   * Set when the read is repeated after a removal: the partition time by which the first attempt judged the values.
+   * With the current time, a read of many keys could keep finding new overdue ones.
+   */
+  readonly time: number | undefined
 }
 
 export class Reads implements LeaderModule {
@@ -110,8 +125,9 @@ export class Reads implements LeaderModule {
   readonly #lease: ReadLease
   readonly #locks: LockTable
   readonly #conditions: Conditions
-  readonly #ttlOf: (expires: number) => number
-  /** Reads waiting for a leadership check. */
+  readonly #expiry: Expiry
+  readonly #ttlOf = (expires: number): number => this.#expiry.remainingMs(expires)
+  /** Reads waiting for a leadership check, a lock or the removal of overdue values. */
   readonly #unconfirmed = new Set<ReadRequest>()
   readonly #keyReads = new Map<number, PendingRead>()
   /** Number of reads served under a lease. */
@@ -123,14 +139,14 @@ export class Reads implements LeaderModule {
     lease: ReadLease,
     locks: LockTable,
     conditions: Conditions,
-    ttlOf: (expires: number) => number
+    expiry: Expiry
   ) {
     this.#term = term
     this.#out = out
     this.#lease = lease
     this.#locks = locks
     this.#conditions = conditions
-    this.#ttlOf = ttlOf
+    this.#expiry = expiry
   }
 
   /** Number of reads in progress. */
@@ -143,6 +159,7 @@ export class Reads implements LeaderModule {
   }
 
   request(now: number, request: ReadRequest): void {
+    if (request.overdue !== undefined) return this.#removeOverdue(request, request.overdue)
     this.#lease.use(now)
     if (this.#lease.valid(now)) this.#read(request, true)
     else
@@ -160,23 +177,23 @@ export class Reads implements LeaderModule {
   }
 
   /** Takes the current values. The caller has established that no other leader has committed anything. */
-  #read(request: ReadRequest, leased: boolean): void {
-    if (!this.#locks.isFree && this.#waitsForLocks(request)) return
-    const fetch: PendingRead = { lookup: new KeyLookup(request, this.#term.data), leased }
+  #read(request: ReadRequest, leased: boolean, time?: number): void {
+    if (!this.#locks.isFree && this.#waitsForLocks(request, time)) return
+    const fetch: PendingRead = { lookup: new KeyLookup(request, this.#term.data), leased, time }
     const token = fetch.lookup.fetch(this.#out)
     if (token === undefined) this.#respond(fetch)
     else this.#keyReads.set(token, fetch)
   }
 
   /** A transaction that locks a key for writing may have committed elsewhere already (rule X3). */
-  #waitsForLocks(request: ReadRequest): boolean {
+  #waitsForLocks(request: ReadRequest, time: number | undefined): boolean {
     const access = new Access().read(request.keys)
     if (!this.#locks.blocks(access)) return false
     this.#unconfirmed.add(request)
     this.#locks.wait(plainClaim(access), timeout => {
       this.#unconfirmed.delete(request)
       // The leadership was confirmed after the request arrived. During another check, a new lock could get in first.
-      if (timeout === undefined) this.#read(request, false)
+      if (timeout === undefined) this.#read(request, false, time)
       else this.#out.respond(request.ticket, timeout)
     })
     return true
@@ -192,13 +209,25 @@ export class Reads implements LeaderModule {
     if (!leased || this.#lease.valid(now)) this.#respond(fetch)
     else
       this.#confirm(lookup.request, () => {
-        this.#respond({ lookup, leased: false })
+        this.#respond({ ...fetch, leased: false })
       })
   }
 
-  #respond({ lookup, leased }: PendingRead): void {
+  #respond({ lookup, leased, time = this.#expiry.timeAt() }: PendingRead): void {
+    const overdue = lookup.overdue(time)
+    if (overdue.length > 0) return this.#removeOverdue(lookup.request, overdue, time)
     if (leased) this.leased++
     this.#out.respond(lookup.request.ticket, lookup.response(this.#ttlOf))
+  }
+
+  #removeOverdue(request: ReadRequest, keys: readonly Uint8Array[], time?: number): void {
+    this.#unconfirmed.add(request)
+    this.#expiry.removeOverdue(keys, outcome => {
+      this.#unconfirmed.delete(request)
+      if (outcome === 'removed') this.#read(request, false, time)
+      else if (outcome === 'paused') this.#term.wait(request)
+      else this.#out.respond(request.ticket, outcome)
+    })
   }
 
   /**

@@ -192,10 +192,13 @@ export class Writes implements LeaderModule {
     })
   }
 
-  /** Holds a write back while a transaction locks a key that it writes, or writes a key that its command read. */
-  #waitsForLocks(request: ReplicaWriteRequest): boolean {
+  /**
+   * Holds a write back while a transaction locks a key that it writes or finds overdue, or writes a key that its
+   * command read.
+   */
+  #waitsForLocks(request: ReplicaWriteRequest, overdue: readonly Operation[]): boolean {
     const { reads = [], ranges = [] } = request.command ?? {}
-    const access = Access.of([...request.operations, ...ranges]).read(reads.map(({ key }) => key))
+    const access = Access.of([...request.operations, ...overdue, ...ranges]).read(reads.map(({ key }) => key))
     if (!this.#locks.blocks(access)) return false
     this.#reading.add(request)
     this.#locks.wait(plainClaim(access), timeout => {
@@ -207,9 +210,10 @@ export class Writes implements LeaderModule {
   }
 
   #log(request: ReplicaWriteRequest): void {
-    if (!this.#locks.isFree && this.#waitsForLocks(request)) return
     const { ticket, id, operations, command } = request
-    this.#expiry.removeExpired(operations)
+    const overdue = this.#expiry.overdueFor(operations, command?.reads)
+    if (!this.#locks.isFree && this.#waitsForLocks(request, overdue)) return
+    this.#expiry.tryRemove(overdue)
     if (command !== undefined) {
       this.#logCommand(request, command)
       return

@@ -140,6 +140,8 @@ export type Effect =
       readonly dataId: number
       readonly range: PageSpec
       readonly changes: readonly UnappliedChange[]
+      /** Values that expire by this partition time are reported as overdue. */
+      readonly overdueTime: number | undefined
     }
   /** Reads log entries, and returns a `logRead` input. Compacted entries are left out. */
   | ({ readonly kind: 'readLog'; readonly token: number; readonly dataId: number } & EntriesSpec)

@@ -4,7 +4,7 @@
  * Pure: types.
  */
 import type { StoreId } from '../../../membership/model/index.ts'
-import type { PageContents, PageSpec } from '../../protocol/scan-messages.ts'
+import type { PageResult, PageSpec } from '../../protocol/scan-messages.ts'
 import type { TransferChunk, ExpiryRecord, ComparisonFindings, ReplicaResponse, Ticket } from '../protocol/effects.ts'
 import type { StoredValues } from '../../log/item-block.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
@@ -54,7 +54,14 @@ export type Request =
    * With `after`, any replica whose commit index has reached it may serve the read. Without it, the read is
    * linearizable.
    */
-  | { readonly kind: 'read'; readonly ticket: Ticket; readonly keys: readonly Uint8Array[]; readonly after?: number }
+  | {
+      readonly kind: 'read'
+      readonly ticket: Ticket
+      readonly keys: readonly Uint8Array[]
+      readonly after?: number
+      /** Set by a scan, with no `keys`: the response means only that these keys' overdue values have been removed. */
+      readonly overdue?: readonly Uint8Array[] | undefined
+    }
   /** A transaction whose home is this partition. `local` is the home's part. */
   | {
       readonly kind: 'transaction'
@@ -96,7 +103,7 @@ export type ReplicaInput =
   /** `chunk` is undefined if one of its items does not match its checksum. */
   | { readonly kind: 'chunkRead'; readonly token: number; readonly chunk: TransferChunk | undefined }
   | { readonly kind: 'expiryIndexRead'; readonly token: number; readonly records: readonly ExpiryRecord[] }
-  | { readonly kind: 'pageRead'; readonly token: number; readonly page: PageContents }
+  | { readonly kind: 'pageRead'; readonly token: number; readonly page: PageResult }
   | { readonly kind: 'logRead'; readonly token: number; readonly entries: readonly Entry[] }
   | { readonly kind: 'called'; readonly token: number; readonly response: ReplicaResponse }
   /** Scrubbing has found the items of this data to be wrong. */

@@ -8,6 +8,9 @@
  * Keys come from the key index (key-index.ts), and their records are then looked up in the data. A page of a single
  * replica reads the data directly, which is already in key order.
  *
+ * If a partition may have overdue values, the records of its keys are looked up even for keys and counts. A read that
+ * finds such values returns their keys instead of a page.
+ *
  * Owns the iterators that it opens. Each is closed before the page is returned.
  */
 import type { Clock } from '../../../membership/environment/index.ts'
@@ -15,7 +18,7 @@ import { copyBytes } from '../../log/byte-writer.ts'
 import { isEphemeral } from '../../protocol/ephemeral-records.ts'
 import { isInternalKey, isListedKey } from '../../protocol/internal-keys.ts'
 import { after, before, compareKeys, isEmpty, isWithin, type KeyRange, rest, upTo } from '../../protocol/key-range.ts'
-import type { Page, PageContents, PageSpec } from '../../protocol/scan-messages.ts'
+import type { Page, PageContents, PageResult, PageSpec } from '../../protocol/scan-messages.ts'
 import type { DatabaseRecord, KeyBounds, ReadBounds } from '../database/batches.ts'
 import { damaged } from '../checksum.ts'
 import { decodeIndexRecord, recordBytesMax } from '../database/key-index.ts'
@@ -65,6 +68,8 @@ export interface PageSource {
   readonly dataIds: readonly (number | undefined)[]
   /** The unapplied changes within the range, for the partitions that have any. */
   readonly unapplied: readonly { readonly partition: number; readonly changes: readonly PageChange[] }[]
+  /** For each partition that may have overdue values, the partition time by which they expire. */
+  readonly overdueTimes?: ReadonlyMap<number, number>
   /** Converts the partition time at which a value expires to its remaining TTL. */
   readonly remainingMs: (partition: number, expires: number) => number
 }
@@ -95,6 +100,14 @@ interface Selection extends Pick<Page, 'next' | 'nextBytes'> {
   readonly items: readonly Candidate[]
 }
 
+/** The overdue values that a read has found so far. */
+interface OverdueSearch {
+  readonly times: ReadonlyMap<number, number>
+  readonly found: { readonly partition: number; readonly key: Uint8Array }[]
+  /** The bytes of the values that were read for the search, or that their removal will read. */
+  bytes: number
+}
+
 export class PageReader {
   readonly #records: RecordSource
   readonly #index: MemtableView
@@ -114,13 +127,17 @@ export class PageReader {
    *
    * @throws {StoreError} STORE_DIRECTORY_DAMAGED
    */
-  read(scan: PageSpec, source: PageSource): Promise<PageContents> {
+  read(scan: PageSpec, source: PageSource): Promise<PageResult> {
+    const { overdueTimes: times } = source
+    const search: OverdueSearch | undefined = times?.size ? { times, found: [], bytes: 0 } : undefined
+    const overdue = search?.found ?? []
     return this.#segments.protect(async () => {
       const selection = await this.#index.readStable(async () => {
-        const found = await this.#findKeys(scan, source, this.#captureChanges(scan, source))
-        return scan.returns === 'count' ? found : await this.#fillPage(scan, source, found)
+        const found = await this.#findKeys(scan, source, this.#captureChanges(scan, source), search)
+        return scan.returns === 'count' || overdue.length > 0 ? found : await this.#fillPage(scan, source, found)
       })
-      return await this.#pack(scan, source, selection)
+      if (overdue.length === 0) return await this.#pack(scan, source, selection)
+      return { count: 0, bytes: new Uint8Array(0), lengths: [], next: selection.next, overdue }
     })
   }
 
@@ -153,7 +170,12 @@ export class PageReader {
   }
 
   /** Finds the first keys of the range that exist in the covered replicas. */
-  async #findKeys(scan: PageSpec, source: PageSource, changesIn: (range: KeyRange) => Candidate[]): Promise<Selection> {
+  async #findKeys(
+    scan: PageSpec,
+    source: PageSource,
+    changesIn: (range: KeyRange) => Candidate[],
+    search: OverdueSearch | undefined
+  ): Promise<Selection> {
     const { reverse, limit } = scan
     const isHidden = scan.only === 'records' ? (key: Uint8Array) => !isListedKey(key) : isInternalKey
     const items: Candidate[] = []
@@ -163,19 +185,34 @@ export class PageReader {
       const count = Math.min(Math.max(allowed - examined, examined), EXAMINED_MAX - examined)
       const step =
         source.partitions.length === 1
-          ? await this.#stepThroughData(scan, source, range, count)
+          ? await this.#stepThroughData(scan, source, range, count, scan.returns === 'entries' || search !== undefined)
           : await this.#stepThroughIndex(scan, source, range, count)
       const changes = changesIn(upTo(range, reverse, step.next))
       examined += step.examined
-      for (const candidate of overlay(step.candidates, changes, reverse)) {
-        if (candidate.stored === null || isHidden(candidate.key)) allowed += EXTRA_PER_DEAD_KEY
-        else items.push(candidate)
+      const candidates = overlay(step.candidates, changes, reverse)
+      let { next, isFull } = step
+      for (const candidate of candidates) {
+        const { key, partition } = candidate
+        if (candidate.stored === null || isHidden(key)) allowed += EXTRA_PER_DEAD_KEY
+        else if (search?.times.has(partition) !== true || (items.length >= limit && scan.returns !== 'count'))
+          items.push(candidate)
+        else {
+          if (candidate.stored === undefined) {
+            const suspects = candidates.filter(other => other.stored === undefined && search.times.has(other.partition))
+            await this.#lookUp(source, suspects, suspects.indexOf(candidate))
+          }
+          if (noteIfOverdue(search, candidate)) allowed += EXTRA_PER_DEAD_KEY
+          else items.push(candidate)
+          if (search.bytes < LOOKUP_BYTES_MAX) continue
+          next = after(key, reverse)
+          isFull = true
+          break
+        }
       }
       if (items.length > limit && scan.returns !== 'count')
         return { items: items.slice(0, limit), next: before(items[limit]!.key, reverse) }
-      if (step.next === null || isEmpty((range = rest(range, reverse, step.next)))) return { items, next: null }
-      if (step.isFull || items.length >= limit || examined >= Math.min(allowed, EXAMINED_MAX))
-        return { items, next: step.next }
+      if (next === null || isEmpty((range = rest(range, reverse, next)))) return { items, next: null }
+      if (isFull || items.length >= limit || examined >= Math.min(allowed, EXAMINED_MAX)) return { items, next }
     }
   }
 
@@ -201,14 +238,19 @@ export class PageReader {
     return { candidates, examined: count, next, isFull: isCut }
   }
 
-  async #stepThroughData(scan: PageSpec, source: PageSource, range: KeyRange, limit: number): Promise<Step> {
+  async #stepThroughData(
+    scan: PageSpec,
+    source: PageSource,
+    range: KeyRange,
+    limit: number,
+    values: boolean
+  ): Promise<Step> {
     const { reverse } = scan
     const partition = source.partitions[0]!
     const dataId = source.dataIds[partition]!
     const gte = dataKey(partition, dataId, range.from)
     const lt = range.to === null ? replicaRange('data', partition, dataId).lt : dataKey(partition, dataId, range.to)
-    const values = scan.returns === 'entries'
-    const bytesMax = values ? scan.bytesMax : LOOKUP_BYTES_MAX
+    const bytesMax = scan.returns === 'entries' ? scan.bytesMax : LOOKUP_BYTES_MAX
     const candidates: Candidate[] = []
     const { count, last, isCut } = await this.#visit({ gte, lt, reverse, limit, values }, bytesMax, ([key, record]) => {
       candidates.push({
@@ -325,6 +367,15 @@ export class PageReader {
     )
     return { ...page, ttlsMs }
   }
+}
+
+/** Adds a candidate whose record has been read to the search. Returns true if it is overdue. */
+function noteIfOverdue(search: OverdueSearch, { key, partition, stored }: Candidate): boolean {
+  const { value, expires = Infinity } = stored!
+  const isOverdue = expires <= search.times.get(partition)!
+  if (isOverdue) search.found.push({ partition, key })
+  if (isOverdue || !isPointer(value)) search.bytes += value.length
+  return isOverdue
 }
 
 /**

@@ -14,6 +14,7 @@ import type { Mutant } from './mutant.ts'
 import { MOVE_MUTANTS } from './moves.ts'
 import { NODE_MUTANTS } from './node.ts'
 import { ORDER_MUTANTS } from './order.ts'
+import { OVERDUE_MUTANTS } from './overdue.ts'
 import { OVERLOAD_MUTANTS } from './overload.ts'
 import { PARTITION_COUNT_MUTANTS } from './partition-count.ts'
 import { PAST_WRITER_MUTANTS } from './past-writers.ts'
@@ -47,6 +48,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...MOVE_MUTANTS,
   ...NODE_MUTANTS,
   ...ORDER_MUTANTS,
+  ...OVERDUE_MUTANTS,
   ...OVERLOAD_MUTANTS,
   ...PARTITION_COUNT_MUTANTS,
   ...PAST_WRITER_MUTANTS,

@@ -351,8 +351,8 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     'X3',
     'it ignores locks',
     `${LEADER}/writes.ts`,
-    '[...request.operations, ...ranges]',
-    'request.operations',
+    '...overdue, ...ranges]',
+    '...overdue]',
     'test/unit/store/commands/range-locks.test.ts'
   )
 ]

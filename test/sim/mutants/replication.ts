@@ -487,7 +487,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a put keeps a TTL that has run out',
     rule: 'S10',
     file: 'store/replication/leader/writes.ts',
-    find: 'this.#expiry.removeExpired(operations)',
+    find: 'this.#expiry.tryRemove(overdue)',
     replace: '',
     test: 'test/unit/store/replication/leader/expiry.test.ts'
   },

@@ -29,7 +29,7 @@ const MUTANTS: readonly Mutant[] = [
     name: '1: a get ignores write locks',
     rule: 'X3',
     file: `${LEADER}/reads.ts`,
-    find: 'if (!this.#locks.isFree && this.#waitsForLocks(request)) return',
+    find: 'if (!this.#locks.isFree && this.#waitsForLocks(request, time)) return',
     replace: ''
   },
   {

@@ -1,6 +1,6 @@
 /**
- * The commands of simulated nodes: one moves money between the accounts of one partition (simulated-bank.ts), and one
- * competes with transactions for their keys (transaction-workload.ts).
+ * The commands of simulated nodes: one moves money between the accounts of one partition (simulated-bank.ts), one
+ * competes with transactions for their keys (transaction-workload.ts), and one reads a range (overdue.test.ts).
  *
  * Pure.
  */
@@ -45,5 +45,10 @@ async function swap(store: CommandStore, { key, value }: Swap): Promise<string |
   return previous ?? null
 }
 
+/** Returns the keys of a range. */
+async function list(store: CommandStore, range: { prefix: string; limit?: number }): Promise<string[]> {
+  return (await store.getRange(range)).map(([key]) => key)
+}
+
 /** The commands of every simulated node. */
-export const BANK_COMMANDS: Commands = Object.freeze({ transfer, swap })
+export const BANK_COMMANDS: Commands = Object.freeze({ transfer, swap, list })

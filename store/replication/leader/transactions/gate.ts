@@ -1,6 +1,6 @@
 /**
- * Decides whether one partition's part of a transaction may be logged: it waits for locks, then tests the part's
- * conditions at the end of the log.
+ * Decides whether one partition's part of a transaction may be logged: it waits for locks, removes the overdue
+ * values that the part depends on, and then tests the part's conditions at the end of the log.
  *
  * A key that exists is validated by its version. Version 0 cannot tell whether a key was created and deleted again, and
  * a range has no version, so absent keys and ranges are also validated against the entries logged since they were read
@@ -9,13 +9,13 @@
  * Pure.
  */
 import type { FailedCondition } from '../../../base/errors.ts'
-import { isWrite, type TransactionStep } from '../../../protocol/client-messages.ts'
+import type { TransactionStep } from '../../../protocol/client-messages.ts'
 import { ephemeralExpiry } from '../../../protocol/ephemeral-records.ts'
 import { type Conditions, needsState } from '../conditions.ts'
 import { changedSinceRead } from '../stale-reads.ts'
 import type { Expiry } from '../expiry.ts'
 import type { Term } from '../../state/term.ts'
-import type { LockClaim, LockTable } from './locks.ts'
+import { Access, type LockClaim, type LockTable } from './locks.ts'
 import type { Reservations } from './reservations.ts'
 
 export type GateVerdict =
@@ -58,19 +58,24 @@ export class TransactionGate {
   enter(request: GateRequest, then: (verdict: GateVerdict) => void): () => void {
     let isCancelled = false
     let cancelWait: (() => void) | undefined
+    /** Returns false if the part has backed off, or waits for a lock. */
+    const proceeds = (claim: LockClaim, locks: boolean): boolean => {
+      const judgement = this.#locks.judge(claim, locks)
+      if (judgement === 'backOff') then({ kind: 'backOff' })
+      else if (judgement === 'wait')
+        cancelWait = this.#locks.wait(claim, timeout => (timeout ? then({ kind: 'backOff' }) : attempt()))
+      return judgement === 'proceed'
+    }
     const attempt = (): void => {
       if (isCancelled) return
       if (this.#term.phase !== 'serving') return then({ kind: 'paused' })
       if (request.yields === true && this.#reservations.blocks(request.access, request.age))
         return then({ kind: 'failed', failed: { operation: 0, version: 0 } })
-      const judgement = this.#locks.judge(request, request.locks)
-      if (judgement === 'backOff') return then({ kind: 'backOff' })
-      if (judgement === 'wait') {
-        cancelWait = this.#locks.wait(request, timeout => (timeout ? then({ kind: 'backOff' }) : attempt()))
-        return
-      }
-      if (!this.hasVersions(request.steps, attempt)) return
-      this.#expiry.removeExpired(request.steps.filter(isWrite))
+      if (!proceeds(request, request.locks) || !this.hasVersions(request.steps, attempt)) return
+      const overdue = this.#expiry.overdueFor(request.steps)
+      // A check shares its key with other transactions, but the removal does not.
+      if (overdue.length > 0 && !proceeds({ ...request, access: Access.of(overdue) }, false)) return
+      this.#expiry.tryRemove(overdue)
       const failed = this.#conditions.failed(request.steps) ?? changedSinceRead(this.#term.data.log, request.steps)
       then(failed === undefined ? { kind: 'granted' } : { kind: 'failed', failed })
     }

@@ -9,6 +9,7 @@ import { CONFIRM_WAIT_MS, PAGES_AT_ONCE_MAX, SCANS_MAX, ScanServer } from '../..
 import type { TransactionStep, TwoPhaseMessage } from '../../../../store/protocol/client-messages.ts'
 import { STUCK_MS } from '../../../../store/replication/leader/transactions/locks.ts'
 import { EVERYTHING } from '../../../../store/protocol/key-range.ts'
+import type { PageResult } from '../../../../store/protocol/scan-messages.ts'
 import type { ReplicaResponse } from '../../../../store/replication/protocol/effects.ts'
 import type { LeaseMessage } from '../../../../store/replication/protocol/lease-messages.ts'
 import type { PageSource } from '../../../../store/storage/reads/page-reader.ts'
@@ -25,7 +26,7 @@ class Node {
   /** Lease requests that have not been delivered. */
   readonly leaseRequests: { readonly to: StoreId; readonly message: LeaseMessage }[] = []
   /** Disk reads that have not finished. */
-  readonly reads: { readonly source: PageSource; readonly finish: () => void }[] = []
+  readonly reads: { readonly source: PageSource; readonly finish: (found?: Partial<PageResult>) => void }[] = []
   probeCount = 0
   /** By the ticket of the read in `net`. */
   readonly #probes = new Map<number, { readonly partition: number; readonly ticket: number }>()
@@ -56,7 +57,7 @@ class Node {
         new Promise(resolve => {
           this.reads.push({
             source,
-            finish: () => resolve({ count: 0, bytes: new Uint8Array(0), lengths: [], next: null })
+            finish: found => resolve({ count: 0, bytes: new Uint8Array(0), lengths: [], next: null, ...found })
           })
         }),
       runOnDisk: work => void work(),
@@ -292,5 +293,41 @@ describe('locks of transactions (X3)', () => {
     node.net.settle()
     expect([await node.outcome(scan), node.net.answer(second)]).toEqual(['NOT_READY', 'done'])
     expect(await node.outcome(node.scan())).toBe('NOT_READY')
+  })
+})
+
+describe('a page that finds overdue values', () => {
+  async function removing(partition: number): Promise<[Node, number]> {
+    const node = new Node(0)
+    const scan = node.scan()
+    node.grant()()
+    node.reads.shift()!.finish({ overdue: [{ partition, key: bytes('x') }] })
+    await nextTurn()
+    return [node, scan]
+  }
+
+  test('waits for the removal at its anchor, however long that takes', async () => {
+    const [node, scan] = await removing(0)
+    node.clock.advance(2 * STUCK_MS)
+    await nextTurn()
+    expect(await node.outcome(scan)).toBe('pending')
+    node.settle()
+    await nextTurn()
+    expect(await node.outcome(scan)).toEqual([0, 1])
+  })
+
+  test('leaves out another partition whose removal is stuck', async () => {
+    const [node, scan] = await removing(1)
+    node.clock.advance(STUCK_MS)
+    await nextTurn()
+    expect(await node.outcome(scan)).toEqual([0])
+    node.settle()
+  })
+
+  test('fails if the leader of its anchor is deposed', async () => {
+    const [node, scan] = await removing(0)
+    node.depose()
+    node.settle()
+    expect(await node.outcome(scan)).toBe('NOT_LEADER')
   })
 })

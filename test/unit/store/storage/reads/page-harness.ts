@@ -11,7 +11,7 @@ import {
   userKeyOf,
   userKeyOfIndex
 } from '../../../../../store/storage/database/layout.ts'
-import type { PageContents, PageSpec } from '../../../../../store/protocol/scan-messages.ts'
+import type { PageResult, PageSpec } from '../../../../../store/protocol/scan-messages.ts'
 import type { PageSource } from '../../../../../store/storage/reads/page-reader.ts'
 
 /** The items of a page, each as `[key]` or `[key, value]`. */
@@ -35,14 +35,16 @@ export function readPage(
   engine: StorageEngine,
   replicas: ReadonlyMap<number, number>,
   request: Partial<PageSpec> = {},
-  unapplied: PageSource['unapplied'] = []
-): Promise<PageContents> {
+  unapplied: PageSource['unapplied'] = [],
+  overdueTimes: ReadonlyMap<number, number> = new Map()
+): Promise<PageResult> {
   const dataIds: number[] = []
   for (const [partition, dataId] of replicas) dataIds[partition] = dataId
   const source = {
     partitions: [...replicas.keys()],
     dataIds,
     unapplied,
+    overdueTimes,
     remainingMs: (_: number, expires: number) => expires
   }
   return engine.reader.pages.read({ ...DEFAULTS, ...request }, source)

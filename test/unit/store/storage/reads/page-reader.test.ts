@@ -139,6 +139,31 @@ describe('the work for a page', () => {
     expect(calls[1]).toHaveBeenCalledTimes(1)
   })
 
+  test('includes the records of a count only in partitions that may have overdue values', async () => {
+    const { database, engine } = await open()
+    const writes = numbered(300, 'v')
+    await store(engine, writes)
+    const getMany = vi.spyOn(database, 'getMany')
+    const keysIn = (partition: number): number => writes.filter(([key]) => partitionOf(key) === partition).length
+    const page = await readPage(engine, COVERED, { returns: 'count', limit: 1000 }, [], new Map([[1, 5]]))
+    expect(page).toMatchObject({ count: keysIn(0) + keysIn(1), next: null })
+    expect(getMany.mock.calls.flatMap(([keys]) => keys)).toHaveLength(keysIn(1))
+  })
+
+  test.each([false, true])('ends after a few MiB of overdue values, with reverse %s', async reverse => {
+    const { engine } = await open()
+    const value = new Uint8Array(2 ** 20)
+    const changes = numbered(10, '').map(([key]) => ({ key: bytes(key), seq: 1, value, expires: 5 }))
+    const unapplied = [{ partition: 0, changes }]
+    const read = (time: number): ReturnType<typeof readPage> =>
+      readPage(engine, COVERED, { returns: 'keys', reverse }, unapplied, new Map([[0, time]]))
+    const { overdue, next } = await read(5)
+    const first = (reverse ? changes.toReversed() : changes).slice(0, 4)
+    expect(overdue).toEqual(first.map(({ key }) => ({ partition: 0, key })))
+    expect(Buffer.from(next!)).toEqual(bytes(reverse ? 'key 0006' : 'key 0003\0'))
+    expect(await read(4)).not.toHaveProperty('overdue')
+  })
+
   test('skips keys that were just deleted, instead of returning empty pages', async () => {
     const { engine } = await open()
     await store(engine, numbered(600, 'v'))
