@@ -308,8 +308,7 @@ describe('a page that finds overdue values', () => {
 
   test('waits for the removal at its anchor, however long that takes', async () => {
     const [node, scan] = await removing(0)
-    node.clock.advance(2 * STUCK_MS)
-    await nextTurn()
+    await node.clock.advance(2 * STUCK_MS)
     expect(await node.outcome(scan)).toBe('pending')
     node.settle()
     await nextTurn()
@@ -318,8 +317,7 @@ describe('a page that finds overdue values', () => {
 
   test('leaves out another partition whose removal is stuck', async () => {
     const [node, scan] = await removing(1)
-    node.clock.advance(STUCK_MS)
-    await nextTurn()
+    await node.clock.advance(STUCK_MS)
     expect(await node.outcome(scan)).toEqual([0])
     node.settle()
   })
