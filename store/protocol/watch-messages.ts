@@ -44,6 +44,8 @@ const Wake = wire.object({
 const WorkerReport = wire.object({
   /** The number of jobs that the worker could start now. */
   slots: wire.natural(),
+  /** Set if its claims leave jobs behind, so that it may not have a free slot for long. */
+  hasBacklog: wire.flag,
   /** The shards for which it was woken, and in which it has claimed what it could. */
   acted: wire.list(shard, SHARDS)
 })

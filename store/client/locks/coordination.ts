@@ -3,7 +3,7 @@ import type { Clock, Random } from '../../../membership/environment/index.ts'
 import { optionChecks } from '../../base/validation.ts'
 import type { StoreError } from '../../base/errors.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
-import type { RenewalOptions } from '../calls/call.ts'
+import type { BulkReadOptions, RenewalOptions } from '../calls/call.ts'
 import type { CommandEntry, RunOptions } from '../commands.ts'
 import type { LockoutListener } from '../routing/lockout.ts'
 import type { CallOptions } from '../options.ts'
@@ -54,7 +54,7 @@ export interface CoordinationComponents {
   readonly run: <Result>(
     name: string,
     input: unknown,
-    options: RunOptions & RenewalOptions
+    options: RunOptions & RenewalOptions & BulkReadOptions
   ) => Promise<CommandEntry<Result>>
   /** Reads internal keys as text. */
   readonly read: (keys: readonly string[], options: CallOptions | undefined) => Promise<(string | undefined)[]>

@@ -16,7 +16,7 @@ import type { Runner } from '../calls/runner.ts'
 import { startQueueFeed } from '../watch/create-source.ts'
 import type { ChangeFeed } from '../watch/feed.ts'
 import type { ShardLink } from './shard-link.ts'
-import { WorkerWakes } from './wakes.ts'
+import { type PlacedLink, WorkerWakes } from './wakes.ts'
 
 interface NewsOwner {
   readonly random: Random
@@ -35,7 +35,7 @@ export class QueueNews {
   readonly #queue: string
   readonly #owner: NewsOwner
   /** By prefix. */
-  readonly #shards: ReadonlyMap<string, { readonly link: ShardLink; readonly partition: number }>
+  readonly #shards: ReadonlyMap<string, PlacedLink>
   #feed: ChangeFeed | undefined
   /** Undefined below level 4. */
   #wakes: WorkerWakes | undefined
@@ -56,12 +56,9 @@ export class QueueNews {
     const { clock, router, watches } = this.#runner
     const shards = [...this.#shards.values()]
     const partitions = shards.map(({ partition }) => partition)
-    const wakes = router.level >= WAKES_LEVEL ? new WorkerWakes(shards.map(({ link }) => link)) : undefined
-    this.#wakes = wakes
-    this.#feed = startQueueFeed(watches, Buffer.from(newsPrefix(this.#queue)), partitions, {
-      wake: this.#owner.changed,
-      onWakes: wakes && ((stream, received) => wakes.receive(stream, received, clock.now()))
-    })
+    this.#wakes = router.level >= WAKES_LEVEL ? new WorkerWakes(shards, () => clock.now()) : undefined
+    const listeners = { wake: this.#owner.changed, worker: this.#wakes }
+    this.#feed = startQueueFeed(watches, Buffer.from(newsPrefix(this.#queue)), partitions, listeners)
   }
 
   /** True if the worker has to read the state of the shard, and can do so without missing a later change. */
@@ -78,9 +75,11 @@ export class QueueNews {
     const now = this.#runner.clock.now()
     if (deliveries.length > 0) this.#backoffMs = 0
     else if (expectedJobs) this.#backoffMs = Math.min(BACKOFF_MS.max, 2 * this.#backoffMs || BACKOFF_MS.first)
-    if (due.inMs === 0) link.learn(due, version, now)
-    else if (this.#wakes === undefined) link.learn(due, version, this.#actAt())
-    else link.learn({ ...due, inMs: null }, version, now)
+    const wakes = this.#wakes
+    if (wakes === undefined) return link.learn(due, version, due.inMs === 0 ? now : this.#actAt())
+    wakes.hasBacklog ||= deliveries.length > 0 && due.inMs === 0
+    // The shard may have run this round just before its timer was due. Its leader would not wake this worker twice.
+    link.learn(due.inMs === 0 || wakes.woken.has(link) ? due : { ...due, inMs: null }, version, now)
   }
 
   /** Call it after the worker has sent all the claims that it can. */

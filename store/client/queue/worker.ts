@@ -376,7 +376,12 @@ export class Worker {
   }
 
   #send({ prefix }: ShardLink, input: QueueInput): Promise<CommandEntry<QueueResult>> {
-    return this.#components.run(QUEUE_COMMAND, input, { tag: prefix, deadlineMs: this.#deadlineMs, [RENEWAL]: true })
+    return this.#components.run(QUEUE_COMMAND, input, {
+      tag: prefix,
+      deadlineMs: this.#deadlineMs,
+      [RENEWAL]: true,
+      [WHILE_ARRIVING]: true
+    })
   }
 
   #reader({ prefix }: ShardLink): ShardReader {

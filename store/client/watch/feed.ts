@@ -30,7 +30,13 @@ export interface FeedOptions {
   /** Called when a change or an error has arrived, or a position has advanced. */
   readonly wake: () => void
   /** Receives the wakes of a worker, if the scope asks for them. */
-  readonly onWakes?: ((stream: ClientStream, wakes: readonly Wake[]) => void) | undefined
+  readonly worker?: WakeListener | undefined
+}
+
+export interface WakeListener {
+  received(stream: ClientStream, wakes: readonly Wake[]): void
+  /** The nodes that have sent the wakes of these partitions have forgotten them. */
+  unsubscribed(partitions: readonly number[]): void
 }
 
 interface Segment {
@@ -240,6 +246,7 @@ export class ChangeFeed implements SubscriptionsOwner {
   }
 
   unsubscribed(stream: ClientStream, partitions: readonly number[]): void {
+    this.#options.worker?.unsubscribed(partitions)
     const loan = this.#loans.get(stream)
     if (loan === undefined || !partitions.includes(loan.partition)) return
     this.#loans.delete(stream)
@@ -251,7 +258,7 @@ export class ChangeFeed implements SubscriptionsOwner {
     if (isValid && batch.error !== undefined) this.close(new StoreError(batch.error.code, batch.error.message))
     else if (isValid && batch.blocked !== undefined) this.#onBlocked(stream, batch)
     this.#onConfirmation?.()
-    if (isValid && batch.wakes !== undefined) this.#options.onWakes?.(stream, batch.wakes)
+    if (isValid && batch.wakes !== undefined) this.#options.worker?.received(stream, batch.wakes)
     if (batch.segments.length > 0 || batch.wakes !== undefined) this.#options.wake()
     return isValid
   }

@@ -4,6 +4,8 @@
  *
  * Owns the followed shards. Each lasts until its last worker leaves, or this node stops leading its partition.
  */
+import { Semaphore } from '../../../membership/base/index.ts'
+import { LogThrottle } from '../../../membership/environment/index.ts'
 import { partitionOf } from '../../../ring/index.ts'
 import type { CommandScope } from '../../commands/run.ts'
 import { PATHS, shardPrefix, SHARDS } from '../../protocol/queue-records.ts'
@@ -26,6 +28,8 @@ export class StreamWorker extends KnownWorker {
   }
 }
 
+/** The workers of many queues subscribe at once after a restart, and clients' scans share the node's limit. */
+const REQUESTS_AT_ONCE = 64
 const OPEN_BRACE = 0x7b
 const STATE_START = PATHS.state.charCodeAt(0)
 
@@ -34,8 +38,9 @@ export class Dispatcher {
   /** By partition and prefix. Invariant: no inner map is empty, and every shard has a worker. */
   readonly #shards = new Map<number, Map<string, FollowedShard>>()
 
-  constructor(components: FollowedShardComponents) {
-    this.#components = components
+  constructor(components: Omit<FollowedShardComponents, 'turns' | 'lines'>) {
+    const [turns, lines] = [new Semaphore(REQUESTS_AT_ONCE), new LogThrottle(components.environment)]
+    this.#components = { ...components, turns, lines }
   }
 
   follows(partition: number): boolean {
@@ -76,11 +81,18 @@ export class Dispatcher {
     }
   }
 
-  report(worker: StreamWorker, { slots, acted }: WorkerReport): void {
-    worker.slots = slots
-    worker.silentSince = Infinity
-    for (const shard of worker.shards) if (acted.includes(shard.number)) shard.wakes.acted(worker)
+  report(worker: StreamWorker, report: WorkerReport): void {
+    worker.reported(this.#components.environment.clock.now(), report)
+    for (const shard of worker.shards) if (report.acted.includes(shard.number)) shard.wakes.acted(worker)
     for (const shard of worker.shards) shard.advance()
+  }
+
+  /** Reads the shards again if this node has started a new term. Partition time has then paused, unlike their timers. */
+  checkTerm(partition: number, commit: number): void {
+    const shards = this.#shards.get(partition)
+    if (shards === undefined) return
+    const term = this.#components.termOf(partition)
+    for (const shard of shards.values()) if (shard.term !== term) shard.startOver(commit)
   }
 
   /**
@@ -98,11 +110,7 @@ export class Dispatcher {
     const changed = new Set<FollowedShard>()
     for (let seq = after + 1; seq <= commit; seq++) {
       const changes = changesAt(seq)
-      if (changes === undefined) {
-        for (const shard of shards.values()) shard.missed(commit)
-        for (const shard of shards.values()) changed.add(shard)
-        break
-      }
+      if (changes === undefined) return shards.forEach(shard => shard.startOver(commit))
       for (const { key, value } of changes) {
         // The prefix of a shard ends with a zero byte.
         const split = key[0] === OPEN_BRACE ? key.indexOf(0) + 1 : 0

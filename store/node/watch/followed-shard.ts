@@ -4,7 +4,8 @@
  *
  * Owns one timer, a read of the state, and a pass over the inbox.
  */
-import type { CancelTimer, Environment } from '../../../membership/environment/index.ts'
+import { backoff, type Semaphore } from '../../../membership/base/index.ts'
+import type { CancelTimer, Environment, LogThrottle } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import type { CommandScope } from '../../commands/run.ts'
 import { prefixEnd } from '../../protocol/key-range.ts'
@@ -26,6 +27,11 @@ export interface FollowedShardComponents {
   readonly environment: Pick<Environment, 'clock' | 'random' | 'log'>
   readonly own: Pick<OwnRequests, 'pages' | 'run'>
   readonly commitOf: (partition: number) => number
+  /** Returns an object that is the same throughout a term. */
+  readonly termOf: (partition: number) => unknown
+  /** Limits the requests of all shards together. */
+  readonly turns: Semaphore
+  readonly lines: LogThrottle
 }
 
 /** A request that this node makes for the shard. */
@@ -34,11 +40,12 @@ interface Chore {
   /** Infinity if it is not needed. */
   at: number
   isRunning: boolean
+  failures: number
 }
 
 /** The client that has committed a job has this long to name it in a command. */
 const INBOX_WAIT_MS = STEP_MS
-const RETRY_MS = 500
+const RETRY_MS = Object.freeze({ first: 50, max: 2000 })
 const TIMER_MS_MAX = 2 ** 31 - 1
 
 export class FollowedShard {
@@ -46,9 +53,11 @@ export class FollowedShard {
   readonly prefix: string
   readonly scope: CommandScope
   readonly wakes: ShardWakes
+  /** The term in which the state was read. */
+  term: unknown
   readonly #components: FollowedShardComponents
-  readonly #read: Chore = { run: () => this.#readState(), at: 0, isRunning: false }
-  readonly #list: Chore = { run: () => this.#listInbox(), at: 0, isRunning: false }
+  readonly #read: Chore = { run: () => this.#readState(), at: 0, isRunning: false, failures: 0 }
+  readonly #list: Chore = { run: () => this.#listInbox(), at: 0, isRunning: false, failures: 0 }
   /** The jobs that have entered the inbox since the last pass, and are still there. Undefined if there may be others. */
   #inbox: Set<string> | undefined
   /** The log indexes of the latest head and of the latest record `due`, which an older read must not replace. */
@@ -61,6 +70,7 @@ export class FollowedShard {
     this.number = number
     this.prefix = prefix
     this.scope = scope
+    this.term = components.termOf(scope.partition)
     this.wakes = new ShardWakes(number, components.environment.random)
   }
 
@@ -81,12 +91,14 @@ export class FollowedShard {
     }
   }
 
-  /** Starts over, because the log no longer has the changes up to this index in memory. */
-  missed(version: number): void {
+  /** Forgets what is known up to this log index, and reads the state again. */
+  startOver(version: number): void {
+    this.term = this.#components.termOf(this.scope.partition)
     this.wakes.setDue(this.#components.environment.clock.now(), null, version)
     this.#versions.head = this.#versions.due = version
     this.#read.at = this.#list.at = 0
     this.#inbox = undefined
+    this.advance()
   }
 
   /** Does all that is due, and sets the timer for the rest. */
@@ -115,18 +127,22 @@ export class FollowedShard {
   }
 
   async #start(chore: Chore): Promise<void> {
-    const { clock, log } = this.#components.environment
+    const { environment, turns, lines } = this.#components
     chore.isRunning = true
     chore.at = Infinity
     try {
       // The caller may be handling an input of the replica, which takes one at a time.
       await Promise.resolve()
-      if (!this.#isStopped) await chore.run()
+      await turns.use(async () => (this.#isStopped ? undefined : await chore.run()))
+      chore.failures = 0
     } catch (error) {
-      log.debug({ error, partition: this.scope.partition }, 'a shard of a queue could not be examined yet')
-      chore.at = clock.now() + RETRY_MS
-      // Clients can write any records. A worker that claims then gets the error.
-      if (!(error instanceof StoreError)) this.wakes.setDue(clock.now(), 0, -1)
+      const now = environment.clock.now()
+      chore.at = now + backoff(chore.failures++, RETRY_MS.first, RETRY_MS.max)
+      const isInvalid = !(error instanceof StoreError) || error.code === 'COMMAND_FAILED'
+      const fields = { error, partition: this.scope.partition }
+      if (isInvalid) lines.write('warn', fields, 'the records of a queue are invalid')
+      else environment.log.debug(fields, 'the records of a queue could not be read yet')
+      if (isInvalid && chore === this.#read) this.wakes.setDue(now, 0, 0)
     }
     chore.isRunning = false
     this.advance()
@@ -148,14 +164,11 @@ export class FollowedShard {
   }
 
   async #listInbox(): Promise<void> {
-    if (this.#inbox?.size === 0) return
     const { own } = this.#components
-    const from = Buffer.from(this.prefix + PATHS.inbox(''))
+    const known = this.#inbox
     this.#inbox = new Set()
     try {
-      const range = { from, to: prefixEnd(from) }
-      for await (const page of own.pages(this.scope.partition, range, { limit: QUEUE_LIMITS.batchMax })) {
-        const inbox = entriesOf(page).map(([key]) => inboxId(key.toString().slice(this.prefix.length))!)
+      for await (const inbox of known === undefined ? this.#readInbox() : inBatches([...known])) {
         if (this.#isStopped) return
         if (inbox.length > 0)
           await own.run(this.scope, QUEUE_COMMAND, Buffer.from(this.prefix), { inbox } satisfies QueueInput)
@@ -165,6 +178,17 @@ export class FollowedShard {
       throw error
     }
   }
+
+  async *#readInbox(): AsyncGenerator<string[]> {
+    const from = Buffer.from(this.prefix + PATHS.inbox(''))
+    const [range, limit] = [{ from, to: prefixEnd(from) }, QUEUE_LIMITS.batchMax]
+    for await (const page of this.#components.own.pages(this.scope.partition, range, { limit }))
+      yield entriesOf(page).map(([key]) => inboxId(key.toString().slice(this.prefix.length))!)
+  }
+}
+
+function* inBatches(ids: string[]): Generator<string[]> {
+  while (ids.length > 0) yield ids.splice(0, QUEUE_LIMITS.batchMax)
 }
 
 /** Reads a head or a record `due`. */

@@ -101,7 +101,8 @@ export class WatchHandler {
     this.#gate = new AccessGate(components.environment)
     this.#dispatcher = new Dispatcher({
       ...components,
-      commitOf: partition => components.host.replica(partition)?.data?.commit ?? 0
+      commitOf: partition => components.host.replica(partition)?.data?.commit ?? 0,
+      termOf: partition => components.host.replica(partition)?.leader
     })
     this.#publisher = new Publisher({
       ...components,

@@ -181,6 +181,7 @@ export class Publisher {
     if (known === undefined) return
     const data = this.#leaderData(partition)
     if (data === undefined) return this.#release(partition)
+    this.#components.dispatcher.checkTerm(partition, known)
     if (data.commit === known) return
     this.#commits.set(partition, data.commit)
     const now = this.#components.clock.now()

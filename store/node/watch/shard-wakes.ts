@@ -1,14 +1,14 @@
 /**
  * Decides which workers the leader of a shard wakes (rule Q7 of ../../docs/internals/queues.md).
  *
- * When the shard becomes due, it wakes as many idle workers as its jobs need, chosen at random. If one has no slot
- * after all, the next is woken at once. A worker that is dead or paused says nothing, so more workers are woken after
+ * When the shard becomes due, it wakes as many idle workers as its jobs need. If one has no slot after all, because
+ * another leader has chosen it too, the next is woken at once. A worker that is dead or paused says nothing, so more workers are woken after
  * each step in which the shard stays due. When the shard is no longer due, all of them are told so.
  *
  * Pure.
  */
 import type { Random } from '../../../membership/environment/index.ts'
-import type { Wake } from '../../protocol/watch-messages.ts'
+import type { Wake, WorkerReport } from '../../protocol/watch-messages.ts'
 
 /** A claim has this long to commit before more workers are woken. */
 export const STEP_MS = 200
@@ -21,16 +21,29 @@ const REMINDER_STEPS = 25
 export class KnownWorker {
   /** The free slots that the worker has reported, less those that wakes have used since. */
   slots = 0
+  hasBacklog = false
+  /** When it last reported free slots after a wake. */
+  freedAt = -Infinity
   /** When the worker was first woken after its last report. */
   silentSince = Infinity
+  wasWoken = false
   readonly send: (wake: Wake) => void
 
   constructor(send: (wake: Wake) => void) {
     this.send = send
   }
 
-  isIdle(now: number): boolean {
-    return this.slots > 0 && now - this.silentSince < STEP_MS
+  /** A worker that has not responded to a wake counts as busy. */
+  stateAt(now: number): 'idle' | 'backlog' | 'busy' {
+    if (now - this.silentSince >= STEP_MS) return 'busy'
+    return this.slots > 0 ? 'idle' : this.hasBacklog ? 'backlog' : 'busy'
+  }
+
+  reported(now: number, { slots, hasBacklog }: WorkerReport): void {
+    if (slots > 0 && this.wasWoken) this.freedAt = now
+    this.slots = slots
+    this.hasBacklog = hasBacklog === true
+    this.silentSince = Infinity
   }
 }
 
@@ -86,14 +99,14 @@ export class ShardWakes {
     const step = this.#stepAt(now)
     if (this.#woken.size === this.workers.size) return
     const jobs = Math.max(1, this.waiting)
-    let wanted = jobs * (SLOTS_PER_JOB[step] ?? Infinity)
+    const slots = jobs * (SLOTS_PER_JOB[step] ?? Infinity)
+    let wanted = slots
     for (const expected of this.#expected.values()) wanted -= expected
     if (wanted <= 0) return
     const asleep = [...this.workers].filter(worker => !this.#woken.has(worker))
-    const idle = asleep.filter(worker => worker.isIdle(now))
-    const busy = asleep.filter(worker => !worker.isIdle(now))
+    const idle = asleep.filter(worker => worker.stateAt(now) === 'idle')
     while (wanted > 0 && idle.length > 0) {
-      const worker = this.#takeAny(idle)
+      const worker = this.#takeLatest(idle)
       const expected = Math.min(worker.slots, wanted, jobs)
       wanted -= expected
       worker.slots -= expected
@@ -101,8 +114,11 @@ export class ShardWakes {
       this.#wake(worker, now, version)
     }
     // A worker with a backlog in other shards never becomes idle, but must give this shard its turn.
-    for (; wanted > 0 && busy.length > 0 && this.#woken.size < jobs + step; wanted--)
-      this.#wake(this.#takeAny(busy), now, version)
+    const working = asleep.filter(worker => !this.#woken.has(worker) && worker.stateAt(now) === 'backlog')
+    for (; wanted > 0 && working.length > 0 && this.#woken.size < slots; wanted--)
+      this.#wake(this.#takeAny(working), now, version)
+    // The report of a worker's free slots may be on its way.
+    if (this.#woken.size === 0) this.#wake(this.#takeAny(asleep), now, version)
   }
 
   /** Returns the number of the current step, after starting the next one if it is time. */
@@ -112,7 +128,7 @@ export class ShardWakes {
     this.#step = { number, endsAt: now + STEP_MS }
     this.#expected.clear()
     if (number % REMINDER_STEPS === 0)
-      for (const worker of this.#woken) if (worker.isIdle(now)) this.#woken.delete(worker)
+      for (const worker of this.#woken) if (worker.stateAt(now) === 'idle') this.#woken.delete(worker)
     return number
   }
 
@@ -120,8 +136,18 @@ export class ShardWakes {
     return workers.splice(Math.floor(this.#random.next() * workers.length), 1)[0]!
   }
 
+  /**
+   * The latest report is the most likely to be still true. Until workers have run jobs, all leaders have their reports
+   * in the same order, and would choose the same one.
+   */
+  #takeLatest(workers: KnownWorker[]): KnownWorker {
+    const latest = workers.reduce((best, worker) => (worker.freedAt > best.freedAt ? worker : best))
+    return latest.freedAt === -Infinity ? this.#takeAny(workers) : workers.splice(workers.indexOf(latest), 1)[0]!
+  }
+
   #wake(worker: KnownWorker, now: number, version: number): void {
     this.#woken.add(worker)
+    worker.wasWoken = true
     worker.silentSince = Math.min(worker.silentSince, now)
     worker.send({ shard: this.#shard, version, waiting: this.waiting })
   }

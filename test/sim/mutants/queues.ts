@@ -22,6 +22,7 @@ const COMMAND = 'store/commands/queue/queue.ts'
 const WORKER = 'store/client/queue/worker.ts'
 const NEWS = 'store/client/queue/news.ts'
 const FOLLOWED = 'store/node/watch/followed-shard.ts'
+const DISPATCHER = 'store/node/watch/dispatcher.ts'
 const WAKES = 'store/node/watch/shard-wakes.ts'
 const RETRY_LOOP = 'store/client/transactions/retry-loop.ts'
 const GUARDED = 'store/client/transactions/guarded-commit.ts'
@@ -138,7 +139,9 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   ),
   jobs('Q7', 'a new leader ignores the head', FOLLOWED, 'version >= this.#versions.due', 'false', RACES),
   jobs('Q7', 'a dead worker holds up a job', WAKES, 'SLOTS_PER_JOB[step] ?? Infinity', 'SLOTS_PER_JOB[0]', MANY),
-  jobs('Q7', 'busy workers are never woken', WAKES, 'wanted > 0 && busy.length > 0', 'false', MANY),
+  jobs('Q7', 'workers with a backlog are not woken', WAKES, 'wanted > 0 && working.length > 0', 'false', MANY),
+  jobs('Q7', 'a leader keeps its timers in a new term', DISPATCHER, 'shard.term !== term', 'false', MANY),
+  jobs('Q7', 'an early round cancels a wake', NEWS, '|| wakes.woken.has(link)', '', MANY),
   jobs('Q7', 'workers keep timers beside their leaders', NEWS, '{ ...due, inMs: null }', 'due', MANY),
   jobs('Q7', 'a worker does not read after a gap', NEWS, 'link.mustRead = true', '{}', RACES),
   jobs('Q7', 'an older state replaces a newer one', LINK, 'version <= this.#version', 'false', RACES),

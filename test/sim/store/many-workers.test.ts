@@ -2,11 +2,12 @@
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
 import type { Client, Job } from '../../../store/index.ts'
+import { NodeStream } from '../../../store/node/watch/stream.ts'
 import { LEVELS } from '../../../store/protocol/levels.ts'
 import { shardOfJob, shardPrefix } from '../../../store/protocol/queue-records.ts'
 import { SimulatedNetwork } from '../../../store/testing/world/network.ts'
 import { seedsToRun } from '../../effort.ts'
-import { StoreCluster } from './cluster.ts'
+import { addressOf, StoreCluster } from './cluster.ts'
 import { UpgradingCluster } from './upgrading.ts'
 
 afterEach(() => void vi.restoreAllMocks())
@@ -38,7 +39,7 @@ class Fleet {
   }
 
   static async of(workers: number, { seed = 1, size = 3, partitions = 8 } = {}): Promise<Fleet> {
-    const fleet = new Fleet(await StoreCluster.formed({ seed, size, partitions }))
+    const fleet = new Fleet(await StoreCluster.formed({ seed, size, partitions, replicas: Math.min(3, size) }))
     await fleet.cluster.rest()
     await fleet.hire(workers)
     return fleet
@@ -128,6 +129,17 @@ test('with 200 workers, a job takes at most 4 commands and twice the messages th
   await check('plain')
 })
 
+test('a job that waits for a slot costs no more messages the longer it waits', async () => {
+  const fleet = await Fleet.of(20)
+  for (const _ of range(20)) void fleet.add({ runMs: 60_000 })
+  await fleet.started(20)
+  await fleet.cluster.simulation.settle(fleet.add())
+  await fleet.cluster.simulation.runFor(1000)
+  const wakes = vi.spyOn(NodeStream.prototype, 'wake')
+  await fleet.cluster.simulation.runFor(4000)
+  expect(wakes).not.toHaveBeenCalled()
+})
+
 test('workers that start after the delayed jobs were added do not all claim the first ones', async () => {
   const fleet = await Fleet.of(0)
   await fleet.cluster.simulation.settle(
@@ -185,17 +197,43 @@ describe('the converse', () => {
     }
   })
 
-  test('workers with a backlog in one shard give the others their turn', async () => {
-    const fleet = await Fleet.of(4)
+  test('a worker with a backlog in one shard gives the others their turn, while the rest are busy', async () => {
+    const fleet = await Fleet.of(21)
     const { simulation } = fleet.cluster
-    await simulation.settle(Promise.all(range(400).map(id => fleet.add({ id: `{tenant}${id}`, runMs: 150 }))))
+    for (const id of range(20)) void fleet.add({ id: `{long}${id}`, runMs: 60_000 })
+    await fleet.started(20)
+    await simulation.settle(Promise.all(range(100).map(id => fleet.add({ id: `{tenant}${id}`, runMs: 150 }))))
     await simulation.runFor(1000)
-    const id = range(9)
-      .map(String)
-      .find(id => shardOfJob(id) !== shardOfJob('{tenant}'))!
-    await simulation.settle(fleet.add({ id }))
-    await simulation.runFor(1000)
-    expect(await simulation.settle(fleet.producer.queue('jobs').get(id))).toBeUndefined()
+    const ids = range(6).map(String)
+    for (const id of ids.filter(id => shardOfJob(id) !== shardOfJob('{tenant}'))) {
+      await simulation.settle(fleet.add({ id }))
+      await simulation.runFor(1000)
+      expect(await simulation.settle(fleet.producer.queue('jobs').get(id))).toBeUndefined()
+    }
+  })
+
+  test('a round that runs just before a timer is due, and commits after it, does not cancel the wake', async () => {
+    const fleet = await Fleet.of(1, { size: 1, partitions: 1 })
+    const { cluster } = fleet
+    cluster.simulation.host(addressOf(0)).disk('data').slowness = 20
+    for (let runMs = 220; runMs < 300; runMs += 5) {
+      void fleet.add({ id: `{tenant}late${runMs}`, delayMs: 300 })
+      void fleet.add({ id: `{tenant}first${runMs}`, runMs })
+      expect((await fleet.started(2))[1]!.lateMs).toBeLessThan(1000)
+      await cluster.simulation.runFor(200)
+    }
+  })
+
+  test('a leader that starts a new term does not wake workers too early', async () => {
+    const fleet = await Fleet.of(10)
+    const { cluster } = fleet
+    await cluster.simulation.settle(Promise.all(range(16).map(id => fleet.add({ id: `${id}`, delayMs: 9000 }))))
+    await cluster.simulation.runFor(3000)
+    cluster.start(3)
+    await cluster.rest()
+    fleet.traffic.commands = 0
+    await fleet.started(16)
+    expect(fleet.traffic.commands).toBeLessThanOrEqual(3 * 16)
   })
 
   test('a new leader keeps the timers of its shards', async () => {

@@ -31,7 +31,7 @@ function onValues(onRead: (ids: readonly string[]) => void): { mockRestore(): vo
 describe('behind a thin link', { timeout: 60_000 }, () => {
   test.each([
     { jobs: 64, bytes: 100_000, mbit: 10, idOf: inOneShard, concurrency: 64, handlerMs: 0 },
-    { jobs: 64, bytes: 50_000, mbit: 2, idOf: inAllShards, concurrency: 64, handlerMs: 0 },
+    { jobs: 64, bytes: 50_000, mbit: 1, idOf: inAllShards, concurrency: 64, handlerMs: 0 },
     { jobs: 100, bytes: 50_000, mbit: 2, idOf: inOneShard, concurrency: 1, handlerMs: 5 },
     { jobs: 100, bytes: 50_000, mbit: 2, idOf: inAllShards, concurrency: 2, handlerMs: 5 },
     { jobs: 1, bytes: 2_000_000, mbit: 1, idOf: inOneShard, concurrency: 1, handlerMs: 0 }

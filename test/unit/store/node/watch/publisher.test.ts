@@ -56,7 +56,7 @@ class Node {
       clock: this.clock,
       host: host as unknown as PublisherComponents['host'],
       budget: { fits: () => !this.isCongested, add: () => {} },
-      dispatcher: new Dispatcher({} as FollowedShardComponents),
+      dispatcher: new Dispatcher({ environment: {} } as FollowedShardComponents),
       ended: subscriber => this.publisher.remove(subscriber)
     })
   }
