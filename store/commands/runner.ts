@@ -313,6 +313,8 @@ export class CommandRunner {
       else this.#write(job, failed ? NO_WRITES : run, result)
     } catch (error) {
       if (!(error instanceof Interruption)) throw error
+      // The client sends it again, and its later commands must not overtake it.
+      if (error.code === 'NOT_READY') this.#components.order.delayed(job)
       this.#finish(job, error.response)
     } finally {
       if (inputBytes > 0) this.#inputs.release(inputBytes)

@@ -148,9 +148,12 @@ export class ScanServer {
 
   /** Drops a scan whose page is not being read yet. */
   cancel(ticket: Ticket): void {
-    const scan = this.#waiting.get(ticket)
+    const probing = this.#probing.get(ticket)
+    const isRemoving = probing?.phase === 'removing' && probing.removing!.size > 0
+    const scan = isRemoving ? probing : this.#waiting.get(ticket)
     if (scan === undefined) return
     this.#queue.delete(scan)
+    this.#locked.delete(scan)
     this.#refuse(scan, 'STORE_ABORTED', 'the scan was cancelled')
   }
 

@@ -8,8 +8,8 @@
  *
  * A key or a range may change while it is read from disk. That is detected when the command finishes, like any other conflict.
  *
- * Overdue values are removed first (expiry.ts). A command never waits for a lock, so it may read an overdue value that
- * is locked. It then runs again, because the value is removed before its entry can be logged.
+ * Overdue values are removed first (expiry.ts). A command never waits for a lock, so it is sent back to its client if
+ * such a value is locked. A value that expires after it was read does not matter until its removal is logged.
  *
  * Pure.
  */
@@ -75,14 +75,18 @@ export class CommandReads implements LeaderModule {
         deletions => {
           if (this.#expiry.tryRemove(deletions) && overdue.length <= OVERDUE_KEYS_MAX)
             return this.#readPage(request, { ...range, ...upTo(range, range.reverse, next) }, overdueTime, next, then)
-          const message = 'a range that the command reads has expired keys, which are being removed'
-          this.#out.respond(ticket, definiteError(this.#term, 'NOT_READY', message))
-          then()
+          this.#sendBack(request, then)
         }
       )
     })
     const changes = this.#conditions.changesWithin(range)
     this.#out.push({ kind: 'readPage', token, dataId: data.id, range, changes, overdueTime })
+  }
+
+  #sendBack({ ticket }: CommandReadRequest, then: () => void): void {
+    const message = 'the command reads expired keys, which are being removed'
+    this.#out.respond(ticket, definiteError(this.#term, 'NOT_READY', message))
+    then()
   }
 
   pageRead(token: number, page: PageResult): void {
@@ -96,12 +100,9 @@ export class CommandReads implements LeaderModule {
   }
 
   /** @param found the values read from disk */
-  #respond(
-    { ticket, keys }: CommandReadRequest,
-    found: ReadonlyMap<Uint8Array, StoredValues[number]>,
-    then: () => void
-  ): void {
-    this.#expiry.tryRemove(this.#expiry.overdue(keys))
+  #respond(request: CommandReadRequest, found: ReadonlyMap<Uint8Array, StoredValues[number]>, then: () => void): void {
+    const { ticket, keys } = request
+    if (!this.#expiry.tryRemove(this.#expiry.overdue(keys))) return this.#sendBack(request, then)
     const items = keys.map(key => {
       const latest = this.#conditions.latest(key)
       return latest === undefined ? found.get(key) : latest

@@ -29,10 +29,11 @@ import type { EffectQueue, ExpiryRecord, ReplicaErrorResponse } from '../protoco
 import { type EntryChange, CHANGED_KEYS_BYTES_MAX, ownOperation } from '../../log/entries.ts'
 import { type Operation, WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import { ephemeralExpiry, isEphemeral } from '../../protocol/ephemeral-records.ts'
+import { definiteError } from '../state/rejections.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
 import { type Conditional, type Conditions, type KeyState, observesValue } from './conditions.ts'
-import { Access, type LockTable, plainClaim } from './transactions/locks.ts'
+import { Access, LOCK_WAIT_MS_MAX, type LockTable, plainClaim } from './transactions/locks.ts'
 
 /**
  * Expiry times are rounded up to a step of at most 1/32 of the TTL. Rewrites of a key within one step then share one
@@ -54,6 +55,12 @@ type Search =
 
 /** `paused` means that the leader accepts no writes. An error means that a key stayed locked for too long. */
 export type RemovalOutcome = 'removed' | 'paused' | ReplicaErrorResponse
+
+interface CommitWaiter {
+  readonly seq: number
+  readonly since: number
+  readonly then: (outcome: RemovalOutcome) => void
+}
 
 export class Expiry implements LeaderModule {
   readonly #state: ReplicaState
@@ -83,7 +90,7 @@ export class Expiry implements LeaderModule {
   /** Once this index is committed, so is the removal or the overwrite of every value that has left `#locked`. */
   #unlockedUpTo = 0
   /** The requests that wait for the commit of a removal, in the order of `seq`. */
-  #commitWaiters = new Fifo<{ readonly seq: number; readonly then: () => void }>()
+  #commitWaiters = new Fifo<CommitWaiter>()
 
   constructor(state: ReplicaState, term: Term, out: EffectQueue, conditions: Conditions, locks: LockTable) {
     this.#state = state
@@ -132,19 +139,17 @@ export class Expiry implements LeaderModule {
   /**
    * Returns the deletions of the overdue values that operations depend on, one per key. Call it before their conditions
    * are checked.
-   * @param reads the keys that a command has read
    */
-  overdueFor(operations: readonly Conditional[], reads?: readonly Conditional[]): readonly Operation[] {
-    if (this.overdueTime() === undefined) return NO_DELETIONS
-    return this.overdue([...operations, ...(reads ?? [])].filter(observesValue).map(({ key }) => key))
+  overdueFor(operations: readonly Conditional[]): readonly Operation[] {
+    if (this.overdueTime() === undefined || !operations.some(observesValue)) return NO_DELETIONS
+    return this.overdue(operations.filter(observesValue).map(({ key }) => key))
   }
 
   /**
    * Returns the deletions of the keys whose values at the end of the log are overdue, one per key. It skips keys whose
    * state is not in memory.
    */
-  overdue(keys: readonly Uint8Array[]): readonly Operation[] {
-    const time = this.overdueTime()
+  overdue(keys: readonly Uint8Array[], time = this.overdueTime()): readonly Operation[] {
     if (time === undefined) return NO_DELETIONS
     const deletions = new Map<string, Operation>()
     for (const key of keys)
@@ -170,7 +175,7 @@ export class Expiry implements LeaderModule {
 
   /** Calls `then` with the result of `overdue`, after reading the keys if necessary. `clear` drops the call. */
   findOverdue(keys: readonly Uint8Array[], then: (deletions: readonly Operation[]) => void): void {
-    const find = (): void => then(this.overdue(keys))
+    const find = (): void => then(this.overdue(keys, this.timeAt()))
     if (keys.every(key => this.#conditions.stateOf(key) !== undefined)) find()
     else this.#conditions.read(keys, find)
   }
@@ -183,7 +188,7 @@ export class Expiry implements LeaderModule {
     this.findOverdue(keys, deletions => {
       if (this.tryRemove(deletions)) {
         // An uncommitted entry may have removed or overwritten a value already.
-        this.#commitWaiters.push({ seq: this.#term.data.log.last, then: () => then('removed') })
+        this.#commitWaiters.push({ seq: this.#term.data.log.last, since: this.#state.now, then })
         this.committed()
       } else if (this.#term.phase !== 'serving') then('paused')
       else
@@ -197,7 +202,7 @@ export class Expiry implements LeaderModule {
   /** Called when the commit index has advanced. */
   committed(): void {
     const waiters = this.#commitWaiters
-    while (waiters.size > 0 && waiters.peek()!.seq <= this.#term.data.commit) waiters.shift()!.then()
+    while (waiters.size > 0 && waiters.peek()!.seq <= this.#term.data.commit) waiters.shift()!.then('removed')
   }
 
   /** Converts operations that are about to be logged into changes, with TTLs converted to expiry times. */
@@ -252,6 +257,9 @@ export class Expiry implements LeaderModule {
   tick(now: number): void {
     const { data } = this.#term
     const { options } = this.#state
+    // While commits stall, the requests of clients that have given up must not pile up.
+    while (now - (this.#commitWaiters.peek()?.since ?? now) >= LOCK_WAIT_MS_MAX)
+      this.#commitWaiters.shift()!.then(definiteError(this.#term, 'NOT_READY', 'an expired key is being removed'))
     if (this.#term.phase !== 'serving' || !this.#locks.isLoaded) return
     const time = this.#time(now)
     for (const [record, state] of this.#locked) if (state === 'due') this.#removeWhenUnlocked(record)

@@ -211,7 +211,7 @@ export class Writes implements LeaderModule {
 
   #log(request: ReplicaWriteRequest): void {
     const { ticket, id, operations, command } = request
-    const overdue = this.#expiry.overdueFor(operations, command?.reads)
+    const overdue = this.#expiry.overdueFor(operations)
     if (!this.#locks.isFree && this.#waitsForLocks(request, overdue)) return
     this.#expiry.tryRemove(overdue)
     if (command !== undefined) {

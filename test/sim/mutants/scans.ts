@@ -54,8 +54,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     ...SERVER,
     name: 'scan: a node reads pages whose clients have given up',
     rule: 'overload',
-    find: 'const scan = this.#waiting.get(ticket)',
-    replace: 'const scan = this.#waiting.get(-ticket)'
+    find: 'probing : this.#waiting.get(ticket)',
+    replace: 'probing : this.#waiting.get(-ticket)'
   },
   {
     ...READER,

@@ -226,3 +226,31 @@ test.each<[string, (client: Client) => Promise<unknown>, unknown]>([
   expect(pages.counts.requests).toBeLessThan(20)
   expect(cluster.oracle.expiring).toBe(0)
 })
+
+test('a command that is sent back to its client keeps its place before the next one', async () => {
+  const { cluster, client } = await backlogged(1, 'cache/{a}')
+  const run = (name: string, input: object) => client.run(name, input, { tag: '{a}' })
+  const calls = [run('list', { prefix: 'cache/{a}' }), run('swap', { key: 'cache/{a}later', value: '1' })]
+  expect((await cluster.simulation.settle(Promise.all(calls)))[0]).toEqual([])
+})
+
+test.each(['writes', 'only reads'])(
+  'a transaction that %s does not run again for each key that expires',
+  async kind => {
+    const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions: PARTITIONS })
+    const { simulation } = cluster
+    const client = await cluster.connect()
+    const keys = Array.from({ length: 100 }, (_, index) => `key ${index}`)
+    await simulation.settle(Promise.all(keys.map((key, index) => client.put(key, '', { ttlMs: 100 + 10 * index }))))
+    await simulation.runFor(200)
+    let runs = 0
+    const transaction = client.transaction(async tx => {
+      runs++
+      await tx.getMany(keys)
+      await new Promise<void>(resolve => simulation.schedule(25, undefined, resolve))
+      if (kind === 'writes') await tx.put('sum', '')
+    })
+    await simulation.settle(transaction)
+    expect(runs).toBeLessThanOrEqual(3)
+  }
+)

@@ -164,7 +164,8 @@ export class Coordinator implements LeaderModule {
       age,
       holdsLocks: attempt.asked.size > 0,
       locks: false,
-      yields: rank !== undefined
+      yields: rank !== undefined,
+      hasRead: rank !== undefined
     }
     attempt.leaveGate = this.#context.gate.enter(gateRequest, (verdict: GateVerdict) => {
       const { state } = this.#context

@@ -11,6 +11,7 @@
 import type { FailedCondition } from '../../../base/errors.ts'
 import type { TransactionStep } from '../../../protocol/client-messages.ts'
 import { ephemeralExpiry } from '../../../protocol/ephemeral-records.ts'
+import { isInternalKey } from '../../../protocol/internal-keys.ts'
 import { type Conditions, needsState } from '../conditions.ts'
 import { changedSinceRead } from '../stale-reads.ts'
 import type { Expiry } from '../expiry.ts'
@@ -34,7 +35,12 @@ interface GateRequest extends LockClaim {
   readonly locks: boolean
   /** True if the part fails when an older transaction has reserved one of its keys. */
   readonly yields?: boolean
+  /** True if the checks of users' keys stand for reads, which have looked for overdue values themselves. */
+  readonly hasRead?: boolean
 }
+
+/** A transaction that reads keys which keep expiring would never commit if its reads were judged again. */
+const isNoRead = ({ kind, key }: TransactionStep): boolean => kind !== 'check' || isInternalKey(key)
 
 export class TransactionGate {
   readonly #term: Term
@@ -72,7 +78,7 @@ export class TransactionGate {
       if (request.yields === true && this.#reservations.blocks(request.access, request.age))
         return then({ kind: 'failed', failed: { operation: 0, version: 0 } })
       if (!proceeds(request, request.locks) || !this.hasVersions(request.steps, attempt)) return
-      const overdue = this.#expiry.overdueFor(request.steps)
+      const overdue = this.#expiry.overdueFor(request.hasRead === true ? request.steps.filter(isNoRead) : request.steps)
       // A check shares its key with other transactions, but the removal does not.
       if (overdue.length > 0 && !proceeds({ ...request, access: Access.of(overdue) }, false)) return
       this.#expiry.tryRemove(overdue)

@@ -94,7 +94,15 @@ export class Participant implements LeaderModule {
     const entering: { request: TwoPhaseRequest; cancel?: () => void } = { request }
     this.#entering.set(attempt, entering)
     const access = Access.of(steps)
-    const gateRequest = { steps, access, age, holdsLocks: alone !== true, locks: true, yields: yields === true }
+    const gateRequest = {
+      steps,
+      access,
+      age,
+      holdsLocks: alone !== true,
+      locks: true,
+      yields: yields === true,
+      hasRead: yields === true
+    }
     entering.cancel = this.#context.gate.enter(gateRequest, verdict => {
       this.#entering.delete(attempt)
       this.#onVerdict(request, message, access, verdict)

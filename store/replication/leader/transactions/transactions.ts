@@ -165,7 +165,7 @@ export class Transactions implements LeaderModule {
     const { state, term, gate, commits } = this.#context
     const { steps } = request
     this.#waiting.add(request)
-    gate.enter({ ...plainClaim(Access.of(steps)), steps, locks: false }, verdict => {
+    gate.enter({ ...plainClaim(Access.of(steps)), steps, locks: false, hasRead: true }, verdict => {
       if (verdict.kind === 'paused') return void (this.#waiting.delete(request) && term.wait(request))
       if (verdict.kind === 'backOff') {
         const message = 'a key is locked by a transaction that has not completed yet'

@@ -118,27 +118,17 @@ describe('an overdue value that a transaction has checked', () => {
     return world
   }
 
-  function command(world: Partitions): number {
+  test('sends a command back to its client', () => {
+    const world = locked()
     const { participant } = world
-    const { ballot } = participant.replica('A').leader!
-    const executed = { ballot, reads: [{ key: bytes('b'), ifVersion: 2 }], outcome: bytes('') }
-    return world.request(participant, {
-      kind: 'write',
-      id: world.newId(participant),
-      operations: [],
-      command: executed
-    })
-  }
+    const ticket = world.request(participant, { kind: 'commandRead', id: world.newId(participant), keys: [bytes('b')] })
+    world.settle()
+    expect([participant.answer(ticket), removals(participant)]).toEqual(['NOT_READY', []])
+  })
 
   test.each<[string, (world: Partitions) => number, string]>([
     ['a read', ({ participant }) => participant.read('A', 'b'), 'none'],
-    [
-      'a validation',
-      world => world.request(world.participant, { kind: 'validate', steps: [check('b', 2)] }),
-      'CONDITION_FAILED'
-    ],
-    ['a transaction', world => world.commit([check('b', 2)], { home: world.participant }), 'CONDITION_FAILED'],
-    ['a command that has read it', command, 'CONDITION_FAILED']
+    ['a batch', world => world.commit([check('b', 2)], { home: world.participant }), 'CONDITION_FAILED']
   ])('makes %s wait for the lock', (_name, send, answer) => {
     const world = locked()
     const { participant } = world
@@ -171,4 +161,12 @@ test('a leader that has paused for a handover logs no removal, and passes the re
   const retry = net.read('B', 'x')
   net.settle()
   expect([net.answer(retry), removals(net, 'B')]).toEqual(['none', ['x=']])
+})
+
+test('a read is sent back to its client if the removal does not commit', () => {
+  const net = overdue()
+  net.lost = of('append')
+  const read = net.read('A', 'x')
+  net.pass(LOCK_WAIT_MS_MAX + 100)
+  expect(net.answer(read)).toBe('NOT_READY')
 })
