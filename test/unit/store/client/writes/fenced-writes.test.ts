@@ -152,6 +152,16 @@ test('renewals neither fail fenced writes nor run a transaction twice', () =>
     { nodes: ['a', 'b', 'c'] }
   ))
 
+test('a small write that has lost its lock says so, even if its own condition fails too', () =>
+  inWorld(async ({ db }) => {
+    const lock = await db.lock('name')
+    // A copy is not told of the release, so only the cluster can refuse its writes.
+    const options = { lock: JSON.parse(JSON.stringify(lock)) as Lock, ifVersion: 99 }
+    await expect(db.put('a', '', options)).rejects.toMatchObject({ code: 'CONDITION_FAILED' })
+    await lock.release()
+    await expect(db.put('a', '', options)).rejects.toMatchObject(LOST)
+  }))
+
 test('a condition keeps its index, and a mistaken lock is refused or reported', () =>
   inWorld(async ({ db, warnings }) => {
     const lock = await db.lock('name')
