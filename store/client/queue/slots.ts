@@ -54,6 +54,8 @@ export class Slots implements GateMember {
   #turnAt: number | undefined
   /** When to ask the gate again. */
   #admitAt = Infinity
+  /** When the gate last let a job start after a wait, as for a renewal. Infinity during that wait. */
+  #resumedAt = -Infinity
   #pauses = 0
   #pausedUntil = -Infinity
 
@@ -75,7 +77,8 @@ export class Slots implements GateMember {
   get #stalledAt(): number {
     if (this.#running < this.#concurrency) return Infinity
     // A job whose value is still on its way is not waiting for a slot.
-    for (const job of this.#unstarted.keys()) if (job.value !== undefined) return job.arrivedAt + STALL_MS
+    for (const job of this.#unstarted.keys())
+      if (job.value !== undefined) return Math.max(job.arrivedAt, this.#resumedAt) + STALL_MS
     return Infinity
   }
 
@@ -160,6 +163,7 @@ export class Slots implements GateMember {
       } else if (now >= this.#closedUntil(now) || this.gate.hasTakenOn(job)) {
         const at = this.gate.admit(this, job, now)
         if (at > now && job.kind === 'alone' && now - job.arrivedAt > job.leaseMs) this.#components.onHeldUp(job)
+        this.#resumedAt = at > now ? Infinity : Math.min(this.#resumedAt, now)
         if (at > now) return void (this.#admitAt = at)
         if (!job.needsRound) return job
         blocked = [...(blocked ?? []), link]

@@ -46,14 +46,15 @@ export class WorkerWakes implements WakeListener {
       // A timer becomes due without a new version. If a result has overtaken this message, another message follows.
       link.forgetVersion()
       link.learn({ inMs: waiting === undefined ? null : 0, waiting: waiting ?? 0 }, version, this.#now())
+      // The end of a wake may have replaced the wake itself, which has used up the report too.
+      reported.slots = 0
+      reported.hasBacklog = false
       if (waiting === undefined) {
         this.woken.delete(link)
         reported.wakes.delete(shard)
       } else {
         this.woken.add(link)
         reported.wakes.set(shard, version)
-        reported.slots = 0
-        reported.hasBacklog = false
       }
     }
   }

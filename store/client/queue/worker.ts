@@ -376,12 +376,10 @@ export class Worker {
   }
 
   #send({ prefix }: ShardLink, input: QueueInput): Promise<CommandEntry<QueueResult>> {
-    return this.#components.run(QUEUE_COMMAND, input, {
-      tag: prefix,
-      deadlineMs: this.#deadlineMs,
-      [RENEWAL]: true,
-      [WHILE_ARRIVING]: true
-    })
+    // On a thin link, the response waits behind the values that are arriving.
+    const isBehindValues = this.#links.some(link => link.isReading && link.held.size > 0)
+    const deadlineMs = isBehindValues ? this.#components.deadlineMs : this.#deadlineMs
+    return this.#components.run(QUEUE_COMMAND, input, { tag: prefix, deadlineMs, [RENEWAL]: true })
   }
 
   #reader({ prefix }: ShardLink): ShardReader {

@@ -22,11 +22,12 @@ export class KnownWorker {
   /** The free slots that the worker has reported, less those that wakes have used since. */
   slots = 0
   hasBacklog = false
-  /** When it last reported free slots after a wake. */
+  /** When it last reported free slots, if its latest wake was `prompt`. */
   freedAt = -Infinity
   /** When the worker was first woken after its last report. */
   silentSince = Infinity
-  wasWoken = false
+  /** A wake is `late` if its shard was still due at the end of the step, and the worker had not reported on it. */
+  latestWake: 'none' | 'prompt' | 'late' = 'none'
   readonly send: (wake: Wake) => void
 
   constructor(send: (wake: Wake) => void) {
@@ -40,7 +41,7 @@ export class KnownWorker {
   }
 
   reported(now: number, { slots, hasBacklog }: WorkerReport): void {
-    if (slots > 0 && this.wasWoken) this.freedAt = now
+    if (slots > 0) this.freedAt = this.latestWake === 'prompt' ? now : -Infinity
     this.slots = slots
     this.hasBacklog = hasBacklog === true
     this.silentSince = Infinity
@@ -126,6 +127,11 @@ export class ShardWakes {
     if (this.#step !== undefined && now < this.#step.endsAt) return this.#step.number
     const number = this.#step === undefined ? 0 : this.#step.number + 1
     this.#step = { number, endsAt: now + STEP_MS }
+    // The reports of a distant worker always arrive last, which must not make it the first choice.
+    for (const worker of this.#expected.keys()) {
+      worker.latestWake = 'late'
+      worker.freedAt = -Infinity
+    }
     this.#expected.clear()
     if (number % REMINDER_STEPS === 0)
       for (const worker of this.#woken) if (worker.stateAt(now) === 'idle') this.#woken.delete(worker)
@@ -147,7 +153,7 @@ export class ShardWakes {
 
   #wake(worker: KnownWorker, now: number, version: number): void {
     this.#woken.add(worker)
-    worker.wasWoken = true
+    worker.latestWake = 'prompt'
     worker.silentSince = Math.min(worker.silentSince, now)
     worker.send({ shard: this.#shard, version, waiting: this.waiting })
   }

@@ -224,6 +224,19 @@ describe('the converse', () => {
     }
   })
 
+  test('workers whose wakes end before they are sent still count as idle', async () => {
+    const fleet = await Fleet.of(20, { size: 1 })
+    const { simulation } = fleet.cluster
+    for (const id of range(300)) {
+      void fleet.add({ id: `{t${id % 2}}${id}`, delayMs: id % 3 === 0 ? 3 : 0, runMs: simulation.random.between(0, 4) })
+      await simulation.runFor(simulation.random.between(0, 4))
+    }
+    await fleet.started(300)
+    await simulation.runFor(1000)
+    for (const id of range(20)) void fleet.add({ id: `{t0}long${id}`, runMs: 100_000 })
+    expect(Math.max(...(await fleet.started(20)).map(({ lateMs }) => lateMs))).toBeLessThan(1000)
+  })
+
   test('a leader that starts a new term does not wake workers too early', async () => {
     const fleet = await Fleet.of(10)
     const { cluster } = fleet
