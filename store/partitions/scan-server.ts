@@ -41,7 +41,7 @@ import type { PageSource } from '../storage/reads/page-reader.ts'
 
 /** Maximum number of pages being read. It leaves one of libuv's four threads free for gets and for the log. */
 export const PAGES_AT_ONCE_MAX = 3
-/** Maximum number of scans that are being confirmed, are queued or wait for their leaders. Further scans are refused. */
+/** Maximum number of scans that are being confirmed, are queued or wait for their leaders. Others are refused. */
 export const SCANS_MAX = 1024
 /** After this time a scan stops waiting for every partition, and is served as soon as its anchor is confirmed. */
 export const CONFIRM_WAIT_MS = 50

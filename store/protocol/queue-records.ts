@@ -21,7 +21,8 @@
  *     lapsed/<id>             the jobs that a worker lost with its lease, in case it comes back. Level 3
  *     lapses                  the latest workers with such a record. Level 3
  *
- * One scan of `h/` gives the state of the shard, and `h/n/` has the news for workers. All values except those of jobs are JSON.
+ * One scan of `h/` gives the state of the shard, and `h/n/` has the news for workers. All values except those of jobs
+ * are JSON.
  *
  * Pure.
  */

@@ -32,7 +32,7 @@ export function startLockFeed(links: WatchLinks, prefix: Uint8Array, after: numb
   return feed
 }
 
-/** Starts a feed of a queue's news in the partitions of its shards, from now on. With `worker`, it carries only wakes. */
+/** Starts a feed of a queue's news in the partitions of its shards, from now on. With `worker`, it has only wakes. */
 export function startQueueFeed(
   links: WatchLinks,
   prefix: Uint8Array,

@@ -87,7 +87,7 @@ export class Dispatcher {
     for (const shard of worker.shards) shard.advance()
   }
 
-  /** Reads the shards again if this node has started a new term. Partition time has then paused, unlike their timers. */
+  /** Reads the shards again in a new term. Partition time has then paused, so their timers would fire too early. */
   checkTerm(partition: number, commit: number): void {
     const shards = this.#shards.get(partition)
     if (shards === undefined) return

@@ -58,7 +58,7 @@ export class FollowedShard {
   readonly #components: FollowedShardComponents
   readonly #read: Chore = { run: () => this.#readState(), at: 0, isRunning: false, failures: 0 }
   readonly #list: Chore = { run: () => this.#listInbox(), at: 0, isRunning: false, failures: 0 }
-  /** The jobs that have entered the inbox since the last pass, and are still there. Undefined if there may be others. */
+  /** The jobs in the inbox, which have all entered it since the last pass. Undefined if there may be others. */
   #inbox: Set<string> | undefined
   /** The log indexes of the latest head and of the latest record `due`, which an older read must not replace. */
   readonly #versions = { head: -1, due: -1 }

@@ -2,8 +2,9 @@
  * Decides which workers the leader of a shard wakes (rule Q7 of ../../docs/internals/queues.md).
  *
  * When the shard becomes due, it wakes as many idle workers as its jobs need. If one has no slot after all, because
- * another leader has chosen it too, the next is woken at once. A worker that is dead or paused says nothing, so more workers are woken after
- * each step in which the shard stays due. When the shard is no longer due, all of them are told so.
+ * another leader has chosen it too, the next is woken at once. A worker that is dead or paused says nothing, so more
+ * workers are woken after each step in which the shard stays due. When the shard is no longer due, all of them are told
+ * so.
  *
  * Pure.
  */

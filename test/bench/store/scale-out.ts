@@ -26,7 +26,7 @@ export interface ScaleOutOptions {
   readonly variantNodes?: number | undefined
   /** @default 3 */
   readonly rounds?: number | undefined
-  /** A window on three nodes. It grows with the square root of the size, because operations take longer. @default 1500 */
+  /** A window on three nodes. It grows with the square root of the size, as operations take longer. @default 1500 */
   readonly windowMs?: number | undefined
   /** The puts or gets per node before the first window. @default 4000 */
   readonly warmUp?: number | undefined
