@@ -1,6 +1,7 @@
 /** Rule Q7: a job costs the same however many workers are idle, and starts promptly whichever of them fail. */
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
+import { ShardLink } from '../../../store/client/queue/shard-link.ts'
 import type { Client, Job } from '../../../store/index.ts'
 import { NodeStream } from '../../../store/node/watch/stream.ts'
 import { LEVELS } from '../../../store/protocol/levels.ts'
@@ -240,13 +241,15 @@ describe('the converse', () => {
   test('a leader that starts a new term does not wake workers too early', async () => {
     const fleet = await Fleet.of(10)
     const { cluster } = fleet
-    await cluster.simulation.settle(Promise.all(range(16).map(id => fleet.add({ id: `${id}`, delayMs: 9000 }))))
+    await cluster.simulation.settle(
+      Promise.all(range(16).map(id => fleet.add({ id: `${id}`, delayMs: 9000 + 100 * id })))
+    )
     await cluster.simulation.runFor(3000)
     cluster.start(3)
     await cluster.rest()
-    fleet.traffic.commands = 0
+    const rounds = vi.spyOn(ShardLink.prototype, 'nextRound')
     await fleet.started(16)
-    expect(fleet.traffic.commands).toBeLessThanOrEqual(3 * 16)
+    expect(rounds.mock.calls.filter(([, , { limit }]) => limit > 0).length).toBeLessThanOrEqual(16)
   })
 
   test('a new leader keeps the timers of its shards', async () => {
