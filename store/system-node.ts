@@ -3,8 +3,7 @@
  *
  * Owns the HTTP server and the node's own client.
  */
-import { once } from 'node:events'
-import type { Clock, Log, Transport } from '../membership/environment/index.ts'
+import { type Clock, type Log, type Transport, unlessAborted } from '../membership/environment/index.ts'
 import { accessOf } from './access/gate.ts'
 import type { Health } from './admin/cluster-health.ts'
 import type { WaitGoal } from './admin/wait.ts'
@@ -184,7 +183,7 @@ export class SystemNode extends StoreNode implements CoterieNode {
   /** With port 0, the address is not known until the transport listens. */
   async #addressOnceOpened(signal: AbortSignal): Promise<string> {
     await this.#requireStarted()
-    if (!signal.aborted) await Promise.race([this.#opened, once(signal, 'abort')])
+    await unlessAborted(this.#opened, { signal, onAbort: () => {} })
     if (signal.aborted)
       throw new StoreError('STORE_ABORTED', 'connecting was aborted by its signal', { cause: signal.reason })
     return this.address

@@ -19,6 +19,7 @@ import { formatAddress, isAddress, parseAddress, type SeedGroup } from './addres
 import { describeValue } from '../base/validation.ts'
 import { bindContext } from './async-context.ts'
 import type { Address, Clock, HostLookup } from './environment.ts'
+import { unlessAborted } from './unless-aborted.ts'
 import { splitLines, decodeText } from '../base/text-file.ts'
 import { messageOf } from '../base/callbacks.ts'
 
@@ -187,14 +188,7 @@ export class SeedList {
       lookup.pending = pending
     }
     const { result, since } = lookup.pending
-    let cancel = (): void => {}
-    await Promise.race([
-      result,
-      new Promise<void>(resolve => {
-        cancel = clock.setTimer(SEEDS_TIMEOUT_MS, resolve)
-      })
-    ])
-    cancel()
+    await unlessAborted(result, { deadline: { clock, ms: SEEDS_TIMEOUT_MS, onTimeout: () => {} } })
     if (lookup.pending !== undefined)
       lookup.problems = [`${labelOf(name)}: no response for ${Math.round((clock.now() - since) / 1000)} s`]
     return lookup

@@ -8,8 +8,8 @@
  *
  * `Drain` reads the replicas but never changes them.
  */
-import { count, whenAborted } from '../../membership/base/index.ts'
-import { type Clock, delay } from '../../membership/environment/index.ts'
+import { count } from '../../membership/base/index.ts'
+import { type Clock, delay, unlessAborted } from '../../membership/environment/index.ts'
 import type { Membership } from '../../membership/index.ts'
 import { membershipChecks } from '../../membership/internal.ts'
 import type { StoreId } from '../../membership/model/index.ts'
@@ -60,11 +60,10 @@ export interface DrainOptions {
   readonly signal?: AbortSignal | undefined
 }
 
-const waitAborted = (signal: AbortSignal): StoreError =>
-  new StoreError('STORE_ABORTED', 'the wait for the drain was aborted; the drain continues', {
-    definite: false,
-    cause: signal.reason
-  })
+function failAbortedWait(signal: AbortSignal): never {
+  const message = 'the wait for the drain was aborted; the drain continues'
+  throw new StoreError('STORE_ABORTED', message, { definite: false, cause: signal.reason })
+}
 
 export class Drain {
   readonly #components: DrainComponents
@@ -137,7 +136,7 @@ export class Drain {
 
   /** Waits for a change of this member's metadata. The signal ends the wait, but not the change. */
   untilAgreed(change: Promise<void>, { signal }: DrainOptions): Promise<void> {
-    return unlessAborted(change, signal, waitAborted)
+    return unlessAborted(change, { signal, onAbort: failAbortedWait })
   }
 
   /**
@@ -172,7 +171,7 @@ export class Drain {
   async until<T>(check: (status: DrainStatus) => T | false, { signal }: DrainOptions): Promise<T> {
     const { clock, stopped } = this.#components
     for (;;) {
-      if (signal?.aborted === true) throw waitAborted(signal)
+      if (signal?.aborted === true) failAbortedWait(signal)
       if (stopped()) throw new StoreError('STORE_CLOSED', 'the node stopped before it was drained', { definite: false })
       const status = this.status()
       if (status.state === 'none') throw new StoreError('STORE_ABORTED', 'the drain was cancelled', { definite: false })
@@ -197,23 +196,11 @@ export class Drain {
     if (weight.isSettled && !weight.isDrained) return
     membershipChecks.signal(signal)?.throwIfAborted()
     this.#wasRequested = false
-    await unlessAborted(weight.restore(), signal)
+    await unlessAborted(weight.restore(), { signal })
   }
 }
 
 function checkNotAborted({ signal }: DrainOptions): void {
   if (membershipChecks.signal(signal)?.aborted === true)
     throw new StoreError('STORE_ABORTED', 'the drain was aborted before it started', { cause: signal?.reason })
-}
-
-/** Settles like `work`, unless the signal fires first. That rejects with `errorOf(signal)`, and the work continues. */
-export function unlessAborted(
-  work: Promise<void>,
-  signal: AbortSignal | undefined,
-  errorOf = ({ reason }: AbortSignal): Error => reason as Error
-): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const unlisten = signal && whenAborted(signal, () => reject(errorOf(signal)))
-    work.then(resolve, reject).finally(unlisten)
-  })
 }

@@ -2,7 +2,7 @@
  * Plans and carries out the rise of the cluster's level, for `coterie upgrade` and `node.upgrade()`.
  * ../protocol/levels.ts describes the protocol.
  */
-import { whenAborted } from '../../membership/base/index.ts'
+import { unlessAborted } from '../../membership/environment/index.ts'
 import type { Membership } from '../../membership/index.ts'
 import { StoreError } from '../base/errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
@@ -68,17 +68,12 @@ export async function upgradeCluster(
   const plan = planUpgrade(state.controls.level, members)
   const change = dryRun ? undefined : changeOf(plan)
   if (change === undefined) return plan
-  await new Promise<void>((resolve, reject) => {
-    const abort = (): void => {
-      const options = { definite: false, cause: signal!.reason as unknown }
-      reject(new StoreError('STORE_ABORTED', 'stopped waiting for the upgrade, which may still complete', options))
-    }
-    const unlisten = signal === undefined ? undefined : whenAborted(signal, abort)
-    void configure(change)
-      .then(() => levelReached(membership, plan.to))
-      .then(resolve, reject)
-      .finally(unlisten)
-  })
+  const upgraded = configure(change).then(() => levelReached(membership, plan.to))
+  const onAbort = (): never => {
+    const options = { definite: false, cause: signal!.reason as unknown }
+    throw new StoreError('STORE_ABORTED', 'stopped waiting for the upgrade, which may still complete', options)
+  }
+  await unlessAborted(upgraded, { signal, onAbort })
   return plan
 }
 

@@ -7,7 +7,7 @@ import { spawnSync } from 'node:child_process'
 import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { basename, dirname, relative } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
-import { createSystemClock } from '../../membership/environment/index.ts'
+import { createSystemClock, unlessAborted } from '../../membership/environment/index.ts'
 import { exportsOf } from '../node/module-exports.ts'
 import { UsageError } from './command.ts'
 import { nearest } from './text.ts'
@@ -108,23 +108,15 @@ function loadError(file: string, { option, contents }: ModuleKind, error: unknow
 }
 
 async function importModule(file: string, kind: ModuleKind): Promise<Readonly<Record<string, unknown>>> {
-  let cancel = (): void => {}
-  const late = new Promise<never>((_resolve, reject) => {
-    cancel = createSystemClock().setTimer(LOAD_MS_MAX, () => {
-      reject(
-        new UsageError(
-          `the ${kind.contents} in ${file} did not load within ${LOAD_MS_MAX / 1000} s: a top-level await has not settled`,
-          FIX_MODULE
-        )
-      )
-    })
-  })
+  const onTimeout = (): never => {
+    const message = `the ${kind.contents} in ${file} did not load within ${LOAD_MS_MAX / 1000} s: a top-level await has not settled`
+    throw new UsageError(message, FIX_MODULE)
+  }
   try {
-    return await Promise.race([import(pathToFileURL(file).href) as Promise<Readonly<Record<string, unknown>>>, late])
+    const loading = import(pathToFileURL(file).href) as Promise<Readonly<Record<string, unknown>>>
+    return await unlessAborted(loading, { deadline: { clock: createSystemClock(), ms: LOAD_MS_MAX, onTimeout } })
   } catch (error) {
     throw error instanceof UsageError ? error : loadError(file, kind, error)
-  } finally {
-    cancel()
   }
 }
 

@@ -5,8 +5,7 @@
  * It then tries in short steps, and asks the node for its state between two of them. A step therefore costs the same
  * however long this thread or the node's thread was blocked, and a busy node is not mistaken for an unreachable one.
  */
-import { whenAborted } from '../../membership/base/index.ts'
-import type { Log } from '../../membership/environment/index.ts'
+import { type Log, unlessAborted } from '../../membership/environment/index.ts'
 import { mentionsTlsRejection } from '../../membership/transport/client.ts'
 import { StoreError } from '../base/errors.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
@@ -47,7 +46,8 @@ export async function firstView(
       if (ownNode === undefined || !(error instanceof StoreError) || error.code !== 'STORE_NO_SEED') throw error
       if (mentionsTlsRejection(error.message))
         optionChecks.fail(`this node cannot connect to itself with its TLS options: ${error.message}`, error)
-      const state = await stateOf(ownNode, signal)
+      // An aborted client does not wait for a blocked node.
+      const state = await unlessAborted(ownNode.state(), { signal })
       const noSeed = (problem: string): StoreError =>
         new StoreError('STORE_NO_SEED', problem + error.message.replace(` within ${STEP_MS} ms`, ''), { cause: error })
       if (state === 'stopped') throw noSeed('this node has stopped: ')
@@ -64,14 +64,4 @@ export async function firstView(
       }
     }
   }
-}
-
-/** An aborted client does not wait for a blocked node. */
-function stateOf(node: OwnNode, signal: AbortSignal | undefined): ReturnType<OwnNode['state']> {
-  if (signal === undefined) return node.state()
-  signal.throwIfAborted()
-  return new Promise((resolve, reject) => {
-    const unlisten = whenAborted(signal, () => reject(signal.reason as Error))
-    node.state().then(resolve, reject).finally(unlisten)
-  })
 }

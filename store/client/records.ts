@@ -1,5 +1,5 @@
 /** What queues and ephemeral keys share: the check of the cluster's level, and access to their listed records. */
-import { whenAborted } from '../../membership/base/index.ts'
+import { unlessAborted } from '../../membership/environment/index.ts'
 import { callSignal } from '../base/validation.ts'
 import { StoreError } from '../base/errors.ts'
 import { type Operation, stepsBytes } from '../protocol/client-messages.ts'
@@ -106,29 +106,15 @@ export async function awaitShared<T>(
   giveUp = (): boolean => true
 ): Promise<T> {
   const signal = callSignal(options)
-  const cleanups: (() => void)[] = []
-  try {
-    const waiting = new Promise<T>((resolve, reject) => {
-      work.then(resolve, reject)
-      if (options?.deadlineMs !== undefined) {
-        const message = 'the operation did not complete before its deadline'
-        const onDeadline = (): void =>
-          reject(new StoreError('STORE_DEADLINE_EXCEEDED', message, { definite: giveUp() }))
-        cleanups.push(runner.setTimer(callDeadlineMs(options, 0), onDeadline))
-      }
-      if (signal === undefined) return
-      const onAbort = (): void =>
-        reject(
-          new StoreError('STORE_ABORTED', 'the operation was aborted by its signal', {
-            definite: giveUp(),
-            cause: signal.reason
-          })
-        )
-      if (signal.aborted) onAbort()
-      else cleanups.push(whenAborted(signal, onAbort))
-    })
-    return await runner.foreground(waiting)
-  } finally {
-    for (const cleanup of cleanups) cleanup()
+  const onAbort = (): never => {
+    const details = { definite: giveUp(), cause: signal!.reason as unknown }
+    throw new StoreError('STORE_ABORTED', 'the operation was aborted by its signal', details)
   }
+  const onTimeout = (): never => {
+    const message = 'the operation did not complete before its deadline'
+    throw new StoreError('STORE_DEADLINE_EXCEEDED', message, { definite: giveUp() })
+  }
+  const deadline =
+    options?.deadlineMs === undefined ? undefined : { clock: runner, ms: callDeadlineMs(options, 0), onTimeout }
+  return await runner.foreground(unlessAborted(work, { signal, onAbort, deadline }))
 }

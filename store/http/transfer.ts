@@ -8,7 +8,7 @@
  * Owns: the listeners on the request and the response, and the timer of a refused upload.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import type { Clock } from '../../membership/environment/index.ts'
+import { type Clock, unlessAborted } from '../../membership/environment/index.ts'
 import { whenAborted } from '../../membership/base/index.ts'
 import { StoreError } from '../base/errors.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
@@ -95,13 +95,7 @@ export class Transfer implements Holder {
   async #blocked(begin: (done: () => void) => void): Promise<void> {
     if (this.signal.aborted) throw disconnected()
     this.#blockedSinceMs = this.#clock.now()
-    await new Promise<void>(resolve => {
-      const unlisten = whenAborted(this.signal, resolve)
-      begin(() => {
-        unlisten()
-        resolve()
-      })
-    })
+    await unlessAborted(new Promise<void>(begin), { signal: this.signal, onAbort: () => {} })
     this.#blockedSinceMs = Infinity
   }
 

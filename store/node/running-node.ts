@@ -8,6 +8,7 @@
  * detector belong to `StoreNode`.
  */
 import { type Optional, Semaphore } from '../../membership/base/index.ts'
+import { unlessAborted } from '../../membership/environment/index.ts'
 import {
   type BroadcasterFactory,
   type Database,
@@ -28,7 +29,7 @@ import { membersOf } from '../admin/fault-tolerance.ts'
 import { FormationNotice } from '../admin/formation-notice.ts'
 import { LayoutNotice } from '../admin/layout-notice.ts'
 import { summarizeReplicas } from '../admin/replica-summary.ts'
-import { Drain, type DrainOptions, unlessAborted } from '../admin/drain.ts'
+import { Drain, type DrainOptions } from '../admin/drain.ts'
 import { LeaveOnStop } from '../admin/leave-on-stop.ts'
 import { LeavePreparation } from '../admin/leave-preparation.ts'
 import { OwnWeight, type SendWeight } from '../admin/own-weight.ts'
@@ -311,7 +312,7 @@ export class RunningNode {
       if (tags !== undefined) await MemberTags.of(this.membership).update({ ...change, tags: this.#withNodeTags(tags) })
       else if (Object.keys(change).length > 0) await this.membership.update(change)
     }
-    await unlessAborted(weight === undefined ? send({}) : this.#weight.set(weight, send), signal)
+    await unlessAborted(weight === undefined ? send({}) : this.#weight.set(weight, send), { signal })
   }
 
   /** See `StoreNode.configure`. */

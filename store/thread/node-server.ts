@@ -6,7 +6,7 @@
  */
 import { once } from 'node:events'
 import { RELEASE_VERSION } from '../../membership/base/index.ts'
-import { type Log, type LogLevel, nextTurn, silentLog } from '../../membership/environment/index.ts'
+import { type Log, type LogLevel, nextTurn, silentLog, unlessAborted } from '../../membership/environment/index.ts'
 import { tlsFromFiles } from '../../membership/transport/index.ts'
 import { StoreError } from '../base/errors.ts'
 import { encodeAgreedState } from '../protocol/agreed-state.ts'
@@ -89,10 +89,8 @@ export class NodeServer {
       const message = `this process runs Coterie ${release}, but ${RELEASE_VERSION} has been installed since: restart the process`
       throw new StoreError('STORE_NOT_SUPPORTED', message)
     }
-    const loading = loadPluginModule(this.#setup)
-    await Promise.race([loading, once(signal, 'abort')])
+    const exported = await unlessAborted(loadPluginModule(this.#setup), { signal })
     signal.throwIfAborted()
-    const exported = await loading
     const { seeds = options.seeds, secret = options.secret, log = this.#hostLog(), ...plugins } = exported
     const node = createNode(
       { ...options, seeds, secret },

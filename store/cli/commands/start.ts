@@ -9,7 +9,7 @@
  *
  * Owns: the node.
  */
-import { createSystemClock, type Log } from '../../../membership/environment/index.ts'
+import { createSystemClock, type Log, unlessAborted } from '../../../membership/environment/index.ts'
 import { LOG_OPTIONS, createLog, withoutViewChanges } from '../logs.ts'
 import { NodeLog } from '../node-log.ts'
 import { modesIn } from '../../base/file-modes.ts'
@@ -17,7 +17,7 @@ import type { CoterieNode } from '../../start.ts'
 import type { NodeOptions } from '../../node/options.ts'
 import type { NodePlugins } from '../../node/plugins.ts'
 import { StartNotices } from '../../node/start-notices.ts'
-import { list, plainCount, whenAborted } from '../../../membership/base/index.ts'
+import { list, plainCount } from '../../../membership/base/index.ts'
 import {
   type Arguments,
   codeOf,
@@ -239,7 +239,7 @@ async function leaveOrClose(node: CoterieNode, terminal: Terminal, log: Log): Pr
   const result = node.leaveOrClose()
   const second = terminal.secondInterruption?.()
   if (second !== undefined) {
-    await Promise.race([result, new Promise<void>(resolve => whenAborted(second, resolve))])
+    await unlessAborted<unknown>(result, { signal: second, onAbort: () => {} })
     await node.close()
   }
   return (await result).reason

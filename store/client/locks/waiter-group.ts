@@ -9,8 +9,7 @@
  *
  * Owns: a change feed, and one read or timer, while any waiter sleeps.
  */
-import { delay } from '../../../membership/environment/index.ts'
-import { whenAborted } from '../../../membership/base/index.ts'
+import { delay, unlessAborted } from '../../../membership/environment/index.ts'
 import {
   decodeLock,
   decodeQueue,
@@ -86,12 +85,7 @@ export class WaiterGroup {
 
   /** For a waiter that is not admitted: resolves when it is, or when the signal is aborted. */
   async admission(id: string, signal: AbortSignal): Promise<void> {
-    let unlisten = (): void => {}
-    await new Promise<void>(resolve => {
-      this.#held.set(id, resolve)
-      unlisten = whenAborted(signal, resolve)
-    })
-    unlisten()
+    await unlessAborted(new Promise<void>(admit => this.#held.set(id, admit)), { signal, onAbort: () => {} })
   }
 
   /** @returns true if that was the last waiter */
@@ -114,19 +108,12 @@ export class WaiterGroup {
    */
   async sleep(id: string, version: number, signal: AbortSignal): Promise<void> {
     if (signal.aborted || this.#admitted.get(id)! > version) return
-    let unlisten = (): void => {}
-    try {
-      await new Promise<void>((wake, fail) => {
-        this.#sleepers.set(id, { version, wake, fail })
-        unlisten = whenAborted(signal, () => {
-          this.#wake(id)
-        })
-        if (this.#step === undefined) void this.#listen(version)
-        else if (version < this.#eventPosition) this.#inspectNow()
-      })
-    } finally {
-      unlisten()
-    }
+    const woken = new Promise<void>((wake, fail) => {
+      this.#sleepers.set(id, { version, wake, fail })
+      if (this.#step === undefined) void this.#listen(version)
+      else if (version < this.#eventPosition) this.#inspectNow()
+    })
+    await unlessAborted(woken, { signal, onAbort: () => this.#wake(id) })
   }
 
   #wake(id: string): void {
@@ -197,15 +184,14 @@ export class WaiterGroup {
 
   /** Resolves when the feed has news, when the signal is aborted, or after INSPECT_EVERY_MS. */
   async #waitFor(hasNews: () => boolean, signal: AbortSignal): Promise<void> {
-    let cleanups: (() => void)[] = []
-    await new Promise<void>(resolve => {
-      cleanups = [this.#components.clock.setTimer(INSPECT_EVERY_MS, resolve), whenAborted(signal, resolve)]
+    const news = new Promise<void>(resolve => {
       this.#onFeedNews = () => {
         if (hasNews()) resolve()
       }
     })
+    const deadline = { clock: this.#components.clock, ms: INSPECT_EVERY_MS, onTimeout: () => {} }
+    await unlessAborted(news, { signal, onAbort: () => {}, deadline })
     this.#onFeedNews = undefined
-    for (const cleanup of cleanups) cleanup()
   }
 
   /** The entry at `seq` wakes a waiter, which may still be waiting for the answer to an earlier `take`. */

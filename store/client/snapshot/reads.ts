@@ -3,8 +3,8 @@
  *
  * Owns nothing: the runner makes the calls.
  */
-import { asBuffer, JointSignal } from '../../../membership/base/index.ts'
-import { delay } from '../../../membership/environment/index.ts'
+import { asBuffer } from '../../../membership/base/index.ts'
+import { unlessAborted } from '../../../membership/environment/index.ts'
 import { routingKey } from '../../../ring/index.ts'
 import { callSignal, optionChecks } from '../../base/validation.ts'
 import { StoreError } from '../../base/errors.ts'
@@ -32,19 +32,15 @@ async function pinsOf({ runner, pins, taken }: SnapshotSource, options: CallOpti
   const signal = callSignal(options)
   if (pins !== undefined) return pins
   if (signal === undefined && options?.deadlineMs === undefined) return await taken
-  const done = new AbortController()
-  const timeoutMs = callDeadlineMs(options, CLIENT_LIMITS.deadlineMaxMs)
-  const either = new JointSignal(signal === undefined ? [done.signal] : [done.signal, signal])
-  const found = await Promise.race([taken, either.during(joint => delay(runner.clock, timeoutMs, joint))]).finally(() =>
-    done.abort()
-  )
-  if (found !== undefined) return found
-  if (signal?.aborted === true)
-    throw new StoreError('STORE_ABORTED', 'the operation was aborted by its signal', { cause: signal.reason })
-  throw new StoreError(
-    'STORE_DEADLINE_EXCEEDED',
-    'the snapshot had not been taken yet at the deadline of the operation'
-  )
+  const onAbort = (): never => {
+    throw new StoreError('STORE_ABORTED', 'the operation was aborted by its signal', { cause: signal!.reason })
+  }
+  const onTimeout = (): never => {
+    const message = 'the snapshot had not been taken yet at the deadline of the operation'
+    throw new StoreError('STORE_DEADLINE_EXCEEDED', message)
+  }
+  const deadline = { clock: runner.clock, ms: callDeadlineMs(options, CLIENT_LIMITS.deadlineMaxMs), onTimeout }
+  return await unlessAborted(taken, { signal, onAbort, deadline })
 }
 
 const quote = (bytes: Uint8Array): string => Buffer.from(bytes).toString().slice(0, 100)

@@ -1,4 +1,5 @@
 /** The source of a watch that was created while its client was still opening. It creates the real source in `start`. */
+import { unlessAborted } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import type { CursorMark } from './cursor.ts'
 import type { SourceEvent, WatchSource } from './source.ts'
@@ -23,11 +24,8 @@ export class DeferredSource implements WatchSource {
   async start(): Promise<void> {
     const { signal } = this.#ending
     signal.throwIfAborted()
-    const ended = new Promise<never>((_resolve, reject) => {
-      signal.addEventListener('abort', () => reject(signal.reason as Error))
-    })
     // A source does nothing until it is started, so one that arrives too late needs no cleanup.
-    this.#source = await Promise.race([this.#create(), ended])
+    this.#source = await unlessAborted(this.#create(), { signal })
     signal.throwIfAborted()
     await this.#source.start()
   }

@@ -1,5 +1,5 @@
 /** Sleeping and polling in real time, for code that waits on other processes. */
-import { createSystemClock } from '../../../membership/environment/index.ts'
+import { createSystemClock, delay } from '../../../membership/environment/index.ts'
 
 const POLL_MS = 100
 
@@ -16,16 +16,7 @@ export const machineNow = (): number => Number(process.hrtime.bigint()) / 1e6
 
 /** @throws the reason of `signal`, as soon as it is aborted */
 export async function sleep(milliseconds: number, signal?: AbortSignal): Promise<void> {
-  signal?.throwIfAborted()
-  await new Promise<void>(resolve => {
-    const wake = (): void => {
-      cancel()
-      signal?.removeEventListener('abort', wake)
-      resolve()
-    }
-    const cancel = clock.setTimer(milliseconds, wake)
-    signal?.addEventListener('abort', wake)
-  })
+  await delay(clock, milliseconds, signal)
   signal?.throwIfAborted()
 }
 

@@ -7,7 +7,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
-import { createSystemClock } from '../../../membership/environment/index.ts'
+import { createSystemClock, unlessAborted } from '../../../membership/environment/index.ts'
 import { WAIT_TIMEOUT_MS } from './eventually.ts'
 
 /** Path of the built CLI. It is used even when this file runs from source, so that tests exercise the shipped code. */
@@ -216,17 +216,10 @@ export class Subprocess<Event extends { readonly event: string }> {
    * @throws {Error} on timeout
    */
   async exit(timeoutMs = WAIT_TIMEOUT_MS): Promise<Exit> {
-    let cancel = (): void => {}
-    const timeout = new Promise<never>((_resolve, reject) => {
-      cancel = clock.setTimer(timeoutMs, () => {
-        reject(new Error(`the ${this.#name} did not exit within ${timeoutMs} ms:\n${this.errors}`))
-      })
-    })
-    try {
-      return await Promise.race([this.#exit, timeout])
-    } finally {
-      cancel()
+    const onTimeout = (): never => {
+      throw new Error(`the ${this.#name} did not exit within ${timeoutMs} ms:\n${this.errors}`)
     }
+    return await unlessAborted(this.#exit, { deadline: { clock, ms: timeoutMs, onTimeout } })
   }
 
   /** Kills the process with SIGKILL, even if it is paused, and waits for it to exit. */
