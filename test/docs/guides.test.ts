@@ -60,24 +60,26 @@ const FACTS: Readonly<Record<string, readonly Fact[]>> = {
   'storage-engines': [['adds up to # bytes', 'storage/directory/self-test.ts', 'PREFIX_BYTES']],
   transactions: [
     ['at most # steps', 'protocol/wire-limits.ts', 'transactionStepsMax'],
-    ['# MiB of keys and values', 'protocol/wire-limits.ts', 'transactionBytesMax', MIB],
-    ['grows by # ms', 'client/writes/batch-queue.ts', 'msPerWeight'],
-    ['beyond the first #.', 'client/writes/batch-queue.ts', 'freeWeight']
+    ['# MiB of keys and values', 'protocol/wire-limits.ts', 'transactionBytesMax', MIB]
   ],
   watches: [
-    ['at most # characters', 'client/watch/cursor.ts', 'CURSOR_LENGTH_MAX'],
     ['`waitMs`, # seconds by default', 'client/watch/source.ts', 'HEARTBEAT_MS', 1000],
     ['about # MiB per watch', 'client/watch/create-source.ts', 'WINDOW_BYTES', MIB]
   ]
 }
 
-/** Numbers for which the guides link to the reference. */
+/** Numbers for which the guides link to the reference or the internals. */
 const LINKED_FACTS: Readonly<Record<string, readonly Fact[]>> = {
+  'internals/transactions': [
+    ['grows by # ms', 'client/writes/batch-queue.ts', 'msPerWeight'],
+    ['beyond the first #.', 'client/writes/batch-queue.ts', 'freeWeight']
+  ],
   'reference/api/coterie': [
     ['longer than both # leases', 'service/activation.ts', 'ABANDON_AFTER_LEASES'],
     ['failed within # ms', 'service/activation.ts', 'QUICK_FAILURE_MS']
   ],
   'reference/limits': [
+    ['at most # characters', 'client/watch/cursor.ts', 'CURSOR_LENGTH_MAX'],
     ['Open snapshots, per node | #,', 'protocol/snapshot-messages.ts', 'pinsMax'],
     ['with # MiB of memory', 'storage/reads/pins.ts', 'PINS_BYTES_MAX', MIB]
   ]
