@@ -41,7 +41,7 @@ export function readiness(status: NodeStatus): ProbeResult {
       reason: `The disk hangs: a ${hungDisk.operation} has not returned for ${duration(hungDisk.forMs)}. Do not restart another node.`
     }
   }
-  if (membership === 'isolated') return { ok: false, reason: 'The node cannot reach a majority of the members.' }
+  if (membership === 'isolated') return { ok: false, reason: 'The node cannot reach a majority of the voters.' }
   if (membership !== 'member') return { ok: false, reason: 'The node has not joined a cluster yet.' }
   if (state !== 'ready')
     return {

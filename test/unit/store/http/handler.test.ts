@@ -97,7 +97,7 @@ describe('probes and reports', () => {
     expect(valueOf('coterie_transport_messages_total\\{direction="received"\\}')).toBeGreaterThan(0)
   })
 
-  test('a node that cannot reach a majority of the members is not ready', () => {
+  test('a node that cannot reach a majority of the voters is not ready', () => {
     expect(['member', 'isolated'].map(membership => readiness({ ...node.status(), membership }).ok)).toEqual([
       true,
       false
