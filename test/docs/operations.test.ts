@@ -170,7 +170,13 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
     `Within ${size(store('replication/state/disk-quotas', 'AMPLE_HEADROOM_BYTES'))}`
   ],
   'operations/backup': () => [`more than ${store('backup/manifest', 'FILES_MAX')},`, `exits with ${EXIT.incomplete}`],
-  'operations/recover': () => [`After ${seconds(REPLICATION_DEFAULTS.rereplicateAfterMs)} seconds`],
+  guarantees: () => [
+    `After ${seconds(REPLICATION_DEFAULTS.rereplicateAfterMs)} seconds`,
+    `deadline, ${seconds(CLIENT_DEFAULTS.deadlineMs)} seconds by default`,
+    `at most ${seconds(REPLICATION_DEFAULTS.takeoverMs)} s (\`takeoverMs\`)`,
+    `to within ${REPLICATION_DEFAULTS.leaseDriftPercent}%`,
+    `adds up to ${seconds(REPLICATION_DEFAULTS.expiryStampMs)} seconds`
+  ],
   'operations/scale': () => [
     `${store('cli/commands/announce', 'TIMEOUT_MS') / 60_000} minutes by default`,
     `at most ${hours(ANNOUNCEMENT_LIMITS.timeoutMsMax)} hours`
