@@ -157,11 +157,15 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
     `Up to ${store('backup/manifest', 'FILES_MAX')} data files`,
     `at most ${size(store('backup/data-file', 'BLOCK_BYTES_MAX'))}`
   ],
-  'operations/monitor': () => [
+  'internals/health': () => [
     `for ${hours(store('admin/former-members', 'DEAD_MS'))} hours`,
-    `After ${seconds(store('admin/findings', 'LOCK_STUCK_MS'))} seconds it counts as stuck`,
     `at least ${store('partitions/fitness/delay-meter', 'LATE_MS')} ms`,
     `over ${count(store('partitions/fitness/comparison', 'BUSY_PER_SECOND'))} requests`,
+    `of ${seconds(store('partitions/fitness/probation', 'PROBATION_MS'))} seconds at normal speed`
+  ],
+  'internals/backup': () => [`more than ${store('backup/manifest', 'FILES_MAX')},`],
+  'operations/monitor': () => [
+    `After ${seconds(store('admin/findings', 'LOCK_STUCK_MS'))} seconds it counts as stuck`,
     `after ${seconds(store('partitions/fitness/probation', 'PROBATION_MS'))} seconds of normal speed`,
     `${100 * store('protocol/disk-reserve', 'RESERVE_SHARE')}% of its file system`,
     `at least ${size(store('protocol/disk-reserve', 'RESERVE_BYTES_MIN'))}`,
@@ -169,7 +173,7 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
     `${store('protocol/disk-reserve', 'RECOVERY_FACTOR')} times the reserve`,
     `Within ${size(store('replication/state/disk-quotas', 'AMPLE_HEADROOM_BYTES'))}`
   ],
-  'operations/backup': () => [`more than ${store('backup/manifest', 'FILES_MAX')},`, `exits with ${EXIT.incomplete}`],
+  'operations/backup': () => [`exits with ${EXIT.incomplete}`],
   guarantees: () => [
     `After ${seconds(REPLICATION_DEFAULTS.rereplicateAfterMs)} seconds`,
     `deadline, ${seconds(CLIENT_DEFAULTS.deadlineMs)} seconds by default`,
