@@ -12,6 +12,8 @@ function constant(path: string, name: string): number {
   return product.split(' * ').reduce((result, factor) => result * Number(factor.replaceAll('_', '')), 1)
 }
 
+const LEASES_PER_SECOND = 1000 / constant('service/options.ts', 'leaseMs')
+
 /** A phrase with `#` for the number, the file and name of the constant, and the unit of the number. */
 type Fact = readonly [phrase: string, path: string, name: string, unit?: number]
 
@@ -30,8 +32,6 @@ const FACTS: Readonly<Record<string, readonly Fact[]>> = {
   ],
   'import-export': [
     ['first # million distinct keys', 'bulk/seen-keys.ts', 'SEEN_KEYS_MAX', 1_000_000],
-    ['first # KiB', 'bulk/reader.ts', 'HEAD_BYTES', 1024],
-    ['first # rows', 'bulk/csv-layout.ts', 'SAMPLE_ROWS'],
     ['up to # records', 'bulk/importer.ts', 'BATCH_RECORDS_MAX'],
     ['records or # MiB', 'bulk/importer.ts', 'BATCH_BYTES_MAX', MIB],
     ['`--deadline` (# s)', 'cli/commands/import.ts', 'BATCH_DEADLINE_MS', 1000]
@@ -50,10 +50,13 @@ const FACTS: Readonly<Record<string, readonly Fact[]>> = {
   'reading-and-writing': [['deadline, # seconds by default', 'client/options.ts', 'deadlineMs', 1000]],
   services: [
     ['`leaseMs` (# seconds by default)', 'service/options.ts', 'leaseMs', 1000],
-    ['each other for # leases', 'service/ownership-protocol.ts', 'SILENT_LEASES'],
-    ['(# while closing)', 'service/ownership-protocol.ts', 'SILENT_LEASES_CLOSING'],
+    ['`deadlineMs` of # seconds', 'service/options.ts', 'deadlineMs', 1000],
+    ['each other for # seconds', 'service/ownership-protocol.ts', 'SILENT_LEASES', LEASES_PER_SECOND],
+    ['# seconds if the owner is closing', 'service/ownership-protocol.ts', 'SILENT_LEASES_CLOSING', LEASES_PER_SECOND],
+    ['still runs # seconds later', 'service/activation.ts', 'ABANDON_AFTER_LEASES', LEASES_PER_SECOND],
+    ['after # seconds, and calls `release`', 'service/service.ts', 'CLOSE_GRACE_LEASES', LEASES_PER_SECOND],
     ['signals after # second', 'service/service.ts', 'NODE_CLOSE_GRACE_MS', 1000],
-    ['waits for at most #.', 'node/service-router.ts', 'CLOSE_MS_MAX', 1000],
+    ['waits for at most # seconds', 'node/service-router.ts', 'CLOSE_MS_MAX', 1000],
     ['up to # s of backoff', 'service/activation.ts', 'RETRY_MAX_MS', 1000]
   ],
   snapshots: [['dead for # seconds', 'protocol/snapshot-messages.ts', 'pinIdleMs', 1000]],
@@ -78,6 +81,14 @@ const LINKED_FACTS: Readonly<Record<string, readonly Fact[]>> = {
     ['longer than both # leases', 'service/activation.ts', 'ABANDON_AFTER_LEASES'],
     ['failed within # ms', 'service/activation.ts', 'QUICK_FAILURE_MS']
   ],
+  'reference/cli': [
+    ['first # KiB of its input', 'bulk/reader.ts', 'HEAD_BYTES', 1024],
+    ['first # rows', 'bulk/csv-layout.ts', 'SAMPLE_ROWS']
+  ],
+  'internals/services': [
+    ['given up after # leases', 'service/ownership-protocol.ts', 'SILENT_LEASES'],
+    ['after # while the owner is closing', 'service/ownership-protocol.ts', 'SILENT_LEASES_CLOSING']
+  ],
   'reference/limits': [
     ['at most # characters', 'client/watch/cursor.ts', 'CURSOR_LENGTH_MAX'],
     ['Open snapshots, per node | #,', 'protocol/snapshot-messages.ts', 'pinsMax'],
@@ -96,9 +107,12 @@ test.each([
   expect(phrases.filter(phrase => !text.includes(phrase))).toEqual([])
 })
 
-test('of the guides and operations pages, only the one on upgrades names releases', () => {
+test('of the guides and operations pages, only those on upgrades name releases', () => {
   const pages = paths.filter(path => /^store\/docs\/(guides|operations)\/.*\.md$/.test(path))
-  expect(pages.filter(path => /\s0\.\d+\.\d+(?!\.?\d)/.test(read(path)))).toEqual(['store/docs/operations/upgrade.md'])
+  expect(pages.filter(path => /\s0\.\d+\.\d+(?!\.?\d)/.test(read(path)))).toEqual([
+    'store/docs/operations/upgrade-from-0.1.0.md',
+    'store/docs/operations/upgrade.md'
+  ])
 })
 
 test('the tutorial shows the current version', () => {
