@@ -1,5 +1,6 @@
 /**
- * Tells a slow connection from a dead one: finds out when data last moved between this process and a peer.
+ * Tells a slow peer from a dead one: knows when it last responded, and when data last moved on its connection. Neither
+ * shows that the peer is working on a particular request, so each caller also asks the peer about that.
  *
  * A transport without `sinceProgressMs` reveals only that its send queue has shrunk between two calls. So call
  * `movedAt` when a wait starts, and again before giving up.
@@ -8,7 +9,7 @@
  */
 import type { Address, Transport } from './environment.ts'
 
-/** Maximum number of peers whose queues are tracked. */
+/** Maximum number of peers that are tracked. */
 const PEERS_MAX = 10_000
 
 interface QueueSample {
@@ -17,19 +18,34 @@ interface QueueSample {
   readonly movedAt: number
 }
 
-type ProgressSource = Pick<Transport, 'queuedBytes' | 'sinceProgressMs'>
-
 export class LinkProgress {
-  readonly #transport: Partial<ProgressSource>
+  readonly #transport: Partial<Transport>
   readonly #samples = new Map<Address, QueueSample>()
+  readonly #respondedAt = new Map<Address, number>()
 
-  constructor(transport: Partial<ProgressSource>) {
+  constructor(transport: Partial<Transport>) {
     this.#transport = transport
   }
 
   /** False if data may be moving unnoticed, so that a caller should also probe the peer in another stream. */
   get isReported(): boolean {
     return this.#transport.sinceProgressMs !== undefined
+  }
+
+  /** Records a response, even a late one. It shows that the peer is running, but no more. */
+  responded(now: number, peer: Address): void {
+    const times = this.#respondedAt.set(peer, now)
+    if (times.size > PEERS_MAX) times.delete(times.keys().next().value!)
+  }
+
+  /** Returns the time of the peer's last response, or -Infinity. */
+  respondedAt(peer: Address): number {
+    return this.#respondedAt.get(peer) ?? -Infinity
+  }
+
+  /** Returns the time of the peer's last sign of life, which is a response or moving data, or -Infinity. */
+  aliveAt(now: number, peer: Address): number {
+    return Math.max(this.respondedAt(peer), this.movedAt(now, peer))
   }
 
   /** Returns a time at or after which data has moved to or from the peer, or -Infinity. */

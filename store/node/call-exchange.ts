@@ -79,8 +79,6 @@ export class CallExchange {
   readonly #blocks = new Map<Address, CallBlockWriter>()
   /** By caller and number, the attempts of the calls that this node is serving. */
   readonly #serving = new Map<Address, Map<number, string>>()
-  /** When each member last responded to anything. */
-  readonly #respondedAt = new Map<Address, number>()
   readonly #links: LinkProgress
   #members: ReadonlySet<Address> = new Set()
   #lastNumber: number | undefined
@@ -97,8 +95,7 @@ export class CallExchange {
 
   changeView(members: ReadonlySet<Address>): void {
     this.#members = members
-    for (const byMember of [this.#serving, this.#respondedAt])
-      for (const address of byMember.keys()) if (!members.has(address)) byMember.delete(address)
+    for (const address of this.#serving.keys()) if (!members.has(address)) this.#serving.delete(address)
     this.#giveUp(({ to }) => !members.has(to), 'the leader has left the cluster')
   }
 
@@ -145,11 +142,7 @@ export class CallExchange {
 
   #idleMs(call: OpenCall): number {
     const now = this.#components.environment.clock.now()
-    return Math.max(call.idleMs, now - this.#aliveAt(now, call))
-  }
-
-  #aliveAt(now: number, { to, aliveAt }: OpenCall): number {
-    return Math.max(aliveAt, this.#respondedAt.get(to) ?? -Infinity, this.#links.movedAt(now, to))
+    return Math.max(call.idleMs, now - Math.max(call.aliveAt, this.#links.aliveAt(now, call.to)))
   }
 
   #sendCall(to: Address, number: number, call: PartitionCall, stream: number): void {
@@ -164,7 +157,7 @@ export class CallExchange {
     // A node of another cluster may have taken over a member's address. One without a cluster can only refuse calls.
     const isForeign = cluster !== responder.cluster && cluster !== NO_CLUSTER
     if (!isForeign && this.#members.has(from) && items.some(({ kind }) => kind === 'response'))
-      this.#respondedAt.set(from, environment.clock.now())
+      this.#links.responded(environment.clock.now(), from)
     for (const item of items) {
       const { number } = item
       if (item.kind === 'response') {
@@ -278,7 +271,7 @@ export class CallExchange {
 
   #probeIfDue(now: number, number: number, call: OpenCall): void {
     const { to, partition, sentAt, probedAt } = call
-    call.aliveAt = this.#aliveAt(now, call)
+    call.aliveAt = Math.max(call.aliveAt, this.#links.aliveAt(now, to))
     if (now - call.aliveAt >= 2 * (REVIEW_MS - REVIEW_SLACK_MS)) this.#components.onQuiet?.(to)
     // While the peer shows signs of life, the pauses double, so that the probes of many calls cannot fill a thin link.
     if (now - call.aliveAt < REVIEW_MS && now - probedAt < probedAt - sentAt) return

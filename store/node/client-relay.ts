@@ -81,8 +81,6 @@ export class Relay {
   /** The relay's request number for each ticket. */
   readonly #numbers = new Map<Ticket, number>()
   readonly #links: LinkProgress
-  /** When each member last sent an empty report, which shows only that it is running. */
-  readonly #reportedAt = new Map<Address, number>()
   #requests = 0
   #unlisten: (() => void) | undefined
 
@@ -153,10 +151,7 @@ export class Relay {
       if (ticket !== undefined) this.#sendAbout(number, { kind: 'cancel' })
       this.#giveUp(number, 'the leader does not respond to this node either', !mayTakeEffect)
     }
-    const isAlive = (): boolean => {
-      const now = clock.now()
-      return now - Math.max(this.#links.movedAt(now, to), this.#reportedAt.get(to) ?? -Infinity) < waitMs
-    }
+    const isAlive = (now = clock.now()): boolean => now - this.#links.aliveAt(now, to) < waitMs
     const check = (): void => {
       forwarded.cancel = clock.setTimer(waitMs / 2, () => (!forwarded.isStalled && isAlive() ? check() : timeOut()))
       if (!this.#links.isReported && forwarded.stream === number) this.#probe(forwarded)
@@ -232,7 +227,7 @@ export class Relay {
       throw error
     }
     const { working, stalled } = report
-    if (working.length + stalled.length === 0) this.#reportedAt.set(from, this.#components.clock.now())
+    if (working.length + stalled.length === 0) this.#links.responded(this.#components.clock.now(), from)
     for (const number of stalled) {
       const forwarded = this.#forwarded.get(number)
       if (forwarded?.to === from) forwarded.isStalled = true
@@ -255,7 +250,6 @@ export class Relay {
 
   #onLink({ kind, address }: LinkEvent): void {
     if (kind === 'opened') return
-    this.#reportedAt.delete(address)
     for (const [number, { to, mayTakeEffect }] of [...this.#forwarded]) {
       if (to !== address) continue
       // If the connection never opened, the request never left this node. Otherwise it may have arrived.

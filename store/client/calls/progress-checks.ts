@@ -77,7 +77,7 @@ export class ProgressChecks {
   /** Handles an attempt whose wake time has passed. Returns true if it has timed out. */
   hasTimedOut(now: number, attempt: Attempt): boolean {
     if (attempt.progress === 'stalled') return true
-    const { health, links } = this.#components
+    const { links } = this.#components
     const idleAt = links.movedAt(now, attempt.to) + this.timeoutMsOf(attempt.call)
     if (!isCheckable(attempt)) {
       if (now >= idleAt) return true
@@ -89,7 +89,7 @@ export class ProgressChecks {
       attempt.timeoutAt = Math.max(attempt.timeoutAt, halfAt)
     } else {
       const silentAt =
-        Math.max(health.respondedAtOf(attempt.to) + this.#timeoutMs, idleAt) + this.#patienceMsOf(attempt.call)
+        Math.max(links.respondedAt(attempt.to) + this.#timeoutMs, idleAt) + this.#patienceMsOf(attempt.call)
       if (now >= silentAt) return true
       attempt.timeoutAt = Math.min(silentAt, halfAt)
     }
@@ -116,7 +116,7 @@ export class ProgressChecks {
   /** Handles the response to a check. */
   receive(now: number, { working, stalled, sending }: ProgressResponse, from: Address | undefined): void {
     const { health, links } = this.#components
-    if (from !== undefined && stalled.length === 0) health.respondedLate(now, from)
+    if (from !== undefined && stalled.length === 0) links.responded(now, from)
     if (!links.isReported) for (const request of working) this.#learnPatience(now, request)
     const served = new Set(sending)
     for (const attempt of this.#awaitingCheck(stalled)) attempt.progress = 'stalled'

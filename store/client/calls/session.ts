@@ -82,8 +82,9 @@ export class Session {
   /** Grows whenever the cluster is found to hold up a call, which may still succeed. */
   delays = 0
   readonly #options: FilledSessionOptions
-  readonly #health = new NodeHealth()
-  readonly #router = new Router(this.#health)
+  readonly #links: LinkProgress
+  readonly #health: NodeHealth
+  readonly #router: Router
   readonly #distances: Distances
   readonly #views: ViewUpdates
   readonly #limiter: CallLimiter
@@ -115,6 +116,9 @@ export class Session {
   ) {
     const { random, links, seenIndexes } = components
     this.#options = options
+    this.#links = links
+    this.#health = new NodeHealth(links)
+    this.#router = new Router(this.#health)
     this.#isTokenRenewable = components.isTokenRenewable ?? false
     this.#lockout = new Lockout(this.#router, this.#health, options.deadlineMs, {
       refresh: now => this.#views.suggest(now),
@@ -333,7 +337,7 @@ export class Session {
     } else if (from !== undefined) {
       this.#health.responded(now, from)
       this.#attempts.responded(from)
-    } else if (sender !== undefined && !isForeign) this.#health.respondedLate(now, sender)
+    } else if (sender !== undefined && !isForeign) this.#links.responded(now, sender)
     if (this.#views.receive(now, response)) return
     const attempt = this.#attempts.get(response.request)
     if (attempt === undefined) return
@@ -514,7 +518,7 @@ export class Session {
   /** True if a call has only ever waited at a node that is responding to other requests. */
   #isAtBusyNode({ attempt, abandoned }: Call): boolean {
     if (attempt === undefined || abandoned !== undefined) return false
-    return this.#health.respondedAtOf(attempt.to) > attempt.sentAt
+    return this.#links.respondedAt(attempt.to) > attempt.sentAt
   }
 
   /** Returns the error that a call fails with if its deadline passes now. */

@@ -1,10 +1,9 @@
 /**
- * Tracks the health of each address that a client has contacted: when a node last responded there, and what has failed
- * since.
+ * Tracks the health of each address that a client has contacted: what has failed since a node last responded there.
  *
  * Pure: time is an argument.
  */
-import type { Address } from '../../../membership/environment/index.ts'
+import type { Address, LinkProgress } from '../../../membership/environment/index.ts'
 
 /**
  * `silent`: a request timed out. `foreign`: a node of another cluster responded. The rest are the transport's link
@@ -19,8 +18,6 @@ export interface Rejection {
 }
 
 interface AddressHealth {
-  /** The time of the last response, or -Infinity. */
-  respondedAt: number
   /** The latest failure since the last response. */
   failure: FailureKind | undefined
   /** When the last connection attempt failed, unless a later attempt succeeded. */
@@ -39,12 +36,17 @@ export const REDIAL_DELAY_MS = 100
 const ADDRESSES_MAX = 10_000
 
 export class NodeHealth {
+  readonly #links: LinkProgress
   readonly #entries = new Map<Address, AddressHealth>()
   /** Addresses that have failed since their last response, and since a node there last joined. They are tried last. */
   readonly #suspects = new Set<Address>()
   /** Addresses whose latest failure is `refused`, `unreachable` or `silent`. */
   readonly #unreachable = new Set<Address>()
   #respondedAt = -Infinity
+
+  constructor(links: LinkProgress) {
+    this.#links = links
+  }
 
   /** The time of the last response from any node. */
   get respondedAt(): number {
@@ -65,18 +67,13 @@ export class NodeHealth {
   /** Records any response from a node of this client's cluster, including an error. */
   responded(now: number, address: Address): void {
     this.#respondedAt = now
+    this.#links.responded(now, address)
     const entry = this.#entryOf(address)
-    entry.respondedAt = now
     entry.failure = undefined
     entry.rejection = undefined
     entry.foreign = false
     if (this.#suspects.size > 0) this.#suspects.delete(address)
     if (this.#unreachable.size > 0) this.#unreachable.delete(address)
-  }
-
-  /** Records a response to a request that is no longer pending. It shows that the node is running, but no more. */
-  respondedLate(now: number, address: Address): void {
-    this.#entryOf(address).respondedAt = now
   }
 
   /** @param reason the transport's reason for a failed connection */
@@ -125,7 +122,6 @@ export class NodeHealth {
       this.#unreachable.delete(oldest)
     }
     const entry = {
-      respondedAt: -Infinity,
       failure: undefined,
       connectFailedAt: undefined,
       reason: undefined,
@@ -140,7 +136,7 @@ export class NodeHealth {
 
   /** The time of the last response from an address, or -Infinity. */
   respondedAtOf(address: Address): number {
-    return this.#entries.get(address)?.respondedAt ?? -Infinity
+    return this.#links.respondedAt(address)
   }
 
   /** The latest failure at an address since its last response. */
@@ -208,7 +204,7 @@ export class NodeHealth {
         return true
       case 'closed':
       case 'silent':
-        return now - entry!.respondedAt >= silenceMs
+        return now - this.respondedAtOf(address) >= silenceMs
     }
   }
 }

@@ -56,8 +56,6 @@ export class WatchLinks {
   readonly components: WatchLinksComponents
   readonly #streams = new Map<number, LinkedStream>()
   readonly #lookups = new Map<number, { readonly call: Call; readonly listeners: Set<LookupListener> }>()
-  /** When each member last responded to a probe. */
-  readonly #respondedAt = new Map<Address, number>()
   #lastStreamId = 0
   #invalidMessages = 0
   #members: readonly Address[] = []
@@ -83,7 +81,7 @@ export class WatchLinks {
   /** When the connection to a node last showed that it is only slow, or -Infinity. */
   aliveAt(node: Address): number {
     const { clock, progress } = this.components
-    return Math.max(progress.movedAt(clock.now(), node), this.#respondedAt.get(node) ?? -Infinity)
+    return progress.aliveAt(clock.now(), node)
   }
 
   /** If the transport reports no progress, asks the node for a sign of life that may overtake a large batch. */
@@ -108,13 +106,12 @@ export class WatchLinks {
       return
     }
     if (response.stream === PROBE_STREAM && remote.address !== undefined)
-      this.#respondedAt.set(remote.address, this.components.clock.now())
+      this.components.progress.responded(this.components.clock.now(), remote.address)
     this.#streams.get(response.stream)?.receive(response)
   }
 
   /** The connection to an address was closed, or could not be opened. */
   disconnected(address: Address): void {
-    this.#respondedAt.delete(address)
     for (const stream of [...this.#streams.values()])
       if ((stream.route.relay ?? stream.route.node) === address) stream.abandon('the connection was lost')
   }

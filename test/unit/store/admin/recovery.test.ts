@@ -1,5 +1,6 @@
 /** Planning a forced recovery without a quorum, and how clients treat the abandoned stores (rule S14). */
 import { describe, expect, test } from 'vitest'
+import { LinkProgress } from '../../../../membership/environment/index.ts'
 import {
   type ClusterId,
   foundingConfiguration,
@@ -128,7 +129,7 @@ test('a client neither returns to an abandoned store nor accepts a later view th
     addresses: addressesOf(members),
     state: encodeAgreedState({ ...state, abandoned: stores(abandoned) })
   })
-  const router = new Router(new NodeHealth())
+  const router = new Router(new NodeHealth(new LinkProgress({})))
   router.install(view(1, 'abc'))
   router.install(view(200_001, 'a', 'bc'))
   expect(router.departed('b' as StoreId)).toBeUndefined()
