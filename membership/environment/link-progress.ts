@@ -5,7 +5,7 @@
  * A transport without `sinceProgressMs` reveals only that its send queue has shrunk between two calls. So call
  * `movedAt` when a wait starts, and again before giving up.
  *
- * Pure, except that it queries the transport.
+ * Pure, except that it queries the transport. All users of a transport share one instance.
  */
 import type { Address, Transport } from './environment.ts'
 

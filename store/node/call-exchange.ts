@@ -21,7 +21,7 @@ import {
   type Environment,
   inMicrotask,
   type LinkEvent,
-  LinkProgress,
+  type LinkProgress,
   RENEWAL_STREAM
 } from '../../membership/environment/index.ts'
 import type { PrepareProgress } from '../partitions/prepare-progress.ts'
@@ -42,9 +42,10 @@ const NOT_SERVING = Object.freeze({ kind: 'done', seq: 0 } as const)
 
 export interface CallExchangeComponents {
   readonly environment: Pick<Environment, 'clock' | 'random'> & {
-    readonly transport: Pick<Environment['transport'], 'send' | 'connect' | 'onLink' | 'sinceProgressMs'>
+    readonly transport: Pick<Environment['transport'], 'send' | 'connect' | 'onLink'>
   }
   readonly responder: Pick<Responder, 'cluster' | 'error'>
+  readonly links: LinkProgress
   readonly prepares: PrepareProgress
   /** Called while a peer has not responded to a call, nor to the probe that followed it. */
   readonly onQuiet?: (peer: Address) => void
@@ -79,7 +80,6 @@ export class CallExchange {
   readonly #blocks = new Map<Address, CallBlockWriter>()
   /** By caller and number, the attempts of the calls that this node is serving. */
   readonly #serving = new Map<Address, Map<number, string>>()
-  readonly #links: LinkProgress
   #members: ReadonlySet<Address> = new Set()
   #lastNumber: number | undefined
   /** Invariant: no open call is due before `#timerAt`. */
@@ -90,7 +90,6 @@ export class CallExchange {
 
   constructor(components: CallExchangeComponents) {
     this.#components = components
-    this.#links = new LinkProgress(components.environment.transport)
   }
 
   changeView(members: ReadonlySet<Address>): void {
@@ -142,7 +141,7 @@ export class CallExchange {
 
   #idleMs(call: OpenCall): number {
     const now = this.#components.environment.clock.now()
-    return Math.max(call.idleMs, now - Math.max(call.aliveAt, this.#links.aliveAt(now, call.to)))
+    return Math.max(call.idleMs, now - Math.max(call.aliveAt, this.#components.links.aliveAt(now, call.to)))
   }
 
   #sendCall(to: Address, number: number, call: PartitionCall, stream: number): void {
@@ -153,11 +152,11 @@ export class CallExchange {
   }
 
   receive({ cluster, items }: CallBlock, from: Address): void {
-    const { environment, responder } = this.#components
+    const { environment, links, responder } = this.#components
     // A node of another cluster may have taken over a member's address. One without a cluster can only refuse calls.
     const isForeign = cluster !== responder.cluster && cluster !== NO_CLUSTER
     if (!isForeign && this.#members.has(from) && items.some(({ kind }) => kind === 'response'))
-      this.#links.responded(environment.clock.now(), from)
+      links.responded(environment.clock.now(), from)
     for (const item of items) {
       const { number } = item
       if (item.kind === 'response') {
@@ -261,7 +260,7 @@ export class CallExchange {
       call.dueAt = Math.min(now + REVIEW_MS, call.aliveAt + call.timeoutMs)
     }
     // If the transport reports no progress, a probe that belongs to no call and overtakes the data is the sign of life.
-    if (!this.#links.isReported)
+    if (!this.#components.links.isReported)
       for (const [to, partition] of behindData) this.#sendCall(to, 0, { partition, message: PROBE }, RENEWAL_STREAM)
     this.#giveUp(({ dueAt }) => dueAt <= now, 'the leader does not respond')
     let next = Infinity
@@ -271,7 +270,7 @@ export class CallExchange {
 
   #probeIfDue(now: number, number: number, call: OpenCall): void {
     const { to, partition, sentAt, probedAt } = call
-    call.aliveAt = Math.max(call.aliveAt, this.#links.aliveAt(now, to))
+    call.aliveAt = Math.max(call.aliveAt, this.#components.links.aliveAt(now, to))
     if (now - call.aliveAt >= 2 * (REVIEW_MS - REVIEW_SLACK_MS)) this.#components.onQuiet?.(to)
     // While the peer shows signs of life, the pauses double, so that the probes of many calls cannot fill a thin link.
     if (now - call.aliveAt < REVIEW_MS && now - probedAt < probedAt - sentAt) return

@@ -10,7 +10,7 @@
  * the response is lost or late, the error is indefinite, unless the request certainly never left this node.
  *
  * Like a client, the relay checks on a request that takes long, and keeps waiting while the leader is working on it,
- * or while the check may be queued behind data that is moving.
+ * or while the check may be queued, because data is moving or the leader responds to other messages.
  *
  * Owns the forwarded requests and their timers.
  */
@@ -21,7 +21,7 @@ import {
   CHANNELS,
   type Clock,
   type LinkEvent,
-  LinkProgress,
+  type LinkProgress,
   RENEWAL_STREAM,
   type Transport
 } from '../../membership/environment/index.ts'
@@ -41,8 +41,8 @@ type StatusRequest = Extract<ClientRequest, { readonly kind: 'status' }>
 const LEADERS_MAX = 2
 
 export interface RelayComponents {
-  readonly transport: Pick<Transport, 'send' | 'connect' | 'onLink' | 'sinceProgressMs'> &
-    Partial<Pick<Transport, 'queuedBytes'>>
+  readonly transport: Pick<Transport, 'send' | 'connect' | 'onLink'>
+  readonly links: LinkProgress
   readonly clock: Clock
   /** Receives the response to a forwarded request. It may be a redirect to another leader. */
   readonly respond: (ticket: Ticket, response: ReplicaResponse) => void
@@ -80,14 +80,12 @@ export class Relay {
   #bytes = 0
   /** The relay's request number for each ticket. */
   readonly #numbers = new Map<Ticket, number>()
-  readonly #links: LinkProgress
   #requests = 0
   #unlisten: (() => void) | undefined
 
   constructor(components: RelayComponents, limits: RelayLimits) {
     this.#components = components
     this.#limits = limits
-    this.#links = new LinkProgress(components.transport)
   }
 
   /**
@@ -145,16 +143,16 @@ export class Relay {
   }
 
   #startTimeout(number: number, forwarded: Forwarded): void {
-    const { clock } = this.#components
+    const { clock, links } = this.#components
     const { to, waitMs, mayTakeEffect, ticket } = forwarded
     const timeOut = (): void => {
       if (ticket !== undefined) this.#sendAbout(number, { kind: 'cancel' })
       this.#giveUp(number, 'the leader does not respond to this node either', !mayTakeEffect)
     }
-    const isAlive = (now = clock.now()): boolean => now - this.#links.aliveAt(now, to) < waitMs
+    const isAlive = (now = clock.now()): boolean => now - links.aliveAt(now, to) < waitMs
     const check = (): void => {
       forwarded.cancel = clock.setTimer(waitMs / 2, () => (!forwarded.isStalled && isAlive() ? check() : timeOut()))
-      if (!this.#links.isReported && forwarded.stream === number) this.#probe(forwarded)
+      if (!links.isReported && forwarded.stream === number) this.#probe(forwarded)
       this.#sendAbout(number, { kind: 'check', waitMs: Math.ceil(waitMs / 3) })
     }
     forwarded.isStalled = false
@@ -164,8 +162,8 @@ export class Relay {
 
   /** Looks for progress that the transport does not report: an empty check may overtake a large request. */
   #probe({ to, cluster }: Forwarded): void {
-    const { clock, transport } = this.#components
-    this.#links.movedAt(clock.now(), to)
+    const { clock, links, transport } = this.#components
+    links.movedAt(clock.now(), to)
     const request = ++this.#requests
     const check = encodeLongRequest({ kind: 'check', request, cluster, requests: [], waitMs: 1 })
     transport.send(to, CHANNELS.client, check, request)
@@ -227,7 +225,7 @@ export class Relay {
       throw error
     }
     const { working, stalled } = report
-    if (working.length + stalled.length === 0) this.#links.responded(this.#components.clock.now(), from)
+    if (working.length + stalled.length === 0) this.#components.links.responded(this.#components.clock.now(), from)
     for (const number of stalled) {
       const forwarded = this.#forwarded.get(number)
       if (forwarded?.to === from) forwarded.isStalled = true

@@ -124,10 +124,11 @@ export class Runner {
     this.#lines = new LogThrottle(components)
     this.#warnOnce = createWarnOnce(components.log)
     this.#options = options
+    const links = new LinkProgress(components.transport)
     this.#session = new Session(
       {
         random: components.random,
-        links: new LinkProgress(components.transport),
+        links,
         seenIndexes: components.seenIndexes ?? new Map<number, number>(),
         isTokenRenewable: hasRenewableToken(components.transport)
       },
@@ -151,7 +152,7 @@ export class Runner {
       isRestoring: () => this.#session.isRestoring(this.#clock.now()),
       deadlineError: call => this.#session.deadlineError(this.#clock.now(), call)
     })
-    this.watches = this.#createWatchLinks()
+    this.watches = this.#createWatchLinks(links)
     this.#transport.receive(CHANNELS.client, (message, remote) => this.#receive(message, remote))
     this.#seeds = new SeedFinder(new SeedList(options.seeds, components), components, {
       found: seeds => {
@@ -170,12 +171,12 @@ export class Runner {
     })
   }
 
-  #createWatchLinks(): WatchLinks {
+  #createWatchLinks(progress: LinkProgress): WatchLinks {
     return new WatchLinks({
       clock: this.#clock,
       log: this.#log,
       router: this.router,
-      progress: new LinkProgress(this.#transport),
+      progress,
       options: this.#options,
       send: (to, message, stream) => {
         if (this.#closed) return

@@ -81,7 +81,8 @@ export class WatchLinks {
   /** When the connection to a node last showed that it is only slow, or -Infinity. */
   aliveAt(node: Address): number {
     const { clock, progress } = this.components
-    return progress.aliveAt(clock.now(), node)
+    // A node that responds to calls may still have stalled a stream. Responses only stand in for unreported progress.
+    return progress.isReported ? progress.movedAt(clock.now(), node) : progress.aliveAt(clock.now(), node)
   }
 
   /** If the transport reports no progress, asks the node for a sign of life that may overtake a large batch. */

@@ -1,6 +1,6 @@
 /** Calls between nodes: how they share messages, and that each ends once, with the response that belongs to it. */
 import { expect, test } from 'vitest'
-import { type LinkEvent, SeededRandom } from '../../../../membership/environment/index.ts'
+import { type LinkEvent, LinkProgress, SeededRandom } from '../../../../membership/environment/index.ts'
 import { nextTurn, silentLog } from '../../../../membership/environment/system.ts'
 import {
   CALL_BLOCK_BYTES,
@@ -31,6 +31,7 @@ class Peer {
     const responder = new Responder(silentLog, 1000)
     responder.cluster = cluster
     this.exchange = new CallExchange({
+      links: new LinkProgress({}),
       prepares: new PrepareProgress(),
       environment: {
         clock: this.clock,

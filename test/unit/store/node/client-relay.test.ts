@@ -6,7 +6,7 @@
  * are tried; the limits are ignored; `definite` is wrong in either direction; a timer survives the node.
  */
 import { expect, test } from 'vitest'
-import type { LinkEvent } from '../../../../membership/environment/environment.ts'
+import { type LinkEvent, LinkProgress } from '../../../../membership/environment/index.ts'
 import type { Configuration } from '../../../../membership/model/configuration.ts'
 import type { ClientRequest } from '../../../../store/protocol/client-messages.ts'
 import { isResponse, Relay, type DataRequest } from '../../../../store/node/client-relay.ts'
@@ -36,6 +36,7 @@ interface Parts {
   readonly sent: { to: string; message: ClientRequest }[]
   readonly answers: [number, ReplicaResponse][]
   readonly clock: ManualClock
+  readonly links: LinkProgress
   readonly link: (event: LinkEvent) => void
 }
 
@@ -56,9 +57,11 @@ function relay(limits = { requestsMax: 2, bytesMax: 1000 }): Parts {
       }
     }
   }
+  const links = new LinkProgress({ sinceProgressMs: () => Infinity })
   const made = new Relay(
     {
       transport,
+      links,
       clock,
       respond: (ticket, answer) => {
         answers.push([ticket, answer])
@@ -72,6 +75,7 @@ function relay(limits = { requestsMax: 2, bytesMax: 1000 }): Parts {
     sent,
     answers,
     clock,
+    links,
     link: event => {
       listener(event)
     }
@@ -137,6 +141,24 @@ test.each<[string, boolean, (parts: Parts) => void | Promise<void>]>([
     [2, { code: 'NOT_LEADER', definite: true }]
   ])
   expect(parts.clock.timers).toBe(0)
+})
+
+test('waits for a leader that responds to other messages, unless it reports the request as stalled', async () => {
+  const { relay: one, sent, answers, clock, links } = relay()
+  const passHalfTimeout = async (): Promise<void> => {
+    links.responded(clock.now(), 'l:1')
+    await clock.advance(350)
+  }
+  one.forward(1, request(1), 0, 1, redirect('l:1'))
+  one.forward(2, request(2), 0, 1, redirect('l:1'))
+  for (let round = 0; round < 4; round++) await passHalfTimeout()
+  expect(answers).toEqual([])
+  const stalled = [sent[0]!.message.request]
+  one.receive({ kind: 'progress', request: sent.at(-1)!.message.request, cluster: 7, working: [], stalled }, 'l:1')
+  await passHalfTimeout()
+  expect(answers).toMatchObject([[1, { code: 'NOT_LEADER' }]])
+  await clock.advance(350)
+  expect(answers.map(([ticket]) => ticket)).toEqual([1, 2])
 })
 
 test('a node that closes cancels all timers', () => {

@@ -1,5 +1,6 @@
 /** Two-phase calls through a node that knows nothing about the partition's group. */
 import { expect, test, vi } from 'vitest'
+import { LinkProgress } from '../../../../membership/environment/index.ts'
 import { PartitionCalls, type PartitionCallsComponents } from '../../../../store/node/partition-calls.ts'
 import type { ReplicaResponse } from '../../../../store/replication/protocol/effects.ts'
 
@@ -23,6 +24,7 @@ function node(level: number, replica?: object, response?: ReplicaResponse) {
       self: 'self',
       level,
       reads: {},
+      links: new LinkProgress({}),
       slow: { stores: new Set() },
       contacts: { check: () => {}, isUnresponsive: () => false },
       reportSilence: () => {},

@@ -158,6 +158,21 @@ test.each(Object.keys(FAULTS))('subscribes again from its own position when %s',
   expect(await keys(watcher, 2)).toEqual(['{t}a', '{t}b'])
 })
 
+test('closes a stalled stream although its node responds to calls', async () => {
+  const fixture = await Fixture.open()
+  Object.assign(fixture.transport, { sinceProgressMs: () => Infinity })
+  const { stream } = await watchTag(fixture)
+  for (let passedMs = 0; passedMs < 6000 && !stream.isClosed; passedMs += 250) {
+    const value = fixture.client.get('{t}a')
+    const [sent] = await fixture.take()
+    expect(sent!.to).toBe(stream.to)
+    fixture.answer(sent!, values(3, 'x'))
+    await value
+    await fixture.clock.advance(250)
+  }
+  expect(stream.isClosed).toBe(true)
+})
+
 test('delivers what has arrived before it fails with WATCH_TOO_OLD', async () => {
   const fixture = await Fixture.open()
   const { watcher, stream } = await watchTag(fixture)
