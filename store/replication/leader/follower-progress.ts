@@ -87,4 +87,18 @@ export class FollowerProgress {
     if (seq >= this.next - 1) this.probing = false
     this.next = Math.max(this.next, this.match + 1)
   }
+
+  /** Throws if an invariant is broken. The leader's log ends at `last`, and its generation began at `base`. */
+  invariants(base: number, last: number): void {
+    const { synced, match, next, sentFrom, sentUpTo } = this
+    if (synced > match || match >= next || next > last + 1)
+      throw new Error(`invariant: synced ${synced} <= match ${match} < next ${next} <= last ${last} + 1`)
+    if (sentUpTo > last) throw new Error('invariant: a follower is sent only entries of the log')
+    if (this.sentAt > -Infinity && this.progressAt === -Infinity) throw new Error('invariant: an append sets the timer')
+    const first = (match < 0 ? base : match) + 1
+    if (!this.probing && first < next && (sentFrom > first || sentUpTo < next - 1))
+      throw new Error('invariant: pipelined appends skip no entry')
+    if (this.isHeld && this.readingLog) throw new Error('invariant: held entries are not read from disk')
+    if (this.isOverdue && this.progressAt === -Infinity) throw new Error('invariant: only a timer that is set expires')
+  }
 }
