@@ -1,7 +1,7 @@
 /** Small building blocks that every layer uses: validation, errors, hashing, queues, signals and text formatting. */
 export { ADVICE } from './advice.ts'
 export { backoff, jitter } from './backoff.ts'
-export { abandonIfPromise, callGuarded, isPromise, messageOf, unawaited, warningOf } from './callbacks.ts'
+export { abandonIfPromise, isPromise, messageOf, unawaited, warningOf } from './callbacks.ts'
 export { checks, type Checks, type Filled, type Optional, describeValue, withDefaults } from './validation.ts'
 export { DeadlineQueue } from './deadline-queue.ts'
 export { MembershipError, TransportError } from './errors.ts'

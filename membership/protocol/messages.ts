@@ -248,7 +248,6 @@ export type ConfigurationSnapshot = wire.OfKind<MembershipMessage, 'snapshot'>
 export type FetchDecisions = wire.OfKind<MembershipMessage, 'fetch-decisions'>
 export type DecisionsMessage = wire.OfKind<MembershipMessage, 'decisions'>
 export type Alerts = wire.OfKind<MembershipMessage, 'alerts'>
-export type Leave = wire.OfKind<MembershipMessage, 'leave'>
 export type ConsensusEnvelope = wire.OfKind<MembershipMessage, 'consensus'>
 export type Returned = wire.OfKind<MembershipMessage, 'returned'>
 export type Present = wire.OfKind<MembershipMessage, 'present'>

@@ -26,4 +26,4 @@ export { type AccessOptions, type AccessSettings, isExposedAt, resolveAccessOpti
 export { bearerChallenge } from './access/challenge.ts'
 export { RefusalLog } from './access/refusal-log.ts'
 export { containsCredential, createSecret, hideCredentials, Keyring, type SecretSource } from './access/secrets.ts'
-export { isTokenName, readTokenText, signToken, TOKEN_LENGTH_MAX, type TokenSource } from './access/tokens.ts'
+export { isTokenName, signToken, TOKEN_LENGTH_MAX, type TokenSource } from './access/tokens.ts'

@@ -14,9 +14,9 @@ export interface EventOwner {
 }
 
 export interface SimulatedEvent {
-  timeMs: number
+  readonly timeMs: number
   /** Invariant: unique, and increasing in the order of `add`. */
-  sequence: number
+  readonly sequence: number
   readonly owner: EventOwner | undefined
   /** Undefined once cancelled. */
   run: (() => void) | undefined
@@ -39,19 +39,7 @@ export class EventQueue {
   }
 
   add(timeMs: number, owner: EventOwner | undefined, run: () => void): SimulatedEvent {
-    const event: SimulatedEvent = { timeMs, sequence: 0, owner, run }
-    this.#push(event)
-    return event
-  }
-
-  /** Re-adds an event that was popped, behind all other events at `timeMs`. */
-  addAgain(timeMs: number, event: SimulatedEvent): void {
-    event.timeMs = timeMs
-    this.#push(event)
-  }
-
-  #push(event: SimulatedEvent): void {
-    event.sequence = this.#sequence++
+    const event: SimulatedEvent = { timeMs, sequence: this.#sequence++, owner, run }
     const heap = this.#heap
     let index = heap.length
     while (index > 0) {
@@ -61,6 +49,7 @@ export class EventQueue {
       index = parent
     }
     heap[index] = event
+    return event
   }
 
   pop(): SimulatedEvent | undefined {
