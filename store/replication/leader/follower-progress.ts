@@ -1,104 +1,152 @@
 /**
- * A leader's record of one follower: how much of the log it has, and what is in flight to it.
+ * A leader's record of one follower, like `Progress` in etcd/raft: how much of the log it has, and what is in flight to
+ * it. followers.ts sends the messages. The record has three states, which change independently:
+ *
+ *     state   from                  to           when
+ *     flow    probing               replicating  an ack reaches `next - 1`, or the leader starts a generation
+ *             replicating           probing      the follower reports a mismatch, has dropped appends, or was rebuilt
+ *             probing, replicating  lagging      the follower lacks the base, or the log no longer reaches back to it
+ *             lagging               probing      a transfer has brought the follower within reach of the log
+ *             lagging               `resumes`    an ack shows that the follower is within reach after all
+ *     supply  ready                 held         the node's window is full, and no write depends on the next entries
+ *             held                  ready        the window has room, or the entries are now urgent or unnecessary
+ *             ready, held           reading      the next entries may be sent, but are only on disk
+ *             reading               ready        the disk has returned them
+ *     timer   unset                 running      the leader starts a generation, appends, or gets an ack
+ *             unset, running        overdue      an ack is late
+ *             overdue               running      an `appended` message arrives
  *
  * Pure.
  */
 import type { RunAck } from '../protocol/open-block.ts'
 import type { RetryTimer } from '../state/retry-timer.ts'
 
+/**
+ * A `replicating` follower is sent pipelined appends. A `probing` follower is sent one at a time, because its match
+ * point is unknown or a message was lost. Otherwise every append behind a lost one would trigger a resend of them all.
+ */
+type Mode = 'probing' | 'replicating'
+/** A `lagging` follower needs a delta or a full transfer, and gets no appends. Its late responses update `resumes`. */
+type Flow = { kind: Mode } | { readonly kind: 'lagging'; resumes: Mode }
+/** `since` is the time of the last ack of new entries, timeout, or append that had nothing in flight before it. */
+type Timer = { readonly kind: 'unset' } | { kind: 'running' | 'overdue'; since: number }
+
 export class FollowerProgress {
+  flow: Flow = { kind: 'probing' }
+  /** The next entries are at hand, wait for room in the node's window to the follower, or are being read from disk. */
+  supply: 'ready' | 'held' | 'reading' = 'ready'
+  timer: Timer = { kind: 'unset' }
   /** Acks from earlier incarnations do not count, because the disk may have lost entries across the restart. */
   incarnation: number
-  /** The follower's durable log matches the leader's up to this index. -1 before its first ack. */
-  match = -1
+  /** The follower's durable log matches the leader's up to this index. Undefined before its first ack. */
+  match: number | undefined
   /** The part of `match` that would survive a power loss. Invariant: `synced <= match`. */
-  synced = -1
-  /** The next entry to send. Invariant: `next > match`. */
+  synced = 0
+  /** The next entry to send. Invariant: `match < next <= last + 1`. */
   next: number
-  /**
-   * True while the match point is unknown, or after a lost message. The leader then sends one append at a time instead
-   * of pipelining. Otherwise every append behind a lost one would trigger a resend of them all.
-   */
-  probing = true
   /** The commit index that the follower has acknowledged. */
   knownCommit = 0
-  /** When the last append was sent. */
-  sentAt = -Infinity
   /** The highest `settledEpoch` that the follower has acknowledged. */
   settled = 0
-  /** When the follower last acknowledged new entries, timed out, or was sent an append with nothing else in flight. */
-  progressAt = -Infinity
-  readonly retryTimer: RetryTimer
-  /** True while the follower's next entries are being read from disk. Nothing is sent meanwhile. */
-  readingLog = false
-  /** True if the follower needs a delta or a full transfer before it can follow the log. */
-  lagging: boolean
-  /**
-   * The commit index when the leader started tracking this process. The follower has caught up once `match` reaches it.
-   */
-  readonly target: number
-  /** True while the next entries wait for room in the node's window to this follower. */
-  isHeld = false
-  /** True from a timeout until the next `appended`. */
-  isOverdue = false
-  /** This process has been sent the entries in this range, inclusive. */
-  sentFrom = Infinity
-  sentUpTo = 0
+  /** The lease that the follower named in its latest `appended`. */
+  lease: number | undefined
+  /** The time of the last append, and the inclusive range of the entries sent. Undefined before the first append. */
+  sent: { at: number; from: number; to: number } | undefined
   /** Increases whenever the entries in flight turn out to be lost. */
   losses = 0
   /** Number of timeouts since the follower last acknowledged new entries. */
   misses = 0
-  /** The lease that the follower named in its latest `appended`. */
-  lease: number | undefined
+  /** The commit index when this record was created. The follower has caught up once `match` reaches it. */
+  readonly target: number
+  readonly retryTimer: RetryTimer
 
-  constructor(incarnation: number, next: number, target: number, retryTimer: RetryTimer, lagging = false) {
-    this.target = target
+  constructor(incarnation: number, next: number, target: number, retryTimer: RetryTimer) {
     this.incarnation = incarnation
     this.next = next
+    this.target = target
     this.retryTimer = retryTimer
-    this.lagging = lagging
+  }
+
+  /** The mode that the follower is in, or that it resumes if it is lagging. */
+  get mode(): Mode {
+    return this.flow.kind === 'lagging' ? this.flow.resumes : this.flow.kind
+  }
+  set mode(mode: Mode) {
+    if (this.flow.kind === 'lagging') this.flow.resumes = mode
+    else this.flow.kind = mode
+  }
+
+  /** Enters or leaves the state `lagging`. */
+  setLagging(lags: boolean): void {
+    if (lags) this.flow = { kind: 'lagging', resumes: this.mode }
+    else if (this.flow.kind === 'lagging') this.flow = { kind: this.mode }
+  }
+
+  /** True if the follower is known to have the entries up to `seq`. */
+  has(seq: number): boolean {
+    return this.match !== undefined && this.match >= seq
   }
 
   /** Gives up the entries in flight, and continues at `next`. */
   rewind(next: number): void {
-    this.probing = true
+    this.mode = 'probing'
     this.next = next
     this.losses++
   }
 
+  restartTimer(now: number): void {
+    if (this.timer.kind === 'unset') this.timer = { kind: 'running', since: now }
+    else this.timer.since = now
+  }
+
+  /** Records an append of the next `count` entries. Returns how many of them were sent before. */
+  recordSent(now: number, count: number): number {
+    const { next } = this
+    if (this.mode === 'probing' || this.has(next - 1)) this.restartTimer(now)
+    const sent = (this.sent ??= { at: now, from: next, to: next - 1 })
+    sent.at = now
+    if (count === 0) return 0
+    if (next < sent.from || sent.to < sent.from) {
+      sent.from = next
+      sent.to = next - 1
+    }
+    const repeated = Math.max(0, Math.min(count, sent.to - next + 1))
+    sent.to = Math.max(sent.to, next + count - 1)
+    if (this.mode === 'replicating') this.next += count
+    return repeated
+  }
+
   /** True if an ack tells the leader nothing but that the follower has more entries. */
   expects({ incarnation, lease }: RunAck): boolean {
-    return incarnation === this.incarnation && lease === this.lease && !this.probing && !this.lagging
+    return incarnation === this.incarnation && lease === this.lease && this.flow.kind === 'replicating'
   }
 
   /** Records that the follower has the entries up to `seq`, and knows this commit index and settled epoch. */
   acknowledged(now: number, seq: number, commit: number, settled: number, isSynced: boolean): void {
     this.knownCommit = Math.max(this.knownCommit, commit)
     this.settled = Math.max(this.settled, settled)
-    if (seq > this.match) {
-      if (this.progressAt > -Infinity) this.retryTimer.answered(now - this.progressAt)
+    if (!this.has(seq)) {
+      if (this.timer.kind !== 'unset') this.retryTimer.answered(now - this.timer.since)
       this.match = seq
       this.misses = 0
-      this.progressAt = now
+      this.restartTimer(now)
     }
     if (isSynced) this.synced = Math.max(this.synced, seq)
     // The ack of a probe follows the ack of any entries that were sent before it.
-    if (this.probing && seq === this.next - 1) this.losses++
-    if (seq >= this.next - 1) this.probing = false
-    this.next = Math.max(this.next, this.match + 1)
+    if (this.mode === 'probing' && seq === this.next - 1) this.losses++
+    if (seq >= this.next - 1) this.mode = 'replicating'
+    this.next = Math.max(this.next, seq + 1)
   }
 
   /** Throws if an invariant is broken. The leader's log ends at `last`, and its generation began at `base`. */
   invariants(base: number, last: number): void {
-    const { synced, match, next, sentFrom, sentUpTo } = this
-    if (synced > match || match >= next || next > last + 1)
+    const { synced, match, next, sent } = this
+    if (synced > (match ?? 0) || this.has(next) || next > last + 1)
       throw new Error(`invariant: synced ${synced} <= match ${match} < next ${next} <= last ${last} + 1`)
-    if (sentUpTo > last) throw new Error('invariant: a follower is sent only entries of the log')
-    if (this.sentAt > -Infinity && this.progressAt === -Infinity) throw new Error('invariant: an append sets the timer')
-    const first = (match < 0 ? base : match) + 1
-    if (!this.probing && first < next && (sentFrom > first || sentUpTo < next - 1))
+    if (sent !== undefined && sent.to > last) throw new Error('invariant: a follower is sent only entries of the log')
+    if (sent !== undefined && this.timer.kind === 'unset') throw new Error('invariant: an append sets the timer')
+    const first = (match ?? base) + 1
+    if (this.mode === 'replicating' && first < next && (sent === undefined || sent.from > first || sent.to < next - 1))
       throw new Error('invariant: pipelined appends skip no entry')
-    if (this.isHeld && this.readingLog) throw new Error('invariant: held entries are not read from disk')
-    if (this.isOverdue && this.progressAt === -Infinity) throw new Error('invariant: only a timer that is set expires')
   }
 }

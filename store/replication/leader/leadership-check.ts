@@ -16,6 +16,7 @@ import type { GroupMessage } from '../protocol/messages.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
 import type { RetryTimer } from '../state/retry-timer.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
+import { atMajority } from './followers.ts'
 
 export class LeadershipCheck implements LeaderModule {
   readonly #state: ReplicaState
@@ -97,11 +98,8 @@ export class LeadershipCheck implements LeaderModule {
   /** Runs the callbacks of the rounds that a majority has confirmed. */
   #completeRounds(): void {
     const { self } = this.#state
-    const { group } = this.#term
-    const answered = group.members
-      .map(member => (member === self ? this.#round : (this.#confirmed.get(member) ?? 0)))
-      .sort((a, b) => b - a)
-    const confirmed = answered[majorityOf(group.members.length) - 1]!
+    const roundOf = (member: StoreId): number => (member === self ? this.#round : (this.#confirmed.get(member) ?? 0))
+    const confirmed = atMajority(this.#term.group.members, roundOf)
     while (this.#rounds.length > 0 && this.#rounds[0]!.round <= confirmed)
       for (const then of this.#rounds.shift()!.then) then()
   }

@@ -29,7 +29,6 @@ export class LeaderRun implements PendingRun<FollowerProgress> {
   readonly first: number
   readonly last: number
   readonly #leader: RunLeader
-  readonly #members: RunLeader['members']
   readonly #data: ReplicaData
 
   /** The run has the entries from `first` to the end of the log. */
@@ -43,12 +42,11 @@ export class LeaderRun implements PendingRun<FollowerProgress> {
     this.first = first
     this.last = data.log.last
     this.#leader = leader
-    this.#members = leader.members
     this.#data = data
   }
 
   logged(): boolean {
-    this.#members.ownDurable(this.last)
+    this.#leader.members.ownDurable(this.last)
     return !this.#leader.isSteady || this.#mayCommit
   }
 
@@ -60,6 +58,6 @@ export class LeaderRun implements PendingRun<FollowerProgress> {
 
   get #mayCommit(): boolean {
     const { commit } = this.#data
-    return this.last > commit && this.#members.committed() > commit
+    return this.last > commit && this.#leader.members.committed() > commit
   }
 }

@@ -27,13 +27,12 @@ export interface MemberProgress {
   matchIndex(member: StoreId): number
   /** Every later leader will have the committed entries up to this index, even if all members lose power now. */
   readonly stableIndex: number
-  /** True if a member has all entries up to `seq`, and would keep them through a power loss. */
-  hasSynced(member: StoreId, seq: number): boolean
+  /** The part of `matchIndex` that the member would keep through a power loss. */
+  syncedIndex(member: StoreId): number
   /** True if a member is too far behind for appends, and needs a delta or a full transfer. */
   isLagging(member: StoreId): boolean
   /** True while a member gets the entries that it has missed, and has not stalled. */
   isCatchingUp(member: StoreId): boolean
-  readonly someLagging: boolean
   /** Called when a transfer has brought a lagging member up to `position`. */
   caughtUp(now: number, member: StoreId, position: number): void
 }

@@ -168,8 +168,8 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a follower that is being probed is sent runs',
     rule: 'S17',
     file: 'store/replication/leader/followers.ts',
-    find: 'follower.next === first && !follower.probing &&',
-    replace: 'follower.next === first &&',
+    find: "follower.next === first && follower.flow.kind === 'replicating' &&",
+    replace: "follower.next === first && follower.flow.kind !== 'lagging' &&",
     test: RUNS
   },
   {
@@ -377,7 +377,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'every report of a run is an input',
     rule: 'S17',
     file: 'store/replication/leader/pending-run.ts',
-    find: 'return this.last > commit && this.#members.committed() > commit',
+    find: 'return this.last > commit && this.#leader.members.committed() > commit',
     replace: 'return true',
     test: RUNS
   },

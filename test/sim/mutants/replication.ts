@@ -6,8 +6,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'an entry counts as committed once one store has it',
     rule: 'S2',
     file: 'store/replication/leader/followers.ts',
-    find: 'return indexes[majorityOf(group.members.length) - 1]!',
-    replace: 'return indexes[0]!'
+    find: 'return atMajority(this.#term.group.members, this.matchIndex)',
+    replace: 'return Math.max(...this.#term.group.members.map(this.matchIndex))'
   },
   {
     name: 'a leader considers only its own disk',
@@ -360,7 +360,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     rule: 'S3',
     file: 'store/replication/leader/followers.ts',
     find: 'this.#readLog(member, follower)',
-    replace: 'follower.lagging = true',
+    replace: 'follower.setLagging(true)',
     test: 'test/unit/store/log/log-memory.test.ts'
   },
   {

@@ -132,10 +132,9 @@ export class FakeTerm implements Term {
   readonly members: MemberProgress = {
     stableIndex: Infinity,
     matchIndex: () => 0,
-    hasSynced: () => true,
+    syncedIndex: () => Infinity,
     isLagging: () => false,
     isCatchingUp: () => false,
-    someLagging: false,
     caughtUp: () => {}
   }
 

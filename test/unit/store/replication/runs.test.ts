@@ -385,7 +385,7 @@ describe('the reports of a run', () => {
     const net = started({}, 'os')
     expect(reported(net)).toEqual(['A advance'])
     const { members } = net.replica('A').leader!
-    expect([members.matchIndex(id('B')), members.hasSynced(id('B'), 2)]).toEqual([2, false])
+    expect([members.matchIndex(id('B')), members.syncedIndex(id('B')) >= 2]).toEqual([2, false])
   })
 
   test('reach the replica if they name a new lease', () => {
