@@ -739,6 +739,28 @@ export class TransferSender implements ScheduledTransfer {
     this.#catchUp.stop()
     this.#releasePermit()
   }
+
+  /** Throws if an invariant is broken. */
+  invariants(): void {
+    const check = (holds: boolean, rule: string): void => {
+      if (!holds) throw new Error(`invariant: ${rule} (transfer to ${this.target})`)
+    }
+    const isDeferred = this.#deferredUntil !== undefined
+    const hasInFlight = this.#isAsking || this.#hasBulkInFlight || this.#unackedStart < Infinity
+    const pushed = this.#pushed
+    check(this.#hasResponded || !(isDeferred || this.#complete), 'only a response defers or completes a transfer')
+    check(this.#readyEpoch === undefined || (this.#hasResponded && !isDeferred), 'a ready receiver has not deferred')
+    check(this.#hasResponded || this.#requestRound === 0 || this.#isAsking, 'an asking sender has a request in flight')
+    check(!isDeferred || !this.#isAsking, 'a deferred sender has no request in flight')
+    check(this.#silentSince === undefined || this.#isAsking, 'only a receiver that was asked can be silent')
+    check(!this.#complete || (!this.#hasPermit && this.#position >= 0), 'a complete transfer has data and no permit')
+    check(!hasInFlight || this.#unansweredSince !== undefined || this.#round === Infinity, 'an ack ends the round')
+    check(pushed === undefined || pushed.request < pushed.chunk, 'a pushed chunk has a later round than its request')
+    check(!this.#awaitsRate || (this.#nextChunk !== undefined && !this.#chunkRead), 'only a due chunk is throttled')
+    check(this.#releaseChanges === NOTHING || this.#delta !== undefined, 'only a delta retains changes')
+    check(this.#hasSentData || !(this.#isFromScratch || pushed), 'only a receiver that was sent data has a copy')
+    check((this.#sent?.start ?? 0) <= this.#startMax, 'chunks include all versions up to the start of their transfer')
+  }
 }
 
 const bytesOf = (items: readonly Item[]): number =>
