@@ -12,6 +12,28 @@
  *
  * A small replica is *pushed*: its only chunk follows the first request without waiting for the response (rule S20).
  *
+ * `Admission` says whether the receiver wants data, and `NextChunk` how far its next chunk has come. Requests and data
+ * carry a `Round`, which the ack repeats. "Ack" below means an ack of the current round.
+ *
+ * | Admission      | Event                                                | Next state                             |
+ * | -------------- | ---------------------------------------------------- | -------------------------------------- |
+ * | new            | the first tick sends a request                       | asking                                 |
+ * | any but new    | ack                                                  | complete, deferred, or else accepted   |
+ * | asking         | a late response to the request before a push         | accepted                               |
+ * | deferred       | `DEFERRAL_MS` passes, and the request is repeated    | asking                                 |
+ * | deferred       | the transfer becomes a repair                        | accepted                               |
+ * | deferred       | the receiver's notice that its turn has come         | ready                                  |
+ * | accepted       | ack without data, but the transfer gets no permit    | ready                                  |
+ * | ready          | the transfer gets a permit in the same epoch         | accepted, and the first chunk is due   |
+ *
+ * | NextChunk      | Event                                                | Next state                             |
+ * | -------------- | ---------------------------------------------------- | -------------------------------------- |
+ * | none           | a push, an ack that needs a chunk, or a failed delta | due                                    |
+ * | due, throttled | the entries that the chunk must reflect are applied  | reading, or throttled by a rate limit  |
+ * | due, throttled | ack, but the transfer gets no permit                 | none                                   |
+ * | reading        | the chunk is outdated, or exceeds the rate limit     | due                                    |
+ * | reading        | the chunk is sent, damaged, or too large for a push  | none                                   |
+ *
  * Pure.
  */
 import type { StoreId } from '../../../membership/model/index.ts'
@@ -19,8 +41,8 @@ import { REPLICAS_MAX } from '../../../ring/index.ts'
 import { composeDelta, type Delta, type DeltaPlan, planDelta } from '../../log/delta.ts'
 import { sameKey } from '../../protocol/key-range.ts'
 import type { TransferChunk, EffectQueue } from '../protocol/effects.ts'
-import { type Item, type StoredValues, summarizeItems } from '../../log/item-block.ts'
-import { type Ballot, totalBytes } from '../../log/entries.ts'
+import { type StoredValues, summarizeItems } from '../../log/item-block.ts'
+import { type Ballot, type Entry, totalBytes } from '../../log/entries.ts'
 import { LOG_ENTRIES } from '../../log/log.ts'
 import { type GroupMessage, isBulkData, SMALL_REPLICA_BYTES } from '../protocol/messages.ts'
 import type { ReplicaState, ScheduledTransfer } from '../state/replica-state.ts'
@@ -71,13 +93,33 @@ const REREAD_MS = 5000
 export type SenderState =
   'paused' | 'deferred' | 'place' | 'rate' | 'silent' | 'copying' | 'comparing' | 'damaged' | 'ending'
 
-/**
- * A chunk that is being read from disk: the items after the key `after`. `start` was the applied index when the read
- * started.
- */
+type TransferAck = GroupMessage & { kind: 'transferAck' }
+
+type Admission =
+  | { readonly kind: 'new' }
+  /** The request of this round awaits a response. It needs no permit, so an unreachable receiver never holds one. */
+  | { readonly kind: 'asking'; readonly round: number }
+  /** The receiver wants other replicas first (rule S18). It is asked again at `until`. */
+  | { readonly kind: 'deferred'; readonly until: number }
+  /** The receiver has no data. If a permit comes within this epoch, the first chunk needs no further request. */
+  | { readonly kind: 'ready'; readonly epoch: number }
+  /** The receiver wants data, which flows while the transfer has a permit. */
+  | { readonly kind: 'accepted' }
+  /** The receiver has a complete replica up to `position`, and can continue from the log. */
+  | { readonly kind: 'complete'; readonly position: number }
+
+/** A chunk has the items after the key `after`, which is null for the first one. */
+type NextChunk =
+  | { readonly kind: 'none' }
+  /** A throttled chunk waits only for a rate limit. A tick arrives when it may be read. */
+  | { readonly kind: 'due' | 'throttled'; readonly after: Uint8Array | null }
+  | ChunkRead
+
 interface ChunkRead {
+  readonly kind: 'reading'
   readonly token: number
   readonly after: Uint8Array | null
+  /** The applied index when the read started. */
   readonly start: number
   /** True if the read started without a permit. */
   readonly isPush: boolean
@@ -85,16 +127,36 @@ interface ChunkRead {
   readonly entryBytes: number
 }
 
-/** The last entry that a chunk may reflect. */
-interface Coverage {
-  readonly seq: number
-  readonly ballot: Ballot | undefined
+/** A delta reads the evicted entries, then the values. The replica's changes are retained until `release`. */
+type DeltaRead =
+  | { readonly kind: 'entries'; readonly release: () => void }
+  | { readonly kind: 'values'; readonly release: () => void; readonly token: number; readonly plan: DeltaPlan }
+
+/** The round of the latest request, chunk or delta. Acks of earlier rounds are stale. Damage leaves no valid round. */
+type Round =
+  | { readonly kind: 'none' }
+  | { readonly kind: 'open'; readonly number: number; readonly since: number }
+  | { readonly kind: 'acknowledged'; readonly number: number }
+
+/** What was sent since the last ack, in any round. */
+interface InFlight {
+  readonly hasRequest?: true
+  /** True for a chunk or delta that ordinary messages may overtake. */
+  readonly hasBulk?: boolean
+  /** The `start` of a first chunk. */
+  readonly start?: number
+}
+
+/** What the receiver has on disk: the entries up to `position`, and a full transfer up to the key `cursor`. */
+interface Progress {
+  readonly position: number
+  readonly cursor: Uint8Array | null
+  /** The position in the first ack of that key in this round. The receiver itself protects changes after it. */
+  readonly cursorPosition: number
 }
 
 /** A request of this round asks only for a sign of life. The receiver responds with its latest round. */
 const NO_ROUND = 0
-
-const NOTHING = (): void => {}
 
 export class TransferSender implements ScheduledTransfer {
   readonly target: StoreId
@@ -107,71 +169,49 @@ export class TransferSender implements ScheduledTransfer {
   readonly #slotEpoch: number
   /** The first chunk waits until this index is applied. Large entries would otherwise bypass the rate limit. */
   readonly #applyFirst: number
+  readonly #deltaBytesMax: number
   readonly #catchUp: CatchUpStream
-  #stopped = false
-  /** The first request needs no permit, so that an unreachable receiver never holds one. */
-  #hasResponded = false
-  /** A transfer holds its permit until the receiver's replica is complete, or the receiver is silent. */
+  readonly #retryTimer: RetryTimer
+  readonly #copied: CopyProgress
+
+  #admission: Admission = { kind: 'new' }
+  /**
+   * A transfer holds its permit until the receiver is complete or silent, or the transfer is paused or deferred. It is
+   * not a state of `#admission`, because a read in progress keeps the permit even of a deferred transfer.
+   */
   #hasPermit = false
-  /** Set while the receiver wants other replicas first (rule S18): when to ask it again. */
-  #deferredUntil: number | undefined
-  /** The epoch in which the receiver, which has no data, was last ready for a transfer that had no permit. */
-  #readyEpoch: number | undefined
-  /** The receiver does not want the next chunk before this time. */
-  #nextChunkAt = -Infinity
-  /** True if the next chunk is waiting for a rate limit. A tick arrives when it may be sent. */
-  #awaitsRate = false
-  /** True if the receiver has a complete replica up to `#position`, and can continue from the log. */
-  #complete = false
-  /** The receiver's durable commit index, or -1 if it has no data. */
-  #position = -1
-  /** The last key of the full transfer that the receiver has. */
-  #cursor: Uint8Array | null = null
-  /** The position in the first ack of that key in this round. The receiver itself protects changes after it. */
-  #cursorPosition = -1
-  /** True while a chunk or delta is unacknowledged that ordinary messages may overtake. */
-  #hasBulkInFlight = false
-  /** The `start` of a first chunk that is in flight, or Infinity. */
-  #unackedStart = Infinity
-  /** Where the latest delta started. */
-  #deltaFrom = -1
-  /** The round of the latest request, chunk or delta. Acks of earlier rounds are stale and are ignored. */
-  #round = Infinity
-  /** The round of the latest request. */
-  #requestRound = 0
-  #askedAt = -Infinity
-  #progressAt = -Infinity
-  /** When the message of `#round` was sent, or undefined once it is acknowledged. */
-  #unansweredSince: number | undefined
+  /** The end of the grace period for which a tick has been requested. */
+  #wakeAt: number | undefined
+  /** Undefined until the receiver reports data. */
+  #progress: Progress | undefined
+
+  #round: Round = { kind: 'none' }
+  #inFlight: InFlight = {}
+  /** The retry delay runs from this time of the latest request or progress. If undefined, a request is due at once. */
+  #activeAt: number | undefined
   /** When the first progress request since the receiver's last ack of any round was sent, if any. */
   #silentSince: number | undefined
-  readonly #retryTimer: RetryTimer
-  #chunkRead: ChunkRead | undefined
-  /** A delta that is being read: first the evicted entries, then the values. */
-  #delta: 'entries' | { readonly token: number; readonly plan: DeltaPlan } | undefined
-  /** Releases the changes that are retained while a delta is read. */
-  #releaseChanges = NOTHING
-  /** The chunk that the receiver needs next: the items after the key `after`. */
-  #nextChunk: { readonly after: Uint8Array | null } | undefined
-  /** Set while the next chunk has a wrong checksum. */
+
+  #chunk: NextChunk = { kind: 'none' }
+  /** The receiver does not want the next chunk before this time. */
+  #nextChunkAt: number | undefined
+  /** Set while the next chunk has a wrong checksum. It outlasts the states of `#chunk`, which is read again. */
   #damage: { readonly state: 'comparing' | 'damaged'; readonly rereadAt: number } | undefined
+  #delta: DeltaRead | undefined
+  /** Where the latest delta started. */
+  #deltaFrom: number | undefined
+
   /**
-   * True once a first chunk was sent to a receiver without usable data. Any other receiver may ignore the chunks, and
-   * complete the data that it has.
+   * Whether data was sent. It is `fromScratch` once a first chunk went to a receiver without usable data. Any other
+   * receiver may ignore the chunks, and complete the data that it has.
    */
-  #isFromScratch = false
+  #delivery: 'none' | 'some' | 'fromScratch' = 'none'
   /** Set if a first chunk was sent before the receiver had responded: its round, and that of the request before it. */
   #pushed: { readonly request: number; readonly chunk: number } | undefined
   /** What the receiver was sent. Undefined if it was sent anything twice, or if a comparison could not confirm it. */
   #sent: SentItems | undefined
-  #hasSentData = false
   /** True once a comparison has found a difference in what this leader has sent. */
   #isDisputed = false
-  /** The end of the grace period for which a tick has been requested. */
-  #wakeAt: number | undefined
-  /** True from a progress request until an ack of its round. */
-  #isAsking = false
-  readonly #copied: CopyProgress
   /**
    * No full transfer that the receiver has, even from an earlier sender, starts after this index. So later versions
    * reach it as entries, and chunks leave them out. Otherwise inserts could outrun the chunks forever (rule S25).
@@ -201,35 +241,43 @@ export class TransferSender implements ScheduledTransfer {
     this.#copied = new CopyProgress(state.transfers, commit)
     this.#startMax = log.last
     this.#applyFirst = log.bytesBetween(applied, commit) > SMALL_REPLICA_BYTES ? commit : 0
+    this.#deltaBytesMax = DELTA_CHUNKS_MAX * state.options.chunkBytes
     this.#retryTimer = new RetryTimer(state.options.retryMs, DELAY_FACTOR_MAX, state.slowdown)
     this.#catchUp = new CatchUpStream(state, term, out, target, now => {
-      this.#progressAt = now
+      this.#activeAt = now
     })
   }
 
   /** What this transfer is waiting for. */
   state(now: number): SenderState {
-    if (this.#complete) return 'ending'
+    const { kind } = this.#admission
+    if (kind === 'complete') return 'ending'
     if (this.#isSilent(now)) return 'silent'
     if (this.#damage !== undefined) return this.#damage.state
     if (this.#isPaused) return 'paused'
-    if (this.#deferredUntil !== undefined) return 'deferred'
+    if (kind === 'deferred') return 'deferred'
     if (this.#hasResponded && !this.#hasPermit) return 'place'
-    return this.#awaitsRate ? 'rate' : 'copying'
+    return this.#chunk.kind === 'throttled' ? 'rate' : 'copying'
   }
 
-  /**
-   * True while this transfer needs no ticks: it is waiting for a permit or the rate limit, or the receiver has caught
-   * up.
-   */
+  /** True while this transfer needs no ticks: it awaits a permit or the rate limit, or the receiver has caught up. */
   get isParked(): boolean {
-    if (this.#isAsking || this.#damage !== undefined) return false
-    return this.#complete ? this.#position >= this.#term.data.commit : !this.#hasPermit || this.#awaitsRate
+    if (this.#inFlight.hasRequest === true || this.#damage !== undefined) return false
+    if (this.#isComplete) return this.matchIndex >= this.#term.data.commit
+    return !this.#hasPermit || this.#chunk.kind === 'throttled'
   }
 
   /** True while the receiver has responded, has been sent nothing, and waits for its turn. */
   get isQueued(): boolean {
-    return this.#hasResponded && this.#position < 0 && !this.#hasSentData && this.isParked
+    return this.#hasResponded && this.#progress === undefined && this.#delivery === 'none' && this.isParked
+  }
+
+  get #hasResponded(): boolean {
+    return this.#admission.kind !== 'new' && this.#admission.kind !== 'asking'
+  }
+
+  get #isComplete(): boolean {
+    return this.#admission.kind === 'complete'
   }
 
   #isSilent(now: number): boolean {
@@ -242,17 +290,17 @@ export class TransferSender implements ScheduledTransfer {
 
   /** The index up to which the receiver durably has a complete replica, or -1. */
   get matchIndex(): number {
-    return this.#complete ? this.#position : -1
+    return this.#admission.kind === 'complete' ? this.#admission.position : -1
   }
 
   /** See `CopyProgress.bytesLeft`. A paused transfer has none. */
   bytesLeft(replicaBytes: number): number {
-    return this.#isPaused ? 0 : this.#copied.bytesLeft(replicaBytes, this.#complete)
+    return this.#isPaused ? 0 : this.#copied.bytesLeft(replicaBytes, this.#isComplete)
   }
 
   /** True if all the receiver's data came in a full transfer from this sender, and is not disputed. */
   get isFromLeader(): boolean {
-    return this.#complete && this.#isFromScratch && !this.#isDisputed
+    return this.#isComplete && this.#delivery === 'fromScratch' && !this.#isDisputed
   }
 
   /** Set if the receiver's replica is a *copy*: it has exactly these items, and later entries. */
@@ -263,7 +311,7 @@ export class TransferSender implements ScheduledTransfer {
   /** Set if the receiver has a copy that can be compared, or probably will once it has acknowledged the last chunk. */
   get expectedCopy(): SentItems | undefined {
     const isPushed = this.#pushed !== undefined && !this.#hasResponded
-    return (this.#isFromScratch || isPushed) && this.#sent?.isComparable === true ? this.#sent : undefined
+    return (this.#delivery === 'fromScratch' || isPushed) && this.#sent?.isComparable === true ? this.#sent : undefined
   }
 
   /** @param isDisputed whether the next comparison must read the receiver's replica */
@@ -272,40 +320,35 @@ export class TransferSender implements ScheduledTransfer {
     this.#isDisputed ||= isDisputed
   }
 
-  get #deltaBytesMax(): number {
-    return DELTA_CHUNKS_MAX * this.#state.options.chunkBytes
-  }
-
   /** The receiver still needs the entries after this index, as far as is known. */
   get neededAfter(): number {
-    return Math.min(
-      this.#chunkRead?.after === null ? this.#chunkRead.start : Infinity,
-      this.#unackedStart,
-      this.#position >= 0 ? this.#position : Infinity
-    )
+    const chunk = this.#chunk
+    const readStart = chunk.kind === 'reading' && chunk.after === null ? chunk.start : Infinity
+    return Math.min(readStart, this.#inFlight.start ?? Infinity, this.#progress?.position ?? Infinity)
   }
 
   tick(now: number): void {
     if (!this.#term.view.live.has(this.target)) return
     if (this.#damage !== undefined && now < this.#damage.rereadAt) return
-    if (now >= (this.#deferredUntil ?? Infinity)) this.#askAgain(now)
+    if (this.#admission.kind === 'deferred' && now >= this.#admission.until) this.#requestProgress(now)
     if (this.#isSilent(now)) {
-      if (!this.#complete) this.#releasePermit()
-    } else if (this.#hasResponded && !this.#complete && !this.#acquirePermit()) {
+      if (!this.#isComplete) this.#releasePermit()
+    } else if (this.#hasResponded && !this.#isComplete && !this.#acquirePermit()) {
       // No loss is detected meanwhile, so the entries in flight must not occupy the node's window.
       return this.#catchUp.pause()
     }
-    if (this.#hasPermit && this.#readyEpoch === this.#term.view.epoch) return this.#startAtOnce(now)
+    const admission = this.#admission
+    const isReady = admission.kind === 'ready' && admission.epoch === this.#term.view.epoch
+    if (isReady && this.#hasPermit) return this.#startAtOnce(now)
     // A chunk that is waiting for the rate limit is not lost, so do not time out.
-    if (this.#awaitsRate && this.#hasResponded) this.#progressAt = now
+    if (this.#chunk.kind === 'throttled' && this.#hasResponded) this.#activeAt = now
     const isConnecting = !this.#hasResponded && !this.isRepair
     const delayMs = this.#retryTimer.delayMs * (isConnecting ? FIRST_DELAY_FACTOR : 1)
-    const waits = !this.#complete || (this.#position < this.#term.data.commit && !this.#catchUp.isWaiting)
-    const isLate = now - Math.max(this.#progressAt, this.#askedAt) >= delayMs
+    const waits = !this.#isComplete || (this.matchIndex < this.#term.data.commit && !this.#catchUp.isWaiting)
+    const isLate = this.#activeAt === undefined || now - this.#activeAt >= delayMs
     if (!waits || !isLate || this.#isReading) return this.#continue(now)
-    const isFirst = this.#requestRound === 0
     this.#requestProgress(now)
-    if (isFirst && this.#mayPush) this.#sendFromStart(now)
+    if (admission.kind === 'new' && this.#mayPush) this.#sendChunksAfter(now, null)
   }
 
   /** Only a new slot is pushed to, and only by a leader that preceded it. Other receivers may have the data already. */
@@ -316,32 +359,27 @@ export class TransferSender implements ScheduledTransfer {
     return this.#state.transfers.mayPush(this)
   }
 
-  #sendFromStart(now: number): void {
-    this.#nextChunk = { after: null }
+  #sendChunksAfter(now: number, after: Uint8Array | null): void {
+    // The ack of the chunk that is being read says which one comes next.
+    if (this.#chunk.kind !== 'reading') this.#chunk = { kind: 'due', after }
     this.#continue(now)
   }
 
   get #isReading(): boolean {
-    return this.#chunkRead !== undefined || this.#delta !== undefined
+    return this.#chunk.kind === 'reading' || this.#delta !== undefined
   }
 
   /** Returns false if the transfer is paused or deferred, or no permit is free. A tick arrives when one is. */
   #acquirePermit(): boolean {
-    if (this.#deferredUntil !== undefined && this.isRepair) this.#deferredUntil = undefined
-    if (this.#deferredUntil !== undefined || this.#isPaused) {
-      // A read in progress needs its retained changes. The ack of what it sends leads here again.
-      if (!this.#isReading) this.#releasePermit()
-      this.#wakeAfterGrace()
-      return false
-    }
-    this.#hasPermit ||= this.#state.transfers.acquire(this)
-    return this.#hasPermit
-  }
-
-  #wakeAfterGrace(): void {
+    if (this.#admission.kind === 'deferred' && this.isRepair) this.#admission = { kind: 'accepted' }
+    if (this.#admission.kind !== 'deferred' && !this.#isPaused)
+      return (this.#hasPermit ||= this.#state.transfers.acquire(this))
+    // A read in progress needs its retained changes. The ack of what it sends leads here again.
+    if (!this.#isReading) this.#releasePermit()
     const end = this.#graceEnd
     if (end !== undefined && end !== this.#wakeAt) this.#out.wake(Math.ceil(end - this.#state.now) + 1)
     this.#wakeAt = end
+    return false
   }
 
   /** A full receiver comes after all others. */
@@ -353,9 +391,8 @@ export class TransferSender implements ScheduledTransfer {
   get #isPaused(): boolean {
     const { group, view } = this.#term
     if (!this.#state.transfers.isPaused() || group.members.includes(this.target)) return false
-    return (
-      group.members.filter(member => view.live.has(member)).length >= view.slots.length || this.#graceEnd !== undefined
-    )
+    const live = group.members.filter(member => view.live.has(member))
+    return live.length >= view.slots.length || this.#graceEnd !== undefined
   }
 
   get #graceEnd(): number | undefined {
@@ -376,96 +413,89 @@ export class TransferSender implements ScheduledTransfer {
 
   /** Asks the receiver for its progress. */
   #requestProgress(now: number): void {
-    if (this.#unansweredSince !== undefined) this.#retryTimer.missed()
+    const [admission, last] = [this.#admission, this.#round]
+    const { view, group } = this.#term
+    if (last.kind === 'open') this.#retryTimer.missed()
+    const isAccepted = this.#hasResponded && admission.kind !== 'deferred'
     // An unanswered round is kept, or a slow ack would be stale when it arrives. But the round of a push must end.
-    const keepsRound = this.#hasResponded || this.#round === this.#requestRound
-    if (this.#unansweredSince === undefined || !keepsRound) this.#beginRound(now)
-    this.#askedAt = now
-    this.#requestRound = this.#round
-    this.#isAsking = true
+    const keepsRound =
+      last.kind === 'open' && (isAccepted || (admission.kind === 'asking' && admission.round === last.number))
+    const round = keepsRound ? last.number : this.#beginRound(now)
+    if (!isAccepted) this.#admission = { kind: 'asking', round }
+    this.#activeAt = now
+    this.#inFlight = { ...this.#inFlight, hasRequest: true }
     this.#silentSince ??= now
-    const message = this.#request()
-    if (!this.#hasBulkInFlight && !this.#catchUp.hasInFlight) return this.#out.send(this.target, message)
+    const placement = { transfer: this.#slotEpoch, placementEpoch: view.epoch, digest: view.digest }
+    const message: GroupMessage = { kind: 'transferStart', ...this.#header(round), group, ...placement }
+    if (this.#inFlight.hasBulk !== true && !this.#catchUp.hasInFlight) return this.#out.send(this.target, message)
     this.#out.push({ kind: 'send', to: this.target, message, isBulk: true })
     // That request may take long. Another one overtakes the data, to tell a slow link from a silent receiver.
     this.#out.send(this.target, { ...message, round: NO_ROUND })
   }
 
-  #beginRound(now: number): void {
-    this.#round = this.#nextRound()
-    this.#unansweredSince = now
+  #beginRound(now: number): number {
+    this.#round = { kind: 'open', number: this.#nextRound(), since: now }
+    this.#activeAt = now
     this.#catchUp.expectAll()
+    return this.#round.number
   }
 
-  #request(): GroupMessage & { kind: 'transferStart' } {
-    const { view, group } = this.#term
-    return {
-      kind: 'transferStart',
-      generation: group.generation,
-      ballot: this.#term.ballot,
-      round: this.#round,
-      group,
-      transfer: this.#slotEpoch,
-      placementEpoch: view.epoch,
-      digest: view.digest
-    }
+  #header(round: number): { generation: number; ballot: Ballot; round: number } {
+    return { generation: this.#term.group.generation, ballot: this.#term.ballot, round }
   }
 
   /** Handles the receiver's progress report. */
-  onTransferAck(
-    now: number,
-    { round, position, complete: whole, scanned, cursor, deferred, waitMs }: GroupMessage & { kind: 'transferAck' }
-  ): void {
-    if (round === this.#pushed?.request) {
-      this.#hasResponded = true
-      this.#isFromScratch ||= position < 0
+  onTransferAck(now: number, ack: TransferAck): void {
+    const { position, cursor } = ack
+    const [round, before] = [this.#round, this.#progress]
+    if (ack.round === this.#pushed?.request) {
+      if (!this.#hasResponded) this.#admission = { kind: 'accepted' }
+      if (position < 0) this.#delivery = 'fromScratch'
     }
     this.#silentSince = undefined
-    if (round < this.#round) return
+    if (round.kind === 'none' || ack.round < round.number) return
     // Only a request makes the receiver check the placement and withdraw its request for a release (rule S6).
-    if (round === this.#pushed?.chunk && !this.#hasResponded) return this.#requestProgress(now)
-    this.#hasResponded = true
-    this.#deferredUntil = deferred === true ? now + DEFERRAL_MS : undefined
-    if (deferred === true) this.#out.wake(DEFERRAL_MS + 1)
-    if (this.#unansweredSince !== undefined || !sameKey(cursor, this.#cursor)) this.#cursorPosition = position
+    if (ack.round === this.#pushed?.chunk && !this.#hasResponded) return this.#requestProgress(now)
+    if (ack.deferred === true) this.#out.wake(DEFERRAL_MS + 1)
     // Acks of catch-up entries repeat the round. They must not postpone the chunk again and again.
-    if (this.#unansweredSince !== undefined) {
-      this.#retryTimer.answered(now - this.#unansweredSince)
-      this.#postponeChunk(now, Math.min(waitMs ?? 0, DEFERRAL_MS))
-      this.#progressAt = now
+    if (round.kind === 'open') {
+      this.#retryTimer.answered(now - round.since)
+      const waitMs = Math.min(ack.waitMs ?? 0, DEFERRAL_MS)
+      this.#nextChunkAt = now + waitMs
+      if (waitMs > 0) this.#out.wake(waitMs + 1)
+      if (waitMs > 0 && !this.isRepair) this.#state.transfers.advanced(this.#nextChunkAt, 0)
     }
-    this.#unansweredSince = undefined
-    this.#isAsking = this.#hasBulkInFlight = false
-    this.#unackedStart = Infinity
-    const { data } = this.#term
+    this.#round = { kind: 'acknowledged', number: round.number }
+    this.#inFlight = {}
     // An ack with nothing new is not progress. That way a lost catch-up message is detected even while later messages
     // are acknowledged.
-    if (position > this.#position || !sameKey(cursor, this.#cursor)) this.#progressAt = now
-    this.#position = position
-    this.#cursor = cursor
-    this.#catchUp.onAck(position, whole)
-    // To continue from `position`, the log needs the later values, and that entry's ballot for the first append.
-    const canContinue = position >= data.log.valuesCompactedIndex && this.#state.ballotAt(position) !== undefined
-    this.#complete = whole && canContinue
-    if (this.#complete) this.#damage = undefined
-    // A full receiver responds but may drop the data, so it keeps a permit only while no other transfer needs one.
-    if (this.#state.quotas.isFull(this.target) && !this.#isReading) this.#releasePermit()
-    this.#readyEpoch = undefined
-    if (this.#complete) this.#releasePermit()
-    else if (!this.#acquirePermit()) {
-      this.#suspend()
-      if (position < 0 && deferred !== true) this.#readyEpoch = this.#term.view.epoch
-      return
-    } else if (whole && this.#readDelta()) return
-    else if (!canContinue || !scanned) this.#nextChunk = { after: canContinue ? cursor : null }
-    this.#continue(now)
+    const isRepeated = round.kind === 'acknowledged' && sameKey(cursor, before?.cursor ?? null)
+    if (!isRepeated || position > (before?.position ?? -1)) this.#activeAt = now
+    const cursorPosition = isRepeated ? (before?.cursorPosition ?? position) : position
+    this.#progress = position < 0 ? undefined : { position, cursor, cursorPosition }
+    this.#catchUp.onAck(position, ack.complete)
+    this.#sendMissing(now, ack)
   }
 
-  #postponeChunk(now: number, waitMs: number): void {
-    this.#nextChunkAt = now + waitMs
-    if (waitMs === 0) return
-    this.#out.wake(waitMs + 1)
-    if (!this.isRepair) this.#state.transfers.advanced(this.#nextChunkAt, 0)
+  /** Decides what follows an ack: a wait, a delta, a chunk, or only catch-up entries. */
+  #sendMissing(now: number, { position, complete, scanned, cursor, deferred }: TransferAck): void {
+    const { data, view } = this.#term
+    // To continue from `position`, the log needs the later values, and that entry's ballot for the first append.
+    const canContinue = position >= data.log.valuesCompactedIndex && this.#state.ballotAt(position) !== undefined
+    // A full receiver responds but may drop the data, so it keeps a permit only while no other transfer needs one.
+    if (this.#state.quotas.isFull(this.target) && !this.#isReading) this.#releasePermit()
+    if (complete && canContinue) {
+      this.#admission = { kind: 'complete', position }
+      this.#damage = undefined
+      this.#releasePermit()
+      return this.#continue(now)
+    }
+    this.#admission = deferred === true ? { kind: 'deferred', until: now + DEFERRAL_MS } : { kind: 'accepted' }
+    if (!this.#acquirePermit()) {
+      if (position < 0 && deferred !== true) this.#admission = { kind: 'ready', epoch: view.epoch }
+      this.#suspend()
+    } else if (canContinue && scanned) this.#continue(now)
+    else if (!complete || !this.#readDelta(position)) this.#sendChunksAfter(now, canContinue ? cursor : null)
   }
 
   /**
@@ -473,155 +503,114 @@ export class TransferSender implements ScheduledTransfer {
    * and accepts none from an earlier leader, so the first chunk needs no further request.
    */
   due(now: number): void {
-    if (this.#deferredUntil === undefined) return
-    this.#deferredUntil = undefined
-    this.#readyEpoch = this.#term.view.epoch
+    if (this.#admission.kind !== 'deferred') return
+    this.#admission = { kind: 'ready', epoch: this.#term.view.epoch }
     if (this.#acquirePermit()) this.#startAtOnce(now)
   }
 
   #startAtOnce(now: number): void {
-    this.#readyEpoch = undefined
-    this.#progressAt = now
-    this.#sendFromStart(now)
-  }
-
-  #askAgain(now: number): void {
-    this.#deferredUntil = undefined
-    // Like the first request, this one needs no permit, and is repeated if it is lost.
-    this.#hasResponded = false
-    this.#requestProgress(now)
+    this.#admission = { kind: 'accepted' }
+    this.#activeAt = now
+    this.#sendChunksAfter(now, null)
   }
 
   /** Stops sending. The transfer resumes by asking the receiver again, because the log may drop what it needs. */
   #suspend(): void {
     this.#catchUp.pause()
-    this.#nextChunk = undefined
-    this.#progressAt = this.#askedAt = -Infinity
-    this.#awaitsRate = false
+    if (this.#chunk.kind !== 'reading') this.#chunk = { kind: 'none' }
+    this.#activeAt = undefined
   }
 
   /**
    * Starts reading the changes since the receiver's position. Returns false if they are unknown or so large that a
    * full transfer is better.
    */
-  #readDelta(): boolean {
-    if (this.#delta !== undefined || this.#chunkRead !== undefined) return true
+  #readDelta(position: number): boolean {
+    if (this.#isReading) return true
     const { data } = this.#term
-    const position = this.#position
     if (position < data.log.compactedIndex) return false
-    this.#releaseChanges = data.retainChanges()
-    if (position >= data.log.archivedIndex) return this.#readDeltaValues(planDelta(data, position, this.#deltaBytesMax))
-    this.#delta = 'entries'
+    const release = data.retainChanges()
+    const readValues = (older: readonly Entry[]): boolean => {
+      const plan = planDelta(data, position, this.#deltaBytesMax, older)
+      this.#delta = plan === undefined ? undefined : { kind: 'values', release, token: this.#out.token(), plan }
+      if (this.#delta === undefined) release()
+      else this.#out.push({ kind: 'readKeys', token: this.#delta.token, dataId: data.id, keys: this.#delta.plan.keys })
+      return plan !== undefined
+    }
+    if (position >= data.log.archivedIndex) return readValues([])
+    const read = (this.#delta = { kind: 'entries', release })
     this.#out.readLog({ dataId: data.id, from: position + 1, to: data.applied, keysOnly: true }, older => {
-      if (this.#stopped || this.#delta !== 'entries') return
-      this.#delta = undefined
-      if (this.#readDeltaValues(planDelta(data, position, this.#deltaBytesMax, older))) return
-      this.#sendFromStart(this.#state.now)
+      if (this.#delta === read && !readValues(older)) this.#sendChunksAfter(this.#state.now, null)
     })
     return true
-  }
-
-  #readDeltaValues(plan: DeltaPlan | undefined): boolean {
-    if (plan === undefined) {
-      this.#releasePin()
-      return false
-    }
-    const token = this.#out.token()
-    this.#delta = { token, plan }
-    this.#out.push({ kind: 'readKeys', token, dataId: this.#term.data.id, keys: plan.keys })
-    return true
-  }
-
-  #releasePin(): void {
-    this.#releaseChanges()
-    this.#releaseChanges = NOTHING
   }
 
   /** Handles the values read for a delta. Returns false if the token belongs to another transfer. */
   keysRead(now: number, token: number, values: StoredValues): boolean {
-    const delta = this.#delta
-    if (delta === undefined || delta === 'entries' || delta.token !== token) return false
-    const message = composeDelta(this.#term.data, delta.plan, values, this.#deltaBytesMax)
-    this.#releasePin()
+    const read = this.#delta
+    if (read?.kind !== 'values' || read.token !== token) return false
+    const delta = composeDelta(this.#term.data, read.plan, values, this.#deltaBytesMax)
+    read.release()
     // Writes are outpacing the delta. A full transfer is better, because catch-up entries flow alongside it.
-    if (message === undefined) {
+    if (delta === undefined) {
       this.#delta = undefined
-      this.#sendFromStart(now)
+      this.#sendChunksAfter(now, null)
     } else
-      this.#whenStable(message.from + message.entries.length, () => {
-        this.#sendDelta(this.#state.now, message)
+      this.#whenStable(delta.from + delta.entries.length, () => {
+        if (this.#delta === read) this.#sendDelta(this.#state.now, delta)
       })
     return true
   }
 
-  #sendDelta(now: number, message: Delta): void {
-    this.#delta = undefined
-    this.#sent = undefined
-    this.#hasSentData = true
-    this.#progressAt = now
-    this.#beginRound(now)
+  #sendDelta(now: number, delta: Delta): void {
+    this.#delta = this.#sent = undefined
+    if (this.#delivery === 'none') this.#delivery = 'some'
+    const round = this.#beginRound(now)
     this.#catchUp.pause()
-    this.#hasBulkInFlight = true
-    if (message.from === this.#deltaFrom) this.#state.peers.resent(bytesOf(message.items) + totalBytes(message.entries))
-    this.#deltaFrom = message.from
-    this.#state.transfers.spend(now, bytesOf(message.items))
-    const { generation } = this.#term.group
-    this.#out.send(this.target, {
-      kind: 'delta',
-      generation,
-      ballot: this.#term.ballot,
-      round: this.#round,
-      ...message
-    })
+    this.#inFlight = { ...this.#inFlight, hasBulk: true }
+    const bytes = delta.items.reduce((sum, { key, value }) => sum + key.length + value.length, 0)
+    if (delta.from === this.#deltaFrom) this.#state.peers.resent(bytes + totalBytes(delta.entries))
+    this.#deltaFrom = delta.from
+    this.#state.transfers.spend(now, bytes)
+    this.#out.send(this.target, { kind: 'delta', ...this.#header(round), ...delta })
   }
 
-  /**
-   * Calls `then` once every later leader is certain to have the entries up to `seq`, unless the transfer stops first.
-   */
+  /** Calls `then` once every later leader is certain to have the entries up to `seq`. */
   #whenStable(seq: number, then: () => void): void {
     if (this.#term.members.stableIndex >= seq) then()
-    else
-      this.#term.sync(() => {
-        if (!this.#stopped) then()
-      })
+    else this.#term.sync(then)
   }
 
   /** Reads the next chunk if it may be sent, and sends catch-up entries. */
   #continue(now: number): void {
-    const { data } = this.#term
-    const { transfers, options } = this.#state
-    const nextChunk = this.#nextChunk
-    this.#copied.acknowledged(now, this.#position)
-    // A chunk must reflect the entries that the receiver had at the previous one. Its latest position may stay ahead of
-    // this disk for as long as clients write (rule S25).
-    const resumable =
-      nextChunk !== undefined && data.applied >= (nextChunk.after === null ? this.#applyFirst : this.#cursorPosition)
-    const isPostponed = now < this.#nextChunkAt && !this.isRepair
-    this.#awaitsRate = resumable && this.#chunkRead === undefined && (isPostponed || !transfers.ready(this, now))
-    if (resumable && this.#chunkRead === undefined && !this.#awaitsRate) {
-      this.#nextChunk = undefined
-      const token = this.#out.token()
-      const unapplied = nextChunk.after === null ? data.log.bytesBetween(data.applied, data.commit) : 0
-      const entryBytes = Math.min(unapplied, SMALL_REPLICA_BYTES)
-      this.#chunkRead = { token, after: nextChunk.after, start: data.applied, isPush: !this.#hasPermit, entryBytes }
-      if (nextChunk.after === null) this.#sent = this.#hasSentData ? undefined : new SentItems(data)
-      if (nextChunk.after === null) this.#startMax = Math.max(this.#startMax, data.applied)
-      // The first chunk carries the dedup records.
-      const retries =
-        nextChunk.after === null
-          ? { from: Math.max(data.log.compactedIndex, data.applied - LOG_ENTRIES.max) + 1, to: data.applied }
-          : undefined
-      this.#out.push({
-        kind: 'readChunk',
-        token,
-        dataId: data.id,
-        after: nextChunk.after,
-        bytesMax: options.chunkBytes,
-        seqMax: this.#startMax,
-        retries
-      })
+    const [chunk, progress] = [this.#chunk, this.#progress]
+    if (progress !== undefined) this.#copied.acknowledged(now, progress.position)
+    if (chunk.kind === 'due' || chunk.kind === 'throttled') {
+      const { after } = chunk
+      // A chunk must reflect the entries that the receiver had at the previous one. Its latest position may stay ahead
+      // of this disk for as long as clients write (rule S25).
+      const appliedMin = after === null ? this.#applyFirst : (progress?.cursorPosition ?? 0)
+      const isPostponed = this.#nextChunkAt !== undefined && now < this.#nextChunkAt && !this.isRepair
+      if (this.#term.data.applied < appliedMin) this.#chunk = { kind: 'due', after }
+      else if (isPostponed || !this.#state.transfers.ready(this, now)) this.#chunk = { kind: 'throttled', after }
+      else this.#readChunk(after)
     }
     this.committed(now)
+  }
+
+  #readChunk(after: Uint8Array | null): void {
+    const { id: dataId, applied, commit, log } = this.#term.data
+    const first = after === null
+    const token = this.#out.token()
+    const entryBytes = first ? Math.min(log.bytesBetween(applied, commit), SMALL_REPLICA_BYTES) : 0
+    this.#chunk = { kind: 'reading', token, after, start: applied, isPush: !this.#hasPermit, entryBytes }
+    if (first) this.#sent = this.#delivery === 'none' ? new SentItems(this.#term.data) : undefined
+    if (first) this.#startMax = Math.max(this.#startMax, applied)
+    // The first chunk carries the dedup records.
+    const from = Math.max(log.compactedIndex, applied - LOG_ENTRIES.max) + 1
+    const retries = first ? { from, to: applied } : undefined
+    const bytesMax = this.#state.options.chunkBytes
+    this.#out.push({ kind: 'readChunk', token, dataId, after, bytesMax, seqMax: this.#startMax, retries })
   }
 
   /** Sends newly committed entries. */
@@ -632,19 +621,18 @@ export class TransferSender implements ScheduledTransfer {
 
   /** Handles a chunk read from disk. Returns false if the token belongs to another transfer. */
   onChunkRead(token: number, chunk: TransferChunk | undefined): boolean {
-    const read = this.#chunkRead
-    if (read?.token !== token) return false
-    if (chunk === undefined) {
-      this.#onDamage()
-      return true
+    const read = this.#chunk
+    if (read.kind !== 'reading' || read.token !== token) return false
+    if (chunk === undefined) this.#onDamage()
+    else {
+      this.#damage = undefined
+      // The chunk may reflect any entry that has committed by now.
+      const { commit, log } = this.#term.data
+      const ballot = log.ballotAt(commit)
+      this.#whenStable(commit, () => {
+        if (this.#chunk === read) this.#sendChunk(read, chunk, commit, ballot)
+      })
     }
-    this.#damage = undefined
-    const { data } = this.#term
-    // The chunk may reflect any entry that has committed by now.
-    const covers = { seq: data.commit, ballot: data.log.ballotAt(data.commit) }
-    this.#whenStable(covers.seq, () => {
-      if (this.#chunkRead === read) this.#sendChunk(this.#state.now, read, chunk, covers)
-    })
     return true
   }
 
@@ -652,9 +640,8 @@ export class TransferSender implements ScheduledTransfer {
   #onDamage(): void {
     const state = this.#damage?.state ?? 'comparing'
     this.#damage = { state, rereadAt: this.#state.now + REREAD_MS }
-    this.#chunkRead = undefined
-    this.#round = Infinity
-    this.#unansweredSince = undefined
+    this.#chunk = { kind: 'none' }
+    this.#round = { kind: 'none' }
     this.#suspend()
     this.#releasePermit()
     if (state === 'comparing') this.#out.push({ kind: 'compareReplicas' })
@@ -670,10 +657,13 @@ export class TransferSender implements ScheduledTransfer {
     this.#damage = undefined
   }
 
-  #sendChunk(now: number, read: ChunkRead, { items, done, retries }: TransferChunk, covers: Coverage): void {
-    this.#chunkRead = undefined
-    const { data, ballot } = this.#term
-    const first = read.after === null
+  /** @param ballot the ballot of the entry `coversUpTo`, if it is known */
+  #sendChunk(read: ChunkRead, { items, done, retries }: TransferChunk, coversUpTo: number, ballot?: Ballot): void {
+    this.#chunk = { kind: 'none' }
+    const { now, transfers, peers } = this.#state
+    const { log } = this.#term.data
+    const { after, start, entryBytes } = read
+    const first = after === null
     const { bytes, records, lastKey } = summarizeItems(items)
     // The replica is too large to be pushed after all.
     if (read.isPush && !this.#hasPermit && !(done && items.length + retries.block.length <= SMALL_REPLICA_BYTES)) {
@@ -683,61 +673,52 @@ export class TransferSender implements ScheduledTransfer {
       return
     }
     // If the log has dropped values after `start`, catch-up cannot continue from there.
-    const isOutdated = first && read.start < data.log.valuesCompactedIndex
+    const isOutdated = first && start < log.valuesCompactedIndex
     // The chunk is read again instead of being kept, because its turn may be minutes away.
-    if (!this.#state.transfers.admit(this, now, isOutdated ? 0 : bytes + read.entryBytes) || isOutdated) {
-      this.#nextChunk = this.#complete ? undefined : { after: read.after }
-      this.#continue(now)
-      return
-    }
-    this.#progressAt = now
-    this.#beginRound(now)
-    this.#nextChunk = undefined
-    if (first) {
-      this.#catchUp.pause()
-      this.#unackedStart = read.start
-    }
-    this.#catchUp.prepaidBytes += read.entryBytes
-    if (this.#hasResponded) this.#isFromScratch ||= first && this.#position < 0
-    else this.#pushed = { request: this.#requestRound, chunk: this.#round }
-    this.#hasSentData = true
-    if (this.#sent?.add(read.after, items, done) !== true) this.#sent = undefined
-    this.#state.transfers.worked(now, { bytes, records, replicas: first ? 1 : 0 })
-    if (this.#copied.hasSent(lastKey)) this.#state.peers.resent(bytes)
-    else if (read.entryBytes > 0) this.#state.transfers.advanced(now, read.entryBytes)
-    this.#copied.sent(now, { after: read.after, lastKey, bytes, done, coversUpTo: covers.seq })
-    const writers = first ? data.log.pastWriters(read.start - retries.count) : undefined
+    if (!transfers.admit(this, now, isOutdated ? 0 : bytes + entryBytes) || isOutdated)
+      return this.#isComplete ? this.#continue(now) : this.#sendChunksAfter(now, after)
+    const round = this.#beginRound(now)
+    if (first) this.#catchUp.pause()
+    this.#catchUp.prepaidBytes += entryBytes
+    if (this.#delivery === 'none') this.#delivery = 'some'
+    if (this.#admission.kind === 'asking') this.#pushed = { request: this.#admission.round, chunk: round }
+    else if (first && this.#progress === undefined) this.#delivery = 'fromScratch'
+    if (this.#sent?.add(after, items, done) !== true) this.#sent = undefined
+    transfers.worked(now, { bytes, records, replicas: first ? 1 : 0 })
+    if (this.#copied.hasSent(lastKey)) peers.resent(bytes)
+    else if (entryBytes > 0) transfers.advanced(now, entryBytes)
+    this.#copied.sent(now, { after, lastKey, bytes, done, coversUpTo })
+    const compactedIndex = start - retries.count
+    const writers = first ? log.pastWriters(compactedIndex) : undefined
     const message: GroupMessage = {
       kind: 'chunk',
-      generation: this.#term.group.generation,
-      ballot,
-      round: this.#round,
-      after: read.after,
+      ...this.#header(round),
+      after,
       items,
       done,
-      coversUpTo: covers.seq,
-      ...(covers.ballot === undefined ? {} : { coversBallot: covers.ballot }),
-      start: first ? read.start : 0,
-      compactedIndex: first ? read.start - retries.count : 0,
-      time: first ? data.log.timeAt(read.start) : 0,
+      coversUpTo,
+      ...(ballot === undefined ? {} : { coversBallot: ballot }),
+      ...(first ? { start, compactedIndex, time: log.timeAt(start) } : { start: 0, compactedIndex: 0, time: 0 }),
       retries: retries.block,
       ...(writers === undefined ? {} : { writers })
     }
-    this.#hasBulkInFlight = isBulkData(message)
+    this.#inFlight = { ...this.#inFlight, hasBulk: isBulkData(message), ...(first ? { start } : {}) }
     this.#out.send(this.target, message)
   }
 
   /** Releases the permit, or withdraws the request for one. */
   #releasePermit(): void {
-    this.#releasePin()
+    this.#delta?.release()
     this.#state.transfers.release(this)
     this.#hasPermit = false
   }
 
+  /** The results of reads that are in progress will be ignored. */
   stop(): void {
-    this.#stopped = true
     this.#catchUp.stop()
     this.#releasePermit()
+    this.#chunk = { kind: 'none' }
+    this.#delta = undefined
   }
 
   /** Throws if an invariant is broken. */
@@ -745,23 +726,15 @@ export class TransferSender implements ScheduledTransfer {
     const check = (holds: boolean, rule: string): void => {
       if (!holds) throw new Error(`invariant: ${rule} (transfer to ${this.target})`)
     }
-    const isDeferred = this.#deferredUntil !== undefined
-    const hasInFlight = this.#isAsking || this.#hasBulkInFlight || this.#unackedStart < Infinity
-    const pushed = this.#pushed
-    check(this.#hasResponded || !(isDeferred || this.#complete), 'only a response defers or completes a transfer')
-    check(this.#readyEpoch === undefined || (this.#hasResponded && !isDeferred), 'a ready receiver has not deferred')
-    check(this.#hasResponded || this.#requestRound === 0 || this.#isAsking, 'an asking sender has a request in flight')
-    check(!isDeferred || !this.#isAsking, 'a deferred sender has no request in flight')
-    check(this.#silentSince === undefined || this.#isAsking, 'only a receiver that was asked can be silent')
-    check(!this.#complete || (!this.#hasPermit && this.#position >= 0), 'a complete transfer has data and no permit')
-    check(!hasInFlight || this.#unansweredSince !== undefined || this.#round === Infinity, 'an ack ends the round')
+    const [{ kind }, inFlight, pushed] = [this.#admission, this.#inFlight, this.#pushed]
+    const isAsking = inFlight.hasRequest === true
+    check(kind !== 'asking' || isAsking, 'an asking sender has a request in flight')
+    check(kind !== 'deferred' || !isAsking, 'a deferred sender has no request in flight')
+    check(this.#silentSince === undefined || isAsking, 'only a receiver that was asked can be silent')
+    check(kind !== 'complete' || (!this.#hasPermit && !!this.#progress), 'a complete transfer has data and no permit')
+    check(this.#round.kind !== 'acknowledged' || Object.keys(inFlight).length === 0, 'an ack leaves nothing in flight')
     check(pushed === undefined || pushed.request < pushed.chunk, 'a pushed chunk has a later round than its request')
-    check(!this.#awaitsRate || (this.#nextChunk !== undefined && !this.#chunkRead), 'only a due chunk is throttled')
-    check(this.#releaseChanges === NOTHING || this.#delta !== undefined, 'only a delta retains changes')
-    check(this.#hasSentData || !(this.#isFromScratch || pushed), 'only a receiver that was sent data has a copy')
+    check(pushed === undefined || this.#delivery !== 'none', 'a pushed chunk counts as sent')
     check((this.#sent?.start ?? 0) <= this.#startMax, 'chunks include all versions up to the start of their transfer')
   }
 }
-
-const bytesOf = (items: readonly Item[]): number =>
-  items.reduce((bytes, { key, value }) => bytes + key.length + value.length, 0)

@@ -393,7 +393,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a leader is steady while a transfer runs',
     rule: 'S17',
     file: 'store/replication/transfer/sender.ts',
-    find: '&& !this.#hasSentData && this.isParked',
+    find: "&& this.#delivery === 'none' && this.isParked",
     replace: '',
     test: RUNS
   },

@@ -46,20 +46,20 @@ export const JOIN_MUTANTS: readonly Mutant[] = [
   mutant(
     'a pushed chunk counts without a request',
     PUSH,
-    'round === this.#pushed?.chunk && !this.#hasResponded',
+    'ack.round === this.#pushed?.chunk && !this.#hasResponded',
     'false'
   ),
   mutant(
     'a receiver with old data counts as a copy',
     PUSH,
-    'this.#isFromScratch ||= position < 0',
-    'this.#isFromScratch = true'
+    "if (position < 0) this.#delivery = 'fromScratch'",
+    "this.#delivery = 'fromScratch'"
   ),
   mutant(
     'a deferred transfer asks again when it is due',
     PUSH,
-    'if (this.#acquirePermit()) this.#startAtOnce(now)',
-    'this.#askAgain(now)'
+    "this.#admission = { kind: 'ready', epoch: this.#term.view.epoch }",
+    'if (now >= 0) return this.#requestProgress(now)'
   ),
   mutant('a large replica is pushed', PUSH, 'read.isPush && !this.#hasPermit', 'false'),
   mutant('a later leader pushes again', PUSH, 'ballot.epoch < this.#slotEpoch &&', ''),

@@ -38,7 +38,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
     'this.#term.members.isCatchingUp(store)',
     'false'
   ),
-  mutant('the log drops what follows a first chunk', SENDER, 'this.#unackedStart = read.start', ''),
+  mutant('the log drops what follows a first chunk', SENDER, ', ...(first ? { start } : {})', ''),
   mutant(
     'small entries fall behind with each chunk',
     { ...inFile('transfer/catch-up-stream'), rule: 'S25' },

@@ -21,14 +21,14 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
   mutant(
     'a chunk waits for the latest entry',
     { ...PROGRESS, file: SENDER },
-    ': this.#cursorPosition',
-    ': Math.max(this.#cursorPosition, this.#position)'
+    'progress?.cursorPosition ?? 0',
+    'Math.max(progress?.cursorPosition ?? 0, progress?.position ?? 0)'
   ),
   mutant('chunks chase inserts', { ...PROGRESS, file: SENDER }, 'seqMax: this.#startMax,', ''),
   mutant(
     'chunks leave out what was written while the transfer waited',
     { rule: 'S6', file: SENDER },
-    'Math.max(this.#startMax, data.applied)',
+    'Math.max(this.#startMax, applied)',
     'this.#startMax + 0'
   ),
   mutant(

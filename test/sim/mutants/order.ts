@@ -65,7 +65,7 @@ export const ORDER_MUTANTS: readonly Mutant[] = [
   ),
   mutant('the window never widens', ORDER, '2 * this.#active.size < this.#window', 'false', WINDOW),
   mutant('the window does not advance', ORDER, 'this.#advance(count)', 'void 0', WINDOW),
-  mutant('a repair waits for its turn', SENDER, 'undefined && this.isRepair', 'undefined && false', DEFERRAL),
+  mutant('a repair waits for its turn', SENDER, "'deferred' && this.isRepair", "'deferred' && false", DEFERRAL),
   mutant('a receiver cannot slow down a sender', SENDER, 'now < this.#nextChunkAt', 'false', DEFERRAL),
   mutant('a receiver slows down a repair', SENDER, '#nextChunkAt && !this.isRepair', '#nextChunkAt', DEFERRAL),
   mutant(
@@ -78,8 +78,8 @@ export const ORDER_MUTANTS: readonly Mutant[] = [
   mutant(
     'a deferred transfer never asks again',
     SENDER,
-    '?? Infinity)) this.#askAgain(now)',
-    '?? Infinity)) void 0',
+    '.until) this.#requestProgress(now)',
+    '.until) void 0',
     DEFERRAL
   )
 ]

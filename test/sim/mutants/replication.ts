@@ -829,7 +829,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a transfer keeps its permit while the receiver is silent',
     rule: 'S11',
     file: 'store/replication/transfer/sender.ts',
-    find: 'if (!this.#complete) this.#releasePermit()',
+    find: 'if (!this.#isComplete) this.#releasePermit()',
     replace: '',
     test: 'test/unit/store/replication/transfer/next-group.test.ts'
   },

@@ -101,15 +101,15 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
     name: "verification: a receiver's old replica counts as a copy of the leader's",
     rule: 'D6',
     file: 'store/replication/transfer/sender.ts',
-    find: 'return this.#complete && this.#isFromScratch &&',
-    replace: 'return this.#complete &&',
+    find: "return this.#isComplete && this.#delivery === 'fromScratch' &&",
+    replace: 'return this.#isComplete &&',
     test: SCRUB
   },
   {
     name: 'verification: a receiver that ignores a first chunk counts as a copy',
     rule: 'D6',
     file: 'store/replication/transfer/sender.ts',
-    find: 'first && this.#position < 0',
+    find: 'first && this.#progress === undefined',
     replace: 'first',
     test: 'test/unit/store/replication/transfer/copies.test.ts'
   },
@@ -157,8 +157,8 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
     name: 'an unreachable receiver takes a transfer permit',
     rule: 'S16',
     file: 'store/replication/transfer/sender.ts',
-    find: 'this.#hasResponded && !this.#complete',
-    replace: '!this.#complete',
+    find: 'this.#hasResponded && !this.#isComplete',
+    replace: '!this.#isComplete',
     test: NEXT_GROUP
   },
   {
