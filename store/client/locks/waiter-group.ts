@@ -113,7 +113,9 @@ export class WaiterGroup {
       if (this.#step === undefined) void this.#listen(version)
       else if (version < this.#eventPosition) this.#inspectNow()
     })
-    await unlessAborted(woken, { signal, onAbort: () => this.#wake(id) })
+    await unlessAborted(woken, { signal, onAbort: () => {} })
+    // If the signal has ended the sleep, the waiter is still listed.
+    this.#wake(id)
   }
 
   #wake(id: string): void {
