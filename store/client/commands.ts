@@ -9,6 +9,7 @@ import { blamed } from './calls/blame.ts'
 import type { CallOptions } from './options.ts'
 import { isCommandTimeout } from './outages.ts'
 import { checkKey } from './requests.ts'
+import { type InternalCallOptions, PURPOSE } from './calls/call.ts'
 import type { Runner } from './calls/runner.ts'
 
 export interface RunOptions extends CallOptions {
@@ -67,7 +68,7 @@ export async function runCommand(
   runner: Runner,
   name: string,
   input: unknown,
-  options: Partial<RunOptions> = {},
+  options: Partial<RunOptions> & InternalCallOptions = {},
   warn?: WarnOnce
 ): Promise<CommandEntry<unknown>> {
   refuseUnknownNames(options, RUN_NAMES)
@@ -80,7 +81,9 @@ export async function runCommand(
     )
   const routing = typeof tag === 'string' ? Buffer.from(tag) : tag
   checkKey(routing)
-  const encoded = encodeInput(input, name.startsWith(BUILT_IN) ? undefined : warn)
+  const isBuiltIn = name.startsWith(BUILT_IN)
+  if (!isBuiltIn) call[PURPOSE] = 'userCode'
+  const encoded = encodeInput(input, isBuiltIn ? undefined : warn)
   const payload = { kind: 'run', command: name, tag: routing, input: encoded } as const
   const response = await runner.perform(
     payload,
@@ -97,5 +100,5 @@ export async function runCommand(
     cause
   })
   // A built-in command times out only on a node that is slow, or that the caller has overloaded.
-  throw name.startsWith(BUILT_IN) && isCommandTimeout(error) ? blamed(error, 'either', runner.router.cluster) : error
+  throw isBuiltIn && isCommandTimeout(error) ? blamed(error, 'either', runner.router.cluster) : error
 }

@@ -24,6 +24,13 @@ function beforeExit(): void {
   for (const { onIdle } of listeners) onIdle(isAnyAwaited)
 }
 
+/**
+ * Keeps the process alive until the returned function is called. An operation with a deadline needs this while it waits
+ * for background work, because it then has no call of its own that orphan.ts could see.
+ */
+export const keepAlive = (clock: Clock): CancelTimer =>
+  clock instanceof DetachableClock ? clock.attached.setTimer(Number.MAX_SAFE_INTEGER, () => {}) : () => {}
+
 export class DetachableClock implements Clock {
   /** Its timers always keep the process alive. */
   readonly attached = createRealClock()

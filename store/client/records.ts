@@ -9,7 +9,7 @@ import { type Page, PAGE_BYTES_MAX, type ScanSpec } from '../protocol/scan-messa
 import { callDeadlineMs, type CallOptions } from './options.ts'
 import { Pace, RequestWindow } from './pace.ts'
 import { INTERNAL, readOne } from './requests.ts'
-import type { RenewalOptions } from './calls/call.ts'
+import { type InternalCallOptions, PURPOSE } from './calls/call.ts'
 import type { Runner } from './calls/runner.ts'
 import { VERSIONS } from './versions.ts'
 
@@ -41,7 +41,7 @@ export async function requireLevel(
 export async function readRecord(
   runner: Runner,
   key: Uint8Array,
-  options?: RenewalOptions
+  options?: InternalCallOptions
 ): Promise<{ readonly value: Buffer | undefined; readonly version: number }> {
   const versions: number[] = []
   const value = await readOne(runner, key, { ...options, [INTERNAL]: true, [VERSIONS]: versions })
@@ -49,9 +49,14 @@ export async function readRecord(
 }
 
 /** Writes internal keys of one partition. @returns their version */
-export async function writeRecords(runner: Runner, operations: Operation[], options?: RenewalOptions): Promise<number> {
+export async function writeRecords(
+  runner: Runner,
+  operations: Operation[],
+  options?: InternalCallOptions
+): Promise<number> {
   const partition = runner.router.partitionOf(operations[0]!.key)
-  const response = await runner.perform({ kind: 'write', operations }, partition, stepsBytes(operations), options)
+  const call = { [PURPOSE]: 'records', ...options } as const
+  const response = await runner.perform({ kind: 'write', operations }, partition, stepsBytes(operations), call)
   if (response.kind !== 'written') throw new Error(`invariant: a write was settled by '${response.kind}'`)
   return response.seq
 }
@@ -116,5 +121,5 @@ export async function awaitShared<T>(
   }
   const deadline =
     options?.deadlineMs === undefined ? undefined : { clock: runner, ms: callDeadlineMs(options, 0), onTimeout }
-  return await runner.foreground(unlessAborted(work, { signal, onAbort, deadline }))
+  return await unlessAborted(work, { signal, onAbort, deadline })
 }

@@ -7,7 +7,6 @@
 import { originalOf } from '../../base/caller-stack.ts'
 import { ERROR_TRAITS } from '../../base/error-traits.ts'
 import type { StoreError, StoreErrorCode } from '../../base/errors.ts'
-import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import type { NodeHealth } from '../routing/node-health.ts'
 import type { Call } from './call.ts'
 
@@ -60,7 +59,7 @@ export function blameForDelay(call: Call, context: DelayContext): Blame | undefi
   if (code !== undefined && code in BLAME_BY_CODE) return BLAME_BY_CODE[code]
   // A reservation waits for older transactions, and gets NOT_READY meanwhile. That is contention, not an outage.
   if (payload.kind === 'reserve' && call.abandoned === undefined) return undefined
-  const isUserCode = payload.kind === 'run' && !payload.command.startsWith(BUILT_IN)
+  const isUserCode = call.purpose === 'userCode'
   const isPlain = !isUserCode && call.isSmall && call.state !== 'waiting' && inFlight < FLOOD_CALLS
   if (code === 'STORE_OVERLOADED' || code === 'NOT_READY') return isPlain ? 'cluster' : 'either'
   if (call.abandoned !== undefined) return attemptTimeoutMs < ATTEMPT_TIMEOUT_MS_MIN ? 'either' : 'cluster'

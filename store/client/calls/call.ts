@@ -25,15 +25,42 @@ import type { CallOptions, Consistency } from '../options.ts'
 import type { WriteTurn } from '../writes/turn.ts'
 
 /**
- * Marks a call that renews, starts or ends a lease. It waits for no other call of its client, and counts against no
- * limit, so the holder of a lease must bound how many it has in flight. It must write only internal keys, which have no
- * order.
+ * Why a call is made, as its caller states it, and what follows from that.
+ *
+ * `waitsFor` is the first of the stages that may delay the call: the client's earlier writes (write-order.ts), then its
+ * snapshots (write-gate.ts), then its limits (call-limiter.ts). Only calls that write no user key may skip the first
+ * two. A call that waits for nothing is a renewal, and its caller must bound how many it has in flight.
+ *
+ * `isAwaited` is false for work that the client may repeat without end (orphan.ts).
  */
-export const RENEWAL = Symbol('renewal')
+const PURPOSES = Object.freeze({
+  /** An operation of the application. This is the default. */
+  application: { waitsFor: 'writes', isAwaited: true },
+  /** Runs a command of the application, which may be slow and may use any key of its tag. */
+  userCode: { waitsFor: 'writes', isAwaited: true },
+  /** The deletions of `clear`, which has taken one turn in the order of writes for all of them. */
+  clear: { waitsFor: 'snapshots', isAwaited: true },
+  /** Uses the store's own records for an operation of the application, such as adding a job. */
+  records: { waitsFor: 'limits', isAwaited: true },
+  /** The work of a watch, a lock, a worker, a service or a session. */
+  background: { waitsFor: 'limits', isAwaited: false },
+  /** Opens the session that an ephemeral write is waiting for. */
+  sessionStart: { waitsFor: 'nothing', isAwaited: true },
+  /** Renews or ends a lease. */
+  renewal: { waitsFor: 'nothing', isAwaited: false },
+  /** Renews the lease of a session. */
+  heartbeat: { waitsFor: 'nothing', isAwaited: false },
+  /** Renews the lease of a worker, and exchanges jobs with a shard. */
+  workerRound: { waitsFor: 'nothing', isAwaited: false }
+} as const)
 
-export interface RenewalOptions extends CallOptions {
-  readonly [RENEWAL]?: boolean
-}
+export type Purpose = keyof typeof PURPOSES
+
+/** The option that states the purpose of a call. */
+export const PURPOSE = Symbol('purpose')
+
+/** The options of a call with the purpose `background`. */
+export const BACKGROUND = Object.freeze({ [PURPOSE]: 'background' } as const)
 
 /**
  * Marks a read of unknown size that the client would only repeat. Its deadline is extended while its response may be
@@ -41,7 +68,8 @@ export interface RenewalOptions extends CallOptions {
  */
 export const WHILE_ARRIVING = Symbol('whileArriving')
 
-export interface BulkReadOptions extends CallOptions {
+export interface InternalCallOptions extends CallOptions {
+  readonly [PURPOSE]?: Purpose
   readonly [WHILE_ARRIVING]?: boolean
 }
 
@@ -75,8 +103,6 @@ export type CallPayload =
       readonly isWide?: boolean
       /** Shared by the writes of a batch that is not atomic, which may travel in one `load` request per node. */
       readonly load?: symbol | undefined
-      /** The deletions of `clear`, which has taken one turn for all of them (write-order.ts). */
-      readonly isClear?: true
       readonly restore?: number
     }
   | { readonly kind: 'run'; readonly command: string; readonly tag: Uint8Array; readonly input: Uint8Array }
@@ -148,11 +174,10 @@ export class Call {
   readonly resolve: (response: SuccessResponse) => void
   /** Called by the runner, never by the session. */
   readonly reject: (error: StoreError) => void
-
-  /** See `RENEWAL`. */
-  isRenewal = false
+  readonly purpose: Purpose
   /** See `WHILE_ARRIVING`. */
-  waitsWhileArriving = false
+  readonly waitsWhileArriving: boolean
+
   /** The highest log index of the partition that the client had seen when the session received the call. */
   seenIndex = 0
   /** When the call started to wait for an earlier write, or else when the session received it. */
@@ -209,7 +234,8 @@ export class Call {
     bytes: number,
     deadline: number,
     resolve: Call['resolve'],
-    reject: Call['reject']
+    reject: Call['reject'],
+    options?: InternalCallOptions
   ) {
     this.payload = payload
     this.partition = partition
@@ -217,6 +243,16 @@ export class Call {
     this.deadline = deadline
     this.resolve = resolve
     this.reject = reject
+    this.purpose = options?.[PURPOSE] ?? 'application'
+    this.waitsWhileArriving = options?.[WHILE_ARRIVING] === true
+  }
+
+  get traits(): (typeof PURPOSES)[Purpose] {
+    return PURPOSES[this.purpose]
+  }
+
+  get isRenewal(): boolean {
+    return this.traits.waitsFor === 'nothing'
   }
 
   /** The only node that can serve the call. Undefined for a call that is routed by its partition. */

@@ -8,8 +8,6 @@
  * Owns one timer.
  */
 import type { CancelTimer } from '../../../membership/environment/index.ts'
-import { isInternalKey } from '../../protocol/internal-keys.ts'
-import { QUEUE_COMMAND } from '../../protocol/queue-records.ts'
 import type { DetachableClock } from '../detachable-clock.ts'
 import type { Call } from './call.ts'
 
@@ -19,34 +17,17 @@ const QUIET_MS = 1000
 interface OrphanHost {
   readonly isOrphaned: () => boolean
   readonly calls: () => readonly Call[]
-  /** True during a refresh of the view, or an operation that was passed to `Runner.foreground`. */
-  readonly hasForeground: () => boolean
+  /** True while a caller waits for a view. */
+  readonly isRefreshing: () => boolean
   /** Ends the operations that have no deadline. Returns true if there were any, apart from calls. */
   readonly lockOut: () => boolean
-}
-
-/** True for the kinds of call that watches, locks, workers and leases repeat without end. */
-function isBackground({ isRenewal, deadline, payload }: Call): boolean {
-  if (isRenewal || deadline === Infinity) return true
-  switch (payload.kind) {
-    case 'run':
-      return payload.command !== QUEUE_COMMAND && isInternalKey(payload.tag)
-    case 'read':
-      return payload.keys.every(isInternalKey)
-    case 'write':
-      return payload.operations.every(({ key }) => isInternalKey(key))
-    case 'scan':
-      return payload.scan.only === 'records'
-    default:
-      return false
-  }
 }
 
 export class Orphan {
   readonly #clock: DetachableClock
   readonly #host: OrphanHost
   /** When the latest call of each kind has failed. */
-  readonly #failedAt = { foreground: -Infinity, background: -Infinity }
+  readonly #failedAt = { awaited: -Infinity, background: -Infinity }
   #cancelTimer: CancelTimer | undefined
 
   constructor(clock: DetachableClock, host: OrphanHost) {
@@ -66,15 +47,15 @@ export class Orphan {
     this.#clock.attach()
   }
 
-  /** @param call undefined for the operations of `hasForeground` */
+  /** @param call undefined for a refresh of the view */
   failed(call?: Call): void {
-    this.#failedAt[call !== undefined && isBackground(call) ? 'background' : 'foreground'] = this.#clock.now()
+    this.#failedAt[call?.traits.isAwaited === false ? 'background' : 'awaited'] = this.#clock.now()
   }
 
   /** The program continues when an operation reaches its deadline, and may then start the node. */
   #isAwaited(): boolean {
-    const hasJustFailed = this.#failedAt.foreground > this.#clock.now() - QUIET_MS
-    return hasJustFailed || this.#host.hasForeground() || !this.#host.calls().every(isBackground)
+    const hasJustFailed = this.#failedAt.awaited > this.#clock.now() - QUIET_MS
+    return hasJustFailed || this.#host.isRefreshing() || this.#host.calls().some(call => call.traits.isAwaited)
   }
 
   #onIdle(isAwaited: boolean): void {

@@ -61,7 +61,7 @@ export class ProgressChecks {
   /** The timeout of a call's attempts, which includes the time to process a large request. */
   timeoutMsOf(call: Call): number {
     if (call.payload.kind === 'snapshot') return SNAPSHOT_TIMEOUTS * this.#timeoutMs
-    if (call.isRenewal && call.payload.kind === 'transaction') return Math.max(HEARTBEAT_TIMEOUT_MS, this.#timeoutMs)
+    if (call.purpose === 'heartbeat') return Math.max(HEARTBEAT_TIMEOUT_MS, this.#timeoutMs)
     return this.#timeoutMs + Math.floor(call.bytes / BYTES_PER_SILENT_MS)
   }
 

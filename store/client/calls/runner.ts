@@ -27,16 +27,7 @@ import { decodeResponse, requestNumberOf } from '../../protocol/client-codec.ts'
 import { bundleRequests, type OutgoingRequest, unpackResponses } from '../../protocol/bundles.ts'
 import { isWatchResponse } from '../../protocol/watch-messages.ts'
 import { StoreError } from '../../base/errors.ts'
-import {
-  type AdminCallBody,
-  type BulkReadOptions,
-  Call,
-  type CallPayload,
-  RENEWAL,
-  type RenewalOptions,
-  type SuccessResponse,
-  WHILE_ARRIVING
-} from './call.ts'
+import { type AdminCallBody, Call, type CallPayload, type InternalCallOptions, type SuccessResponse } from './call.ts'
 import { callDeadlineMs, type CallOptions, type FilledSessionOptions } from '../options.ts'
 import { callSignal } from '../../base/validation.ts'
 import { createWarnOnce, type WarnOnce } from '../../base/warnings.ts'
@@ -111,7 +102,6 @@ export class Runner {
   readonly #timers: TimerSet
   /** Set once the node that created this client has been closed. */
   #orphan: Orphan | undefined
-  #foregroundCount = 0
   #invalidCount = 0
   #closed = false
 
@@ -257,7 +247,7 @@ export class Runner {
       this.#orphan ??= new Orphan(this.#clock, {
         isOrphaned: () => this.#session.rejection?.code === 'STORE_CLOSED',
         calls: () => this.#session.calls,
-        hasForeground: () => this.#refreshWaiters.size + this.#foregroundCount > 0,
+        isRefreshing: () => this.#refreshWaiters.size > 0,
         lockOut: () => {
           const hasListeners = this.#lockoutListeners.size > 0
           this.#apply({ kind: 'abandoned' })
@@ -265,19 +255,6 @@ export class Runner {
         }
       })
     this.#apply({ kind: 'nodeClosed', address })
-  }
-
-  /** Marks an operation that has a deadline, although its calls look like background work (orphan.ts). */
-  foreground<T>(operation: Promise<T>): Promise<T> {
-    this.#foregroundCount++
-    operation.then(
-      () => this.#foregroundCount--,
-      () => {
-        this.#foregroundCount--
-        this.#orphan?.failed()
-      }
-    )
-    return operation
   }
 
   /** See `Attempts.hasBase`. */
@@ -300,16 +277,14 @@ export class Runner {
     payload: CallPayload,
     partition: number,
     bytes: number,
-    options: (RenewalOptions & BulkReadOptions) | undefined
+    options: InternalCallOptions | undefined
   ): Promise<SuccessResponse> {
     return new Promise((resolve, reject) => {
       const deadlineMs = callDeadlineMs(options, this.#options.deadlineMs)
       const signal = callSignal(options)
       const deadline = this.#clock.now() + deadlineMs
-      if (signal === undefined) {
-        this.#pass([new Call(payload, partition, bytes, deadline, resolve, reject)], options)
-        return
-      }
+      if (signal === undefined)
+        return this.#pass([new Call(payload, partition, bytes, deadline, resolve, reject, options)], options)
       const calls = [
         new Call(
           payload,
@@ -323,7 +298,8 @@ export class Runner {
           error => {
             unlisten()
             reject(error)
-          }
+          },
+          options
         )
       ]
       const unlisten = this.#abortOn(signal, calls)
@@ -331,11 +307,10 @@ export class Runner {
     })
   }
 
-  #pass(calls: readonly Call[], options: (RenewalOptions & BulkReadOptions) | undefined): void {
-    if (options?.[WHILE_ARRIVING] === true) for (const call of calls) call.waitsWhileArriving = true
-    if (options?.[RENEWAL] !== true) return this.order.pass(calls, options)
-    for (const call of calls) call.isRenewal = true
-    this.#apply({ kind: 'submit', calls })
+  /** @param calls have the same purpose */
+  #pass(calls: readonly Call[], options: CallOptions | undefined): void {
+    if (calls[0]?.isRenewal === true) this.#apply({ kind: 'submit', calls })
+    else this.order.pass(calls, options)
   }
 
   /**
@@ -356,7 +331,7 @@ export class Runner {
    */
   performAll(
     parts: readonly Pick<Call, 'payload' | 'partition' | 'bytes'>[],
-    options: BulkReadOptions | undefined
+    options: InternalCallOptions | undefined
   ): Promise<(SuccessResponse | StoreError)[]> {
     return new Promise(resolve => {
       const deadline = this.#clock.now() + callDeadlineMs(options, this.#options.deadlineMs)
@@ -370,11 +345,10 @@ export class Runner {
           unlisten?.()
           resolve(outcomes)
         }
-        return new Call(payload, partition, bytes, deadline, settle, settle)
+        return new Call(payload, partition, bytes, deadline, settle, settle, options)
       })
       const unlisten = signal === undefined ? undefined : this.#abortOn(signal, calls)
-      if (options?.[WHILE_ARRIVING] === true) for (const call of calls) call.waitsWhileArriving = true
-      this.order.pass(calls, options)
+      this.#pass(calls, options)
     })
   }
 

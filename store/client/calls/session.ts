@@ -18,7 +18,6 @@ import {
 import type { OutgoingRequest } from '../../protocol/bundles.ts'
 import type { ClientRequest, ClusterView, NodeResponse } from '../../protocol/client-messages.ts'
 import { describeCluster, NO_CLUSTER } from '../../protocol/cluster-number.ts'
-import { QUEUE_COMMAND } from '../../protocol/queue-records.ts'
 import { StoreError } from '../../base/errors.ts'
 import { Attempts } from './attempts.ts'
 import { type Blame, BLAME_BY_CODE, blamed, blameForDelay, SLOW_MS } from './blame.ts'
@@ -295,8 +294,7 @@ export class Session {
     this.#attempts.submitted(call)
     if (this.#closed) return this.#fail(call, call.error('STORE_CLOSED', 'the client is closed'))
     // A worker has to tell distance from an outage (blame.ts).
-    if (call.isRenewal && call.payload.kind === 'run' && call.payload.command === QUEUE_COMMAND)
-      this.#distances.measure(now, this.#router.replicas(call.partition))
+    if (call.purpose === 'workerRound') this.#distances.measure(now, this.#router.replicas(call.partition))
     switch (this.#limiter.offer(now, call)) {
       case 'running':
         return this.#attempts.start(now, call)

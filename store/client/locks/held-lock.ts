@@ -16,7 +16,7 @@ import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import type { LockInput } from '../../protocol/lock-records.ts'
 import { wasAborted, watchfulSignal } from '../../base/watchful-signal.ts'
 import { deliberate } from '../calls/blame.ts'
-import { RENEWAL } from '../calls/call.ts'
+import { BACKGROUND, PURPOSE } from '../calls/call.ts'
 import { isTransient, LEASE_FRACTION, RETRY_MS, startLease } from '../outages.ts'
 import type { CoordinationComponents } from './coordination.ts'
 import { createLockFence, FENCE, type LockFence } from './lock-fence.ts'
@@ -33,7 +33,7 @@ interface LockHolder {
 
 /** Releases a lock, or leaves its queue. */
 async function release({ run }: CoordinationComponents, { key, holder }: LockHolder): Promise<void> {
-  await run(`${BUILT_IN}lock`, { key, holder, act: 'release' } satisfies LockInput, { tag: key })
+  await run(`${BUILT_IN}lock`, { key, holder, act: 'release' } satisfies LockInput, { tag: key, ...BACKGROUND })
 }
 
 /** Like `release`, but in the background. */
@@ -110,7 +110,7 @@ export class HeldLock implements Lock {
       const { value, version } = await run<boolean>(
         `${BUILT_IN}lock`,
         { key, holder, act: 'renew' } satisfies LockInput,
-        { tag: key, deadlineMs, [RENEWAL]: true }
+        { tag: key, deadlineMs, [PURPOSE]: 'renewal' }
       )
       if (wasAborted(this.signal)) return
       if (!value) return this.#end(aborted('the lock has expired'))

@@ -11,6 +11,8 @@ import { StoreError } from '../../base/errors.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import { decodeLock, isHeld, LOCK_TTL_MS_MAX, type LockRefusal, type TakeInput } from '../../protocol/lock-records.ts'
 import { isTransient, RETRY_MS, startLease } from '../outages.ts'
+import { PURPOSE } from '../calls/call.ts'
+import { keepAlive } from '../detachable-clock.ts'
 import { type CoordinationComponents, coordinationKey, type LockOptions } from './coordination.ts'
 import { abandon, type Grant, HeldLock } from './held-lock.ts'
 import type { Lock } from './lock-types.ts'
@@ -131,9 +133,8 @@ class LockCall {
     )
     if (waitMs > 0 && waitMs < Infinity)
       cleanups.push(
-        clock.setTimer(waitMs, () => {
-          this.#waiting.abort()
-        })
+        clock.setTimer(waitMs, () => this.#waiting.abort()),
+        keepAlive(clock)
       )
     try {
       this.#checkCancelled()
@@ -202,7 +203,8 @@ class LockCall {
       return await run<true | LockRefusal>(`${BUILT_IN}lock`, input, {
         tag: key,
         signal: this.#calling.signal,
-        deadlineMs
+        deadlineMs,
+        [PURPOSE]: waitMs === Infinity ? 'background' : 'records'
       })
     } catch (error) {
       if (!(error instanceof StoreError)) throw error

@@ -10,6 +10,7 @@ import { forCaller, fromApplication, keepFrames } from '../../base/caller-stack.
 import { StoreError } from '../../base/errors.ts'
 import { BUILT_IN, type ClaimInput } from '../../protocol/built-in-inputs.ts'
 import { isTransient, RETRY_MS } from '../outages.ts'
+import { BACKGROUND } from '../calls/call.ts'
 import { type CoordinationComponents, coordinationKey, type OnceOptions, type JobContext } from './coordination.ts'
 
 /**
@@ -49,7 +50,7 @@ export async function runOnce(
       const period = Math.floor(nowMs / periodMs)
       try {
         const input: ClaimInput = { key, claimant: `${id}.${period}`, periodMs, nowMs }
-        const { value } = await run<true | number>(`${BUILT_IN}claim`, input, { tag: key, signal })
+        const { value } = await run<true | number>(`${BUILT_IN}claim`, input, { tag: key, signal, ...BACKGROUND })
         if (value !== true && value > clock.wallNow() + CLOCK_SKEW_MS_MAX && !hasWarned) {
           hasWarned = true
           warn(

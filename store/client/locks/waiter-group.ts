@@ -21,6 +21,7 @@ import {
 } from '../../protocol/lock-records.ts'
 import { FROM_NOW } from '../../protocol/watch-messages.ts'
 import { isPositionLost, isTransient, RETRY_MS } from '../outages.ts'
+import { BACKGROUND } from '../calls/call.ts'
 import type { CoordinationComponents } from './coordination.ts'
 import type { ChangeFeed } from '../watch/feed.ts'
 
@@ -219,7 +220,8 @@ export class WaiterGroup {
   async #findDue(signal: AbortSignal): Promise<{ readonly id: string; readonly groupsAhead: number } | undefined> {
     // Waiters that fall asleep during the read may be missing from its result.
     const sleepers = new Set(this.#sleepers.keys())
-    const [recordText, queueText] = await this.#components.read([this.#key, queueKey(this.#key)], { signal })
+    const keys = [this.#key, queueKey(this.#key)]
+    const [recordText, queueText] = await this.#components.read(keys, { signal, ...BACKGROUND })
     const [record, queue] = [decodeLock(recordText), decodeQueue(queueText)]
     const queued = new Set(queue.map(({ id }) => id))
     for (const id of sleepers) if (!queued.has(id)) this.#wake(id)

@@ -8,7 +8,7 @@
  */
 import { StoreError } from '../../base/errors.ts'
 import { type Blame, blamesFromNow, SLOW_MS, travelMs } from '../calls/blame.ts'
-import { RENEWAL } from '../calls/call.ts'
+import { PURPOSE } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import { type Fault, faultOf } from './job-errors.ts'
 
@@ -40,7 +40,7 @@ export class FaultFinder {
   async #probe(): Promise<Blame | undefined> {
     const { router, roundTripMs } = this.#runner
     // As a renewal, the probe does not wait behind the calls of the handlers.
-    const options = { deadlineMs: 2 * SLOW_MS + travelMs('lookup', roundTripMs), [RENEWAL]: true }
+    const options = { deadlineMs: 2 * SLOW_MS + travelMs('lookup', roundTripMs), [PURPOSE]: 'renewal' } as const
     const blameOf = blamesFromNow(router.cluster)
     const groups = router.groupByLeader(Array.from({ length: router.partitions }, (_, partition) => partition))
     const reads = groups.map(([partition]) => this.#runner.perform({ kind: 'lookup' }, partition!, 0, options))

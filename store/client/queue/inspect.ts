@@ -22,7 +22,7 @@ import type { CallOptions } from '../options.ts'
 import { countFitting, type RequestWindow } from '../pace.ts'
 import { recordPages, windowFor } from '../records.ts'
 import { INTERNAL, readMany } from '../requests.ts'
-import type { BulkReadOptions } from '../calls/call.ts'
+import type { InternalCallOptions } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import type { JobInfo, JobState, QueueCounts } from './job-info.ts'
 
@@ -61,11 +61,11 @@ type Expired = ReadonlyMap<string, { readonly job: JobRecord; readonly since: nu
 export class ShardReader {
   readonly #runner: Runner
   readonly #prefix: string
-  readonly #options: BulkReadOptions | undefined
+  readonly #options: InternalCallOptions | undefined
   readonly #window: RequestWindow
 
   /** @param window sizes the pages. The readers of one operation share it. */
-  constructor(runner: Runner, prefix: string, options?: BulkReadOptions, window = windowFor(runner, options)) {
+  constructor(runner: Runner, prefix: string, options?: InternalCallOptions, window = windowFor(runner, options)) {
     this.#window = window
     this.#runner = runner
     this.#prefix = prefix

@@ -36,7 +36,8 @@ import { isTransient, RETRY_MS } from '../outages.ts'
 import { CALL_NAMES, callDeadlineMs, type CallOptions } from '../options.ts'
 import type { RequestWindow } from '../pace.ts'
 import { awaitShared, requireLevel, windowFor, writeRecords } from '../records.ts'
-import { BASELESS_BYTES_MAX } from '../calls/call.ts'
+import { BASELESS_BYTES_MAX, PURPOSE, type Purpose } from '../calls/call.ts'
+import { keepAlive } from '../detachable-clock.ts'
 import type { Runner } from '../calls/runner.ts'
 import type { TransactionRun } from '../transactions/run.ts'
 import { ShardReader } from './inspect.ts'
@@ -87,11 +88,11 @@ export class Producer {
    * in each epoch. Only the first time is awaited.
    * @throws {StoreError} always a definite error
    */
-  register(queue: string): Promise<unknown> {
+  register(queue: string, purpose: Purpose = 'records'): Promise<unknown> {
     const epoch = this.#runner.router.view?.epoch
     const known = this.#registrations.get(queue)
     if (known === undefined) {
-      const first = this.#writeName(queue).catch((cause: StoreError) => {
+      const first = this.#writeName(queue, purpose).catch((cause: StoreError) => {
         this.#registrations.delete(queue)
         throw definite(cause)
       })
@@ -102,7 +103,7 @@ export class Producer {
     if (known.epoch !== epoch) {
       known.epoch = epoch
       // After a failure, the next call tries again.
-      this.#writeName(queue).catch(() => (known.epoch = undefined))
+      this.#writeName(queue, 'background').catch(() => (known.epoch = undefined))
     }
     return known.first
   }
@@ -112,9 +113,10 @@ export class Producer {
     this.#registrations.delete(queue)
   }
 
-  async #writeName(queue: string): Promise<void> {
+  async #writeName(queue: string, purpose: Purpose): Promise<void> {
     await requireLevel(this.#runner, 'a queue')
-    await writeRecords(this.#runner, [{ kind: 'put', key: Buffer.from(nameKey(queue)), value: new Uint8Array(0) }])
+    const put = { kind: 'put', key: Buffer.from(nameKey(queue)), value: new Uint8Array(0) } as const
+    await writeRecords(this.#runner, [put], { [PURPOSE]: purpose })
   }
 
   /** @throws as `Queue.add` */
@@ -200,6 +202,8 @@ export class Producer {
   }
 
   async #drain(queue: string, prefix: string, waiting: Fifo<AddCall>): Promise<void> {
+    // A worker may have started the registration.
+    const release = keepAlive(this.#runner.clock)
     while (waiting.size > 0) {
       let calls: AddCall[] = []
       try {
@@ -213,6 +217,7 @@ export class Producer {
       }
     }
     this.#waiting.delete(prefix)
+    release()
   }
 
   /** The busy shards divide the window between them. Each gets its share even if the others have filled it. */
@@ -242,7 +247,8 @@ export class Producer {
     // A command without a base travels twice. It cannot omit its input the first time, because nodes authorize that.
     if (bytes > BASELESS_BYTES_MAX && !this.#runner.hasBase(partition))
       await this.#runner.perform({ kind: 'lookup' }, partition, 0, { deadlineMs })
-    const { value } = await runCommand(this.#runner, QUEUE_COMMAND, input, { tag: prefix, deadlineMs: remainingMs() })
+    const options = { tag: prefix, deadlineMs: remainingMs(), [PURPOSE]: 'records' } as const
+    const { value } = await runCommand(this.#runner, QUEUE_COMMAND, input, options)
     const { done, existing } = value as AddResult
     adding.forEach((call, index) => call.resolve(done[index]! ? 'added' : (existing?.[index] ?? 'exists')))
   }

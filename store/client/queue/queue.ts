@@ -11,7 +11,7 @@ import {
 } from '../../protocol/queue-records.ts'
 import { REMOVAL_LEVEL } from '../../protocol/levels.ts'
 import { PURGE_STATES } from '../../protocol/queue-removal.ts'
-import type { Runner } from '../calls/runner.ts'
+import { PURPOSE } from '../calls/call.ts'
 import { CALL_NAMES, type CallOptions } from '../options.ts'
 import { requireLevel, windowFor } from '../records.ts'
 import { ShardReader } from './inspect.ts'
@@ -88,8 +88,8 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
    * @throws {StoreError} as `Client.get`
    */
   async counts(options?: CallOptions): Promise<QueueCounts> {
-    const { runner, readers } = await this.#readers(options, SHARDS)
-    const shards = await runner.foreground(Promise.all(readers.map(reader => reader.counts())))
+    const readers = await this.#readers(options, SHARDS)
+    const shards = await Promise.all(readers.map(reader => reader.counts()))
     return shards.reduce((sum, shard) => ({
       waiting: sum.waiting + shard.waiting,
       delayed: sum.delayed + shard.delayed,
@@ -105,9 +105,8 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
    */
   async get(id: string, options?: CallOptions): Promise<JobInfo<T> | undefined> {
     const shard = shardOfJob(checkJobId(id))
-    const { runner, readers } = await this.#readers(options)
-    const job = await runner.foreground(readers[shard]!.job(id))
-    return job as JobInfo<T> | undefined
+    const readers = await this.#readers(options)
+    return (await readers[shard]!.job(id)) as JobInfo<T> | undefined
   }
 
   /**
@@ -119,12 +118,8 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
   async *jobs(state: JobState, options?: CallOptions): AsyncGenerator<JobInfo<T>, void> {
     if (!LISTS.includes(state)) optionChecks.fail(`the state to list must be one of ${LISTS.join(', ')}`)
     try {
-      const { runner, readers } = await this.#readers(options)
-      for (const reader of readers) {
-        const jobs = reader.list(state) as AsyncGenerator<JobInfo<T>, void>
-        const next = (): Promise<IteratorResult<JobInfo<T>>> => runner.foreground(jobs.next())
-        for (let job = await next(); job.done !== true; job = await next()) yield job.value
-      }
+      const readers = await this.#readers(options)
+      for (const reader of readers) yield* reader.list(state) as AsyncGenerator<JobInfo<T>, void>
     } catch (error) {
       throw forCaller(error)
     }
@@ -168,7 +163,7 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
     if (!PURGE_STATES.includes(state))
       optionChecks.fail(`the state to purge must be one of ${PURGE_STATES.join(', ')}; remove() deletes all jobs`)
     const { runner } = await this.#checked(options, 'purging a queue', REMOVAL_LEVEL)
-    return await runner.foreground(new Remover(runner, this.name, options).purge(state))
+    return await new Remover(runner, this.name, options).purge(state)
   }
 
   /**
@@ -182,7 +177,7 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
     if ((typeof options !== 'object' || Array.isArray(options)) && options !== undefined)
       optionChecks.fail('remove() deletes the whole queue: to delete one job, call cancel(id) or delete(id)')
     const { runner, producer } = await this.#checked(options, 'removing a queue', REMOVAL_LEVEL)
-    const removal = await runner.foreground(new Remover(runner, this.name, options).remove())
+    const removal = await new Remover(runner, this.name, options).remove()
     producer.forget(this.name)
     return removal
   }
@@ -192,20 +187,18 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
     const { run } = await this.#checked(options)
     const { value } = await run<QueueResult>(QUEUE_COMMAND, { change: { act, id } } satisfies QueueInput, {
       ...options,
-      tag
+      tag,
+      [PURPOSE]: 'records'
     })
     return value.done[0]!
   }
 
   /** @param concurrency how many of the readers are used at a time */
-  async #readers(
-    options: CallOptions | undefined,
-    concurrency = 1
-  ): Promise<{ runner: Runner; readers: ShardReader[] }> {
+  async #readers(options: CallOptions | undefined, concurrency = 1): Promise<ShardReader[]> {
     const { runner } = await this.#checked(options)
     const prefixes = Array.from({ length: SHARDS }, (_, shard) => shardPrefix(this.name, shard))
     const window = windowFor(runner, options, concurrency)
-    return { runner, readers: prefixes.map(prefix => new ShardReader(runner, prefix, options, window)) }
+    return prefixes.map(prefix => new ShardReader(runner, prefix, options, window))
   }
 
   async #checked(options: CallOptions | undefined, feature = 'a queue', level?: number): Promise<QueueComponents> {

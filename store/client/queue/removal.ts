@@ -24,6 +24,7 @@ import {
   SEAL_PATH
 } from '../../protocol/queue-removal.ts'
 import { entriesOf } from '../../protocol/scan-messages.ts'
+import { PURPOSE } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import { runCommand } from '../commands.ts'
 import type { CallOptions } from '../options.ts'
@@ -162,7 +163,8 @@ export class Remover {
 
   async #run<Step extends RemovalStep>(tag: string, removal: Step): Promise<RemovalResults[Step['kind']]> {
     const input: RemovalInput = { removal }
-    const { value } = await runCommand(this.#runner, QUEUE_COMMAND, input, { ...this.#options, tag })
+    const options = { ...this.#options, tag, [PURPOSE]: 'records' } as const
+    const { value } = await runCommand(this.#runner, QUEUE_COMMAND, input, options)
     return value as RemovalResults[Step['kind']]
   }
 

@@ -9,7 +9,7 @@
  * Owns the reads in flight.
  */
 import { SHARDS } from '../../protocol/queue-records.ts'
-import { WHILE_ARRIVING } from '../calls/call.ts'
+import { BACKGROUND, WHILE_ARRIVING } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import { Pace, RequestWindow } from '../pace.ts'
 import { bytesOf, ShardReader } from './inspect.ts'
@@ -100,6 +100,7 @@ export class ValueReader {
     const reader = new ShardReader(runner, prefix, {
       deadlineMs: this.#deadlineMs,
       signal: stopping,
+      ...BACKGROUND,
       [WHILE_ARRIVING]: true
     })
     const expectedBytes = jobs.length * (this.#valueBytes ?? 0)

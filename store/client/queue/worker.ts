@@ -26,7 +26,7 @@ import {
   SHARDS,
   STAGES
 } from '../../protocol/queue-records.ts'
-import { RENEWAL, WHILE_ARRIVING } from '../calls/call.ts'
+import { BACKGROUND, PURPOSE, WHILE_ARRIVING } from '../calls/call.ts'
 import type { CommandEntry } from '../commands.ts'
 import { isTransient, RETRY_MS, startLease } from '../outages.ts'
 import type { CoordinationComponents } from '../locks/coordination.ts'
@@ -158,7 +158,7 @@ export class Worker {
     const { signal } = this.#stopping
     while (!signal.aborted) {
       try {
-        await producer.register(this.#queue)
+        await producer.register(this.#queue, 'background')
         if (!signal.aborted) this.#news.start()
         return
       } catch (error) {
@@ -345,7 +345,7 @@ export class Worker {
     const jobs = reported.map(([job]) => job).filter(job => lost.includes(job.token) && job.lostBecause === undefined)
     if (jobs.every(job => job.hasLapsed)) return
     const deadlineMs = Math.max(1, Math.min(SEAL_READ_MS, Math.floor(link.leftMs() / 2)))
-    if (await isSealed(this.#components.runner, link.prefix, { deadlineMs }))
+    if (await isSealed(this.#components.runner, link.prefix, { deadlineMs, ...BACKGROUND }))
       for (const job of jobs) job.isRemoved = true
   }
 
@@ -379,11 +379,12 @@ export class Worker {
     // On a thin link, the response waits behind the values that are arriving.
     const isBehindValues = this.#links.some(link => link.isReading && link.held.size > 0)
     const deadlineMs = isBehindValues ? this.#components.deadlineMs : this.#deadlineMs
-    return this.#components.run(QUEUE_COMMAND, input, { tag: prefix, deadlineMs, [RENEWAL]: true })
+    return this.#components.run(QUEUE_COMMAND, input, { tag: prefix, deadlineMs, [PURPOSE]: 'workerRound' })
   }
 
   #reader({ prefix }: ShardLink): ShardReader {
-    return new ShardReader(this.#components.runner, prefix, { deadlineMs: this.#deadlineMs, [WHILE_ARRIVING]: true })
+    const options = { deadlineMs: this.#deadlineMs, ...BACKGROUND, [WHILE_ARRIVING]: true }
+    return new ShardReader(this.#components.runner, prefix, options)
   }
 
   #hasStages(): boolean {

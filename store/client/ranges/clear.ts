@@ -171,8 +171,8 @@ class Clearing implements RangeWrite {
 
   async #delete(partition: number, keys: readonly Uint8Array[], failures: StoreError[]): Promise<void> {
     const operations = keys.map(key => ({ kind: 'del', key }) as const)
-    const payload = { kind: 'write', operations, isBatch: true, isClear: true } as const
-    const [outcome] = await this.#pages.performAll([{ payload, partition, bytes: bytesOf(keys) }])
+    const payload = { kind: 'write', operations, isBatch: true } as const
+    const [outcome] = await this.#pages.performAll([{ payload, partition, bytes: bytesOf(keys) }], 'clear')
     if (outcome instanceof StoreError) failures.push(outcome)
     else this.#hasDeleted = true
   }

@@ -10,7 +10,7 @@ import { JointSignal } from '../../../membership/base/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import { isEmpty, type KeyRange, type RangeBounds, rangeOf } from '../../protocol/key-range.ts'
 import { NOT_COVERED, type Page, type ScanSpec } from '../../protocol/scan-messages.ts'
-import { type Call, type SuccessResponse, WHILE_ARRIVING } from '../calls/call.ts'
+import { type Call, PURPOSE, type Purpose, type SuccessResponse, WHILE_ARRIVING } from '../calls/call.ts'
 import { callDeadlineMs, type CallOptions } from '../options.ts'
 import { Pace } from '../pace.ts'
 import type { Runner } from '../calls/runner.ts'
@@ -105,13 +105,13 @@ export class PageFetcher implements Pages {
 
   /** Makes at least one call with the deadline and the signals of this operation. Returns the outcome of each. */
   async performAll(
-    calls: readonly Pick<Call, 'payload' | 'partition' | 'bytes'>[]
+    calls: readonly Pick<Call, 'payload' | 'partition' | 'bytes'>[],
+    purpose: Purpose = 'application'
   ): Promise<(SuccessResponse | StoreError)[]> {
     const { runner, closing } = this.#components
+    const options = { deadlineMs: this.#deadlineMs, [PURPOSE]: purpose, [WHILE_ARRIVING]: this.#waitsWhileArriving }
     const outcomes = await this.#ending
-      .during(signal =>
-        runner.performAll(calls, { deadlineMs: this.#deadlineMs, signal, [WHILE_ARRIVING]: this.#waitsWhileArriving })
-      )
+      .during(signal => runner.performAll(calls, { ...options, signal }))
       .catch((error: unknown) => {
         if (error instanceof StoreError) return calls.map(() => error)
         throw error

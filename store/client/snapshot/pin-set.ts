@@ -6,7 +6,7 @@
 import type { Address, CancelTimer } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import { SNAPSHOT_LIMITS, type SnapshotResult, type SnapshotStep } from '../../protocol/snapshot-messages.ts'
-import { RENEWAL, type RenewalOptions, type SnapshotCallBody, type SuccessResponse } from '../calls/call.ts'
+import { type InternalCallOptions, PURPOSE, type SnapshotCallBody, type SuccessResponse } from '../calls/call.ts'
 import type { CallOptions } from '../options.ts'
 import type { Runner } from '../calls/runner.ts'
 
@@ -26,7 +26,7 @@ export async function requestStep(
   runner: Runner,
   address: Address,
   step: SnapshotStep,
-  options: RenewalOptions
+  options: InternalCallOptions
 ): Promise<SnapshotResult> {
   const response = await runner.perform({ kind: 'snapshot', address, body: { kind: 'snapshot', step } }, -1, 0, options)
   if (response.kind !== 'snapshot') throw new Error(`invariant: a step was settled by '${response.kind}'`)
@@ -38,7 +38,10 @@ export async function requestStep(
  */
 async function notify(runner: Runner, address: Address, step: SnapshotStep, deadlineMs: number): Promise<void> {
   try {
-    await requestStep(runner, address, step, { deadlineMs, [RENEWAL]: step.kind === 'renew' })
+    await requestStep(runner, address, step, {
+      deadlineMs,
+      [PURPOSE]: step.kind === 'renew' ? 'renewal' : 'application'
+    })
   } catch (error) {
     if (!(error instanceof StoreError)) throw error
   }

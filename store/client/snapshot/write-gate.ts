@@ -9,7 +9,6 @@
  * Owns: a timer for each waiting write.
  */
 import type { CancelTimer, Clock } from '../../../membership/environment/index.ts'
-import { isInternalKey } from '../../protocol/internal-keys.ts'
 import type { Call } from '../calls/call.ts'
 import type { WriteOrderHost } from '../writes/write-order.ts'
 
@@ -93,9 +92,9 @@ export class WriteGate {
 
 const isSettled = (call: Call): boolean => call.state === 'settled'
 
-function isStopped({ payload, partition }: Call, barrier: Barrier): boolean {
+function isStopped({ payload, partition, traits }: Call, barrier: Barrier): boolean {
+  if (traits.waitsFor === 'limits') return false
   if (payload.kind === 'transaction') return true
   if (barrier.partition !== undefined && barrier.partition !== partition) return false
-  if (payload.kind === 'run') return !isInternalKey(payload.tag)
-  return payload.kind === 'write' && !payload.operations.every(({ key }) => isInternalKey(key))
+  return payload.kind === 'write' || payload.kind === 'run'
 }

@@ -9,7 +9,7 @@ import { stepsBytes, type TransactionStep } from '../../protocol/client-messages
 import { splitTransaction, type TransactionPart } from '../../protocol/transaction-parts.ts'
 import { WIRE_LIMITS } from '../../protocol/wire-limits.ts'
 import type { CallOptions } from '../options.ts'
-import type { RenewalOptions } from '../calls/call.ts'
+import type { InternalCallOptions } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 
 /** The checks per `validate` request. This many stay below `transactionBytesMax` even with the largest bounds. */
@@ -46,7 +46,7 @@ export function sizeProblem(steps: readonly TransactionStep[]): string | undefin
 export async function commit(
   runner: Runner,
   { steps, parts, startedAt, rank }: Commit,
-  options: RenewalOptions
+  options: InternalCallOptions
 ): Promise<Map<number, number> | undefined> {
   const home = parts[0]!.partition
   const response = await runner.perform(

@@ -9,7 +9,7 @@
 import type { Address, Clock, LinkProgress, Log, Remote } from '../../../membership/environment/index.ts'
 import type { StoreError } from '../../base/errors.ts'
 import { type WatchRequest, watchRequests, type WatchResponse, watchResponses } from '../../protocol/watch-messages.ts'
-import { Call } from '../calls/call.ts'
+import { BACKGROUND, Call } from '../calls/call.ts'
 import type { FilledSessionOptions } from '../options.ts'
 import type { Router } from '../routing/router.ts'
 
@@ -152,7 +152,7 @@ export class WatchLinks {
       const { to, unreachable } = call.servedBy!
       finish([{ node: to }, ...unreachable.map(node => ({ node, relay: to }))])
     }
-    const call = new Call({ kind: 'lookup' }, partition, 0, Infinity, found, finish)
+    const call = new Call({ kind: 'lookup' }, partition, 0, Infinity, found, finish, BACKGROUND)
     this.#lookups.set(partition, { call, listeners })
     return { call, listeners }
   }

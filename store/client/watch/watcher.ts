@@ -4,11 +4,12 @@
  * Owns: the source, and the listeners on the signals that end the watch.
  */
 import { whenAborted } from '../../../membership/base/index.ts'
-import { BoundAbortController } from '../../../membership/environment/index.ts'
+import { BoundAbortController, type Clock } from '../../../membership/environment/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../../base/validation.ts'
 import { forCaller } from '../../base/caller-stack.ts'
 import { StoreError } from '../../base/errors.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
+import { keepAlive } from '../detachable-clock.ts'
 import { callDeadlineMs } from '../options.ts'
 import type { CursorMark } from './cursor.ts'
 import type { ChangeEvent, SyncEvent, SyncWatchOptions } from './events.ts'
@@ -24,8 +25,7 @@ const OPTION_NAMES = Object.freeze([
 
 interface WatcherComponents<K, V> {
   readonly createSource: (wake: () => void) => WatchSource
-  /** See `Runner.foreground`. */
-  readonly foreground: (starting: Promise<void>) => Promise<void>
+  readonly clock: Clock
   readonly decodeKey: (key: Buffer) => K
   readonly decodeValue: (value: Buffer) => V
 }
@@ -110,12 +110,15 @@ export class Watcher<K, V, Event = ChangeEvent<K, V>> implements AsyncIterableIt
   }
 
   async #start(): Promise<void> {
+    const release = keepAlive(this.#components.clock)
     try {
-      await this.#components.foreground(this.#source.start())
+      await this.#source.start()
       this.#hasStarted = true
     } catch (error) {
       this.#finish()
       throw this.#abortError ?? error
+    } finally {
+      release()
     }
   }
 

@@ -23,7 +23,7 @@ import type { CallOptions, FilledSessionOptions } from '../options.ts'
 import { countFitting } from '../pace.ts'
 import { awaitShared, readRecord, requireLevel, windowFor, writeRecords } from '../records.ts'
 import { KEYS_ONLY, readMany } from '../requests.ts'
-import { RENEWAL, type RenewalOptions } from '../calls/call.ts'
+import { BACKGROUND, type InternalCallOptions, PURPOSE } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import { commit, startTime } from '../transactions/commit.ts'
 import { VERSIONS } from '../versions.ts'
@@ -85,7 +85,7 @@ export class EphemeralKeys {
         { kind: 'put', key: stateKey(number), value: OPEN, ifVersion: 0 },
         { kind: 'put', key: leaseKey(number), value: NO_VALUE, ttlMs: LEASE_MS }
       ],
-      { [RENEWAL]: true }
+      { [PURPOSE]: 'sessionStart' }
     ).catch((cause: StoreError) => {
       // An empty session may have been opened, but the caller's write has not been sent.
       throw new StoreError(cause.code, cause.message, { cause, waitingFor: cause.waitingFor })
@@ -111,7 +111,7 @@ export class EphemeralKeys {
   /** Reading a session's state needs the same permission as a heartbeat. */
   #reportOnceAdmitted(session: number, cause: StoreError): void {
     this.#runner.setTimer(HEARTBEAT_MS, () => {
-      void readRecord(this.#runner, stateKey(session)).then(
+      void readRecord(this.#runner, stateKey(session), BACKGROUND).then(
         () => this.#report(cause),
         (error: unknown) => {
           if (!(error instanceof StoreError)) throw error
@@ -178,7 +178,7 @@ class EphemeralSession implements Fence {
       await commit(
         runner,
         { steps, parts, startedAt: startTime(runner.clock) },
-        { deadlineMs: LEASE_MS, [RENEWAL]: true }
+        { deadlineMs: LEASE_MS, [PURPOSE]: 'heartbeat' }
       )
     } catch (error) {
       if (!(error instanceof StoreError)) throw error
@@ -268,7 +268,8 @@ class EphemeralSession implements Fence {
     try {
       await writeRecords(
         this.#runner,
-        ties.map(({ key, tieVersion }) => ({ kind: 'del', key: tieKey(this.#number, key), ifVersion: tieVersion }))
+        ties.map(({ key, tieVersion }) => ({ kind: 'del', key: tieKey(this.#number, key), ifVersion: tieVersion })),
+        BACKGROUND
       )
     } catch (error) {
       // If a tie has changed, its key has been written again.
@@ -285,10 +286,10 @@ class EphemeralSession implements Fence {
     this.#isOver = true
     this.#cancelHeartbeat()
     const ending = [{ kind: 'put', key, value: ENDED } as const, { kind: 'del', key: leaseKey(this.#number) } as const]
-    await writeRecords(runner, ending, { deadlineMs: Math.min(deadlineMs, 3 * attemptTimeoutMs), [RENEWAL]: true })
+    const within = (ms: number): InternalCallOptions => ({ deadlineMs: ms, [PURPOSE]: 'renewal' })
+    await writeRecords(runner, ending, within(Math.min(deadlineMs, 3 * attemptTimeoutMs)))
     const remainingMs = runner.countdown({ deadlineMs })
-    const options = (): RenewalOptions => ({ deadlineMs: remainingMs(), [RENEWAL]: true })
-    for (let attempt = 0; (await readRecord(runner, key, options())).version > 0; attempt++) {
+    for (let attempt = 0; (await readRecord(runner, key, within(remainingMs()))).version > 0; attempt++) {
       const delayMs = backoff(attempt, 5, RETRY_MS)
       // A read without time for its response would blame the nodes.
       if (remainingMs() <= 1.5 * delayMs)

@@ -20,8 +20,6 @@ import type { Clock } from '../../../membership/environment/index.ts'
 import { routingKey } from '../../../ring/index.ts'
 import { callSignal } from '../../base/validation.ts'
 import { StoreError } from '../../base/errors.ts'
-import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
-import { isInternalKey } from '../../protocol/internal-keys.ts'
 import { isBelow, isWithin, type KeyRange, keyText, sameKey, tagOfRange } from '../../protocol/key-range.ts'
 import { RESTORE_UNFINISHED } from '../../protocol/restore-state.ts'
 import type { Call } from '../calls/call.ts'
@@ -59,12 +57,8 @@ type Turn = WriteTurn<Call>
 type Write<T> = (since: number) => Promise<T>
 type OrderedCall = Call & { readonly payload: { readonly kind: 'write' | 'run' } }
 
-function isOrdered(call: Call): call is OrderedCall {
-  const { payload } = call
-  if (payload.kind === 'run') return !isInternalKey(payload.tag)
-  if (payload.kind !== 'write' || payload.isClear === true) return false
-  return payload.operations.length > 0 && !isInternalKey(payload.operations[0]!.key)
-}
+const isOrdered = (call: Call): call is OrderedCall =>
+  (call.payload.kind === 'write' || call.payload.kind === 'run') && call.traits.waitsFor === 'writes'
 
 const keysOf = ({ payload }: OrderedCall): Uint8Array[] =>
   payload.kind === 'run' ? [payload.tag] : payload.operations.map(({ key }) => key)
@@ -190,7 +184,7 @@ export class WriteOrder {
     if (payload.kind === 'write') turn.slots = payload.operations.map(({ key }) => this.#enterKey(turn, key))
     else {
       this.#enterKeys(turn, [payload.tag])
-      if (!payload.command.startsWith(BUILT_IN)) this.#enterTag(turn, payload.tag)
+      if (call.purpose === 'userCode') this.#enterTag(turn, payload.tag)
     }
     this.#unlisted?.add(turn)
     return turn
