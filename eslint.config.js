@@ -23,6 +23,41 @@ const nondeterminism = [
   { selector: "Identifier[name='randomBytes']", message: 'Use Random.id() or Random.next().' }
 ]
 
+const NAME = '/^#?(message|reason|detail|stderr)$/'
+const isText = path =>
+  `:matches(${['', '.expression'].flatMap(chain => [`[${path}${chain}.name=${NAME}]`, `[${path}${chain}.property.name=${NAME}]`])})`
+const isWording = path =>
+  `:matches([${path}.value=/\\s/], [${path}.type='TemplateLiteral'], [${path}.name=/^[A-Z_]+$/])`
+const SEARCH = 'CallExpression[callee.property.name=/^(includes|startsWith|endsWith|indexOf|match|search|test|exec)$/]'
+
+// Two texts may be compared with each other, as when a repeated log line is dropped. That depends on no wording.
+const wording = [
+  `${SEARCH}${isText('callee.object')}`,
+  `${SEARCH}${isText('arguments.0')}`,
+  `BinaryExpression[operator=/^[!=]==$/]${isText('left')}${isWording('right')}`,
+  `SwitchStatement${isText('discriminant')} > SwitchCase${isWording('test')}`
+].map(selector => ({
+  selector,
+  message:
+    "Do not branch on the text of a message. Use a code, a field or a class, or parseRefusal() for a node's reason."
+}))
+
+// These files classify text that other programs produce without a code.
+const textBoundaries = [
+  'membership/base/refusal-phrases.ts', // Nodes of released versions
+  'membership/base/text-formats.ts', // JSON.parse
+  'membership/transport/websocket/dial-failure.ts', // OpenSSL
+  'store/cli/command.ts', // Node.js, which starts some messages with their code
+  'store/cli/user-module.ts', // Node.js's module loader
+  'store/client/level-errors.ts', // abstract-level
+  'store/engines/peer.ts', // require
+  'store/storage/disk-errors.ts' // LevelDB and RocksDB
+]
+
+// The page runs in a browser and is never simulated.
+const shells = ['membership/environment/system.ts', 'store/{adapters,cli}/**', 'store/http/page/**']
+const sources = ['membership/**/*.ts', 'ring/**/*.ts', 'store/**/*.ts']
+
 const layer = (forbidden, message) => ['error', { patterns: [{ group: forbidden, message }] }]
 
 export default tseslint.config(
@@ -44,12 +79,22 @@ export default tseslint.config(
       'no-restricted-exports': ['error', { restrictDefaultExports: { direct: true, named: true } }]
     }
   },
+  {
+    files: [...sources, 'examples/**/*.ts'],
+    ignores: textBoundaries,
+    rules: { 'no-restricted-syntax': ['error', ...wording] }
+  },
   // Cores are pure: clocks, randomness and timers come from the Environment (see membership/docs/protocol.md).
   {
-    files: ['membership/**/*.ts', 'ring/**/*.ts', 'store/**/*.ts', 'test/sim/**/*.ts'],
-    // The page runs in a browser and is never simulated.
-    ignores: ['membership/environment/system.ts', 'store/{adapters,cli}/**', 'store/http/page/**'],
+    files: [...sources, 'test/sim/**/*.ts'],
+    ignores: shells,
     rules: { 'no-restricted-syntax': ['error', ...nondeterminism] }
+  },
+  // A later entry replaces the options of a rule, so files with both bans need an entry of their own.
+  {
+    files: sources,
+    ignores: [...shells, ...textBoundaries],
+    rules: { 'no-restricted-syntax': ['error', ...nondeterminism, ...wording] }
   },
   // Imports run one way: store -> ring -> membership. From membership, ring imports only types and membership/base.
   {

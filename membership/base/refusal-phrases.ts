@@ -1,16 +1,42 @@
 /**
- * The phrases that tell apart refusals with the same error code. A node sends its reason as text, and the CLI chooses
- * its advice by these parts of it. Nodes of earlier releases send them too, so they must not change.
+ * Tells apart refusals with the same error code. A node sends its reason as text, because the wire format is frozen and
+ * has no field for it. `parseRefusal` is the only code that reads this text.
  */
+
+/** Nodes of earlier releases send and recognize these phrases too, so they must not change. */
 export const REFUSAL_PHRASES = Object.freeze({
+  otherVersion: 'on every node and client, then start the nodes on their directories',
   revokedToken: 'has been revoked',
   unknownSecret: 'was signed with the secret',
   abandonedStore: 'abandoned by a forced recovery',
   copiedDirectory: 'is a copy',
   runningTwin: 'is already running at',
   rolledBack: 'lacks writes that it had already acknowledged',
-  fixedSetting: 'is fixed to'
+  fixedSetting: 'is fixed to',
+  fewerReplicas: 'coterie replicas'
 })
+
+/** For each phrase, whether a refusal contains it, and the values that come with some of them. */
+interface Refusal extends Readonly<Record<keyof typeof REFUSAL_PHRASES, boolean>> {
+  /** The cluster's number of partitions, if the joiner has another. */
+  readonly partitions: string | undefined
+  /** The number of replicas with which the cluster could shrink. */
+  readonly replicas: string | undefined
+  /** The address of the node that has found a rollback. */
+  readonly reporter: string | undefined
+}
+
+/** @param text a node's reason, or a message that quotes one */
+export function parseRefusal(text: string): Refusal {
+  const { fixedSetting, fewerReplicas, rolledBack } = REFUSAL_PHRASES
+  const found = Object.entries(REFUSAL_PHRASES).map(([name, phrase]) => [name, text.includes(phrase)])
+  return {
+    ...(Object.fromEntries(found) as Record<keyof typeof REFUSAL_PHRASES, boolean>),
+    partitions: text.match(`partitions ${fixedSetting} (\\d+)`)?.[1],
+    replicas: text.match(`${fewerReplicas} (\\d+)`)?.[1],
+    reporter: text.match(`the node at (\\S+) reports that this data directory ${rolledBack}`)?.[1]
+  }
+}
 
 export const COPY_REMEDY =
   'To add a node, use an empty directory. To rehearse a restore, use a network that cannot reach the cluster.'
@@ -26,7 +52,8 @@ export const rolledBackReason = (address: string): string =>
 
 /** Turns the reason for a refused join into sentences. The joiner adds the remedy, because members do not send it. */
 export function withRemedy(reason: string): string {
-  if (reason.includes(REFUSAL_PHRASES.fixedSetting))
+  const { fixedSetting, copiedDirectory } = parseRefusal(reason)
+  if (fixedSetting)
     return `${reason}. That setting cannot change, so start this process again with the cluster's value.`
-  return reason.includes(REFUSAL_PHRASES.copiedDirectory) ? `${reason}. ${COPY_REMEDY}` : `${reason}.`
+  return copiedDirectory ? `${reason}. ${COPY_REMEDY}` : `${reason}.`
 }

@@ -30,3 +30,13 @@ export function parseDuration(text: string, defaultUnit: keyof typeof DEFAULT_UN
     Number(number) * (unit === undefined ? DEFAULT_UNIT_MS[defaultUnit] : UNIT_MS[unit as keyof typeof UNIT_MS])
   )
 }
+
+/** Takes apart an error of `JSON.parse`, which has its details only in the message. */
+export function parseJsonError({ message }: Error): {
+  reason: string
+  position: number | undefined
+  isEscape: boolean
+} {
+  const [, reason = message, at] = /^(.*?)(?: in JSON)? at position (\d+)/s.exec(message) ?? []
+  return { reason, position: at === undefined ? undefined : Number(at), isEscape: reason.includes('escape') }
+}

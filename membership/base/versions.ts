@@ -5,6 +5,7 @@
  * The wire versions are final (rule U1): every release from 0.2.0 on states the same numbers, so that any two of them
  * can connect. New messages are introduced by a cluster level instead (store/protocol/levels.ts).
  */
+import { REFUSAL_PHRASES } from './refusal-phrases.ts'
 
 /** The `version` in package.json. It is repeated here because a bundled program has no package.json to read. */
 export const RELEASE_VERSION = '0.5.0'
@@ -18,11 +19,8 @@ export const WIRE_VERSIONS = Object.freeze({
   standIn: 3
 })
 
-/** The part of `FULL_STOP_STEPS` that names no release. Other releases look for it in a status, so it is final. */
-const FULL_STOP_ENDING = 'on every node and client, then start the nodes on their directories'
-
 /** How to get from an earlier build to this release. Later releases are installed one node at a time. */
-export const FULL_STOP_STEPS = `stop all nodes, install ${RELEASE_VERSION} ${FULL_STOP_ENDING}`
+export const FULL_STOP_STEPS = `stop all nodes, install ${RELEASE_VERSION} ${REFUSAL_PHRASES.otherVersion}`
 
 /**
  * Describes a peer with another connection version, as the rest of a sentence that starts with its address. All builds
@@ -33,9 +31,3 @@ export function describeOtherVersion(connection: number): string {
   const own = `${RELEASE_VERSION} (wire version ${WIRE_VERSIONS.connection})`
   return `runs ${release} (wire version ${connection}), but this process runs ${own}`
 }
-
-/**
- * True if a message is about a peer of another wire version. Advice about seeds or TLS would then mislead. The message
- * may come from a node of another release. Within a process, use `LinkEvent.otherVersion` instead.
- */
-export const mentionsOtherVersion = (message: string): boolean => message.includes(FULL_STOP_ENDING)

@@ -127,6 +127,8 @@ export interface LinkEvent {
    * True if one side did not accept the other's credentials, so that a retry will not help. `reason` has the details.
    */
   readonly isDenied?: boolean
+  /** @internal True if only other TLS options can make a connection succeed. */
+  readonly isTlsRejected?: boolean
   /** True if the address turned out to belong to this process. */
   readonly isSelf?: boolean
 }

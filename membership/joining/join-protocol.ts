@@ -40,9 +40,11 @@ const ASKED_MAX = 3
 const SOLE_ATTEMPTS = 3
 
 /** Why a join is pending until a member responds, from the least to the most informative. */
-const NO_RESPONSE = 'no seed responded'
-const NO_CLUSTER = 'only other joiners responded: start a member or, if the cluster is new, set the option expect'
-const NO_MEMBER = 'the processes that responded are waiting to rejoin'
+const FOUND = Object.freeze({
+  nobody: 'no seed responded',
+  joiners: 'only other joiners responded: start a member or, if the cluster is new, set the option expect',
+  cluster: 'the processes that responded are waiting to rejoin'
+})
 /** The retry delay multiplier while the cluster probably does not exist yet. */
 const SLOW_RETRY_FACTOR = 5
 /** Maximum number of addresses shared with another joiner. */
@@ -89,7 +91,9 @@ export class JoinProtocol {
   #requested: string | undefined
   /** True once observers have been contacted. From then on this process may have been admitted without knowing it. */
   #hasRequested = false
-  #reason = NO_RESPONSE
+  #reason: string | undefined
+  /** Explains the wait until there is a `#reason`. */
+  #found: keyof typeof FOUND = 'nobody'
   #heldCount = 0
   /** Addresses that lead to a process of another version or to this process itself, each with a description. */
   readonly #unusable = new Map<Address, Obstacle>()
@@ -165,7 +169,7 @@ export class JoinProtocol {
   /** Describes what this process is waiting for. */
   get waitsFor(): string {
     const asked = [...this.#seeds, ...this.#learned].slice(0, NAMED_MAX).join(', ')
-    return `waiting to join the cluster '${this.#options.clusterName}': ${this.#reason}${asked === '' ? '' : ` (asked ${asked})`}`
+    return `waiting to join the cluster '${this.#options.clusterName}': ${this.#reason ?? FOUND[this.#found]}${asked === '' ? '' : ` (asked ${asked})`}`
   }
 
   /** Describes one unusable address as a suffix for a message, or returns an empty string. */
@@ -269,7 +273,8 @@ export class JoinProtocol {
   advance(now: number, why?: () => string | undefined): MembershipError | undefined {
     if (now >= this.#deadlineMs) {
       const foreign = this.#clusterProbe.foreignCount === 0 ? '' : `; ${this.#clusterProbe.describe()}`
-      const reason = this.otherVersion ?? `${why?.() ?? this.#reason}${foreign}${this.addressProblem}`
+      const reason =
+        this.otherVersion ?? `${why?.() ?? this.#reason ?? FOUND[this.#found]}${foreign}${this.addressProblem}`
       return new MembershipError('MEMBERSHIP_JOIN_TIMEOUT', `Not admitted in time: ${reason}.`, { definite: false })
     }
     if (now < this.#nextMs) return undefined
@@ -326,9 +331,8 @@ export class JoinProtocol {
       case 'join-redirect':
         if (this.#isForeign(answer.cluster)) break
         this.#learn(now, answer.addresses)
-        if (answer.cluster.clusterId !== '' && [NO_RESPONSE, NO_CLUSTER].includes(this.#reason))
-          this.#reason = NO_MEMBER
-        else if (this.#reason === NO_RESPONSE) this.#reason = NO_CLUSTER
+        if (answer.cluster.clusterId !== '') this.#found = 'cluster'
+        else if (this.#found === 'nobody') this.#found = 'joiners'
         break
       case 'join-refused':
         if (answer.cluster !== undefined && this.#isForeign(answer.cluster)) {

@@ -2,7 +2,6 @@
 export { decodeMessage, encodeMessage, VALUES_MAX } from './framing/message-codec.ts'
 export { tlsFromFiles } from './tls/files.ts'
 export { reloadingTls, type TlsSource } from './tls/options.ts'
-export { mentionsTlsRejection } from './websocket/dial-failure.ts'
 export { createDialingTransport } from './websocket/endpoint.ts'
 export { checkToken } from './access/options.ts'
 export { readTokenText, type TokenSource } from './access/tokens.ts'

@@ -10,8 +10,8 @@ import {
   duration,
   FULL_STOP_STEPS,
   list,
-  mentionsOtherVersion,
   number,
+  parseRefusal,
   plainCount
 } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
@@ -184,7 +184,7 @@ export function joiningNodes(statuses: readonly StatusReport[], members: MemberS
       severity: members?.rejoining.length === 0 ? 'note' : 'problem',
       nodes,
       message: `${list(nodes)} ${are(nodes.length)} not a member yet: ${reason ?? `${nodes.length === 1 ? 'it is' : 'they are'} trying to join`}`,
-      next: mentionsOtherVersion(reason ?? '')
+      next: parseRefusal(reason ?? '').otherVersion
         ? FULL_STOP_STEPS
         : joining.some(({ status }) => status.awaitsQuorum?.restored === true)
           ? 'start all nodes with --restored, and run coterie status; to add one node to a running cluster, give it an empty directory instead'

@@ -6,7 +6,7 @@ import { list } from '../../membership/base/index.ts'
 import { type Clock, delay } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { StoreError } from '../base/errors.ts'
-import { type ForcePlan, planForce, STILL_CHANGING } from './force.ts'
+import { type ForcePlan, planForce } from './force.ts'
 import type { NodeReport, StatusReport } from './member-states.ts'
 import { awaitedAddresses, findQuorumLoss, findUnidentified, isRunning } from './quorum-loss.ts'
 import type { Survey } from './survey.ts'
@@ -47,7 +47,7 @@ export async function inquireForce(components: InquiryComponents, inquiry: Inqui
       if (error instanceof StoreError && error.code === 'STORE_NO_SEED' && clock.now() < endsAt) return error.message
       throw error
     })
-    const isFinal = typeof result !== 'string' && !result.refused.some(({ reason }) => reason === STILL_CHANGING)
+    const isFinal = typeof result !== 'string' && !result.refused.some(({ isTransient }) => isTransient)
     if (isFinal || clock.now() >= endsAt) return typeof result === 'string' ? refuse(result) : result
     await delay(clock, RETRY_MS)
   }

@@ -50,7 +50,7 @@ export interface ForcePlan {
   /** The partitions that the order recovers. */
   readonly partitions: readonly ForcedPartition[]
   /** Partitions that are also unavailable without the lost stores, but cannot be recovered at the moment. */
-  readonly refused: readonly { readonly partition: number; readonly reason: string }[]
+  readonly refused: readonly ({ readonly partition: number } & Obstacle)[]
   /** The number of partitions that did not fit in this order. Plan again afterwards to recover them. */
   readonly more: number
   /**
@@ -60,8 +60,11 @@ export interface ForcePlan {
   readonly silentVoters?: readonly string[]
 }
 
-/** The reason to refuse a partition while a write to one of its replicas is in flight. */
-export const STILL_CHANGING = 'its replicas are still changing: try again'
+interface Obstacle {
+  readonly reason: string
+  /** True while a write to one of the partition's replicas is in flight. */
+  readonly isTransient?: true
+}
 
 interface ReportedRow {
   readonly from: StoreId
@@ -141,7 +144,7 @@ export function planForce(surveys: readonly Survey[], abandoned: readonly StoreI
   const live = new Set(surveys.map(({ storeId }) => storeId))
   const lost = new Set([...abandoned, ...newest.abandoned])
   const partitions: ForcedPartition[] = []
-  const refused: { partition: number; reason: string }[] = []
+  const refused: ForcePlan['refused'][number][] = []
   const survivors: Survivor[] = []
   let more = 0
   let era = 0
@@ -163,8 +166,8 @@ export function planForce(surveys: readonly Survey[], abandoned: readonly StoreI
     // A recovery changes the placement in the same step, so a partition whose slots are all lost can start anywhere.
     const fallback = recovery?.members[partition % recovery.members.length]!.storeId
     const chosen = chooseSurvivor(reported, latest, live, lost, fallback)
-    if (typeof chosen === 'string') {
-      refused.push({ partition, reason: chosen })
+    if ('reason' in chosen) {
+      refused.push({ partition, ...chosen })
       continue
     }
     survivors.push({ partition, store: chosen.store, empty: chosen.empty })
@@ -239,18 +242,21 @@ function chooseSurvivor(
   live: ReadonlySet<StoreId>,
   lost: ReadonlySet<StoreId>,
   fallback: StoreId | undefined
-): (Omit<Survivor, 'partition'> & { readonly position: number }) | string {
+): (Omit<Survivor, 'partition'> & { readonly position: number }) | Obstacle {
   const { seats } = latest
   const hasBase = reported.some(({ row }) => compareGroups(row, latest) === 0 && row.copy?.level === true)
   const away = possibleHolders(latest, hasBase).filter(store => !live.has(store) && !lost.has(store))
   if (away.length > 0)
-    return `these stores may also hold it, and are not in the cluster: ${away.join(', ')}. Start them, or give up on them as well`
+    return {
+      reason: `these stores may also hold it, and are not in the cluster: ${away.join(', ')}. Start them, or give up on them as well`
+    }
   const copies = reported.filter(({ row }) => row.copy !== null)
-  if (copies.some(({ row }) => !row.copy!.settled)) return STILL_CHANGING
+  if (copies.some(({ row }) => !row.copy!.settled))
+    return { reason: 'its replicas are still changing: try again', isTransient: true }
   if (copies.length === 0) {
     const successor = seats.find(store => live.has(store)) ?? fallback
     return successor === undefined
-      ? 'no node is assigned to it: add a node'
+      ? { reason: 'no node is assigned to it: add a node' }
       : { store: successor, empty: true, position: 0 }
   }
   // Of equally advanced replicas, an undamaged one continues. The order of the slots spreads the partitions over the

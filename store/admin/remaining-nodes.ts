@@ -4,7 +4,7 @@
  *
  * Pure.
  */
-import { count } from '../../membership/base/index.ts'
+import { count, REFUSAL_PHRASES } from '../../membership/base/index.ts'
 import { majorityOf, type StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex, Placement, PlacementTable } from '../../ring/index.ts'
 import type { Announcement } from '../protocol/announcement.ts'
@@ -30,7 +30,7 @@ export function countHolders({ placement, leaving, announcement, held }: Removal
 /** Adds to a refusal how the cluster can shrink to `holders` nodes with data, if fewer replicas would allow that. */
 export function withShrinkAdvice(refusal: string, holders: number, replicas: number): string {
   if (holders === 0 || holders >= replicas) return refusal
-  return `${refusal}; to shrink to ${count(holders, 'node')}, first run coterie replicas ${holders}`
+  return `${refusal}; to shrink to ${count(holders, 'node')}, first run ${REFUSAL_PHRASES.fewerReplicas} ${holders}`
 }
 
 /**

@@ -32,7 +32,7 @@ export interface BackupDamage {
   readonly missingPartitions: readonly MissingBackupPartition[]
 }
 
-export const STILL_RESTORABLE = 'the other file of the manifest is intact, so the backup can still be restored'
+const STILL_RESTORABLE = 'the other file of the manifest is intact, so the backup can still be restored'
 
 /** The error with the code `BACKUP_DAMAGED`. Its message names every damaged file. */
 export class BackupDamagedError extends StoreError implements BackupDamage {
@@ -40,17 +40,20 @@ export class BackupDamagedError extends StoreError implements BackupDamage {
   readonly damagedFiles: readonly DamagedBackupFile[]
   /** The partitions that need these files. It is empty if only files of the manifest are damaged. */
   readonly missingPartitions: readonly MissingBackupPartition[]
+  /** @internal True if only one of the two files of the manifest is damaged. */
+  readonly isRestorable: boolean
 
   /** @internal */
   constructor({ damagedFiles, missingPartitions }: BackupDamage, hasManifest = false) {
-    const note = hasManifest && missingPartitions.length === 0 ? `; ${STILL_RESTORABLE}` : ''
-    const lines = damagedFiles.map(file => describeFile(file) + note)
+    const isRestorable = hasManifest && missingPartitions.length === 0
+    const lines = damagedFiles.map(file => describeFile(file) + (isRestorable ? `; ${STILL_RESTORABLE}` : ''))
     super(
       'BACKUP_DAMAGED',
       lines.length === 1 ? lines[0]! : [`the backup has ${count(lines.length, 'damaged file')}:`, ...lines].join('\n- ')
     )
     this.damagedFiles = damagedFiles
     this.missingPartitions = missingPartitions
+    this.isRestorable = isRestorable
   }
 }
 

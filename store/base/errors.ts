@@ -185,3 +185,8 @@ export class StoreError extends Error {
     this.operation = options.failed?.operation
   }
 }
+
+/** Marks an error that is caused by the caller's place in the network: other nodes reach a node that it does not. */
+export const outOfReach = (error: StoreError): StoreError => Object.assign(error, { isOutOfReach: true })
+
+export const isOutOfReach = (error: unknown): boolean => error instanceof StoreError && 'isOutOfReach' in error

@@ -14,9 +14,9 @@ import { MergedScan, type ScanItem } from '../client/ranges/scan.ts'
 import type { PinSet } from '../client/snapshot/pin-set.ts'
 import { SnapshotPages } from '../client/snapshot/reads.ts'
 import { takeSnapshot } from '../client/snapshot/take.ts'
-import { StoreError } from '../base/errors.ts'
+import { isOutOfReach, StoreError } from '../base/errors.ts'
 import { tagOfRange } from '../protocol/key-range.ts'
-import { SNAPSHOT_LOST_ADVICE, SNAPSHOT_NEEDS_LEADERS } from '../protocol/snapshot-messages.ts'
+import { SNAPSHOT_LOST_ADVICE } from '../protocol/snapshot-messages.ts'
 
 const ITEMS_AT_ONCE = 1000
 /** After losing this many snapshots, an export continues without one. */
@@ -91,13 +91,12 @@ export class Exporter {
       return await takeSnapshot(runner, { tag, signal, remainingMs: runner.countdown({ deadlineMs }) })
     } catch (error) {
       if (!(error instanceof StoreError) || error.code !== 'SNAPSHOT_FAILED') throw error
-      this.#giveUpMoment(error.message)
+      this.#giveUpMoment(error.message, isOutOfReach(error) ? 'on a machine that reaches every node' : 'again')
       return undefined
     }
   }
 
-  #giveUpMoment(reason: string): void {
-    const where = reason.includes(SNAPSHOT_NEEDS_LEADERS) ? 'on a machine that reaches every node' : 'again'
+  #giveUpMoment(reason: string, where = 'again'): void {
     if (this.#isConsistent)
       this.#options.warn(
         `${reason}. The export continues, but its records may be from different moments: run it ${where} if you need one moment`

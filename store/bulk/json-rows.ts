@@ -7,6 +7,7 @@
  *
  * Pure.
  */
+import { parseJsonError } from '../../membership/base/index.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { withUnixLines } from './decoding.ts'
 import { InputError, quoted } from './input-error.ts'
@@ -195,9 +196,9 @@ class Splitter {
     } catch (error) {
       if (!(error instanceof SyntaxError)) throw error
       // The position refers to the text without whitespace, so quote that text instead of the number.
-      const [, reason = error.message, position] = /^(.*?)(?: in JSON)? at position (\d+)/s.exec(error.message) ?? []
+      const { reason, position } = parseJsonError(error)
       throw this.#invalid(
-        position === undefined ? reason : `${reason} near ${quoted(json.slice(Math.max(0, Number(position) - 25)))}`
+        position === undefined ? reason : `${reason} near ${quoted(json.slice(Math.max(0, position - 25)))}`
       )
     }
   }

@@ -3,9 +3,8 @@
  *
  * Pure.
  */
-import { FULL_STOP_STEPS, mentionsOtherVersion, REFUSAL_PHRASES } from '../../membership/base/index.ts'
+import { FULL_STOP_STEPS, parseRefusal } from '../../membership/base/index.ts'
 import type { MembershipErrorCode, TransportErrorCode } from '../../membership/index.ts'
-import { NEEDS_SEEDS } from '../node/options.ts'
 import type { StoreErrorCode } from '../base/errors.ts'
 import { codeOf, UsageError } from './command.ts'
 
@@ -33,27 +32,26 @@ const afterUnknownOutcome = (context: ErrorContext, error: unknown): string => {
 }
 
 const afterRefusedCredentials = (_: ErrorContext, error: unknown): string => {
-  const { message } = error as Error
-  if (message.includes(REFUSAL_PHRASES.revokedToken))
+  const { revokedToken, unknownSecret } = parseRefusal((error as Error).message)
+  if (revokedToken)
     return 'create a token with another name, because new tokens with this name are refused too; coterie revoke <name> --undo accepts the name again'
-  if (message.includes(REFUSAL_PHRASES.unknownSecret))
+  if (unknownSecret)
     return "the secret has been rotated, or belongs to another cluster: pass the nodes' current secret to --secret-file, or create a new token with it"
   return 'pass a valid token with --token-file or COTERIE_TOKEN, or the secret with --secret-file, or neither if the cluster has no secret; coterie token creates a token'
 }
 
 const afterRefusedJoin = (_: ErrorContext, error: unknown): string => {
-  const { message } = error as Error
-  const partitions = new RegExp(`partitions ${REFUSAL_PHRASES.fixedSetting} (\\d+)`).exec(message)?.[1]
+  const { partitions, abandonedStore, copiedDirectory } = parseRefusal((error as Error).message)
   if (partitions !== undefined)
     return `start the node on the same directory with --partitions ${partitions}, or without that option`
-  return message.includes(REFUSAL_PHRASES.abandonedStore) || message.includes(REFUSAL_PHRASES.copiedDirectory)
+  return abandonedStore || copiedDirectory
     ? 'start the node with an empty --directory and a --seed; it copies its data from the other nodes'
     : 'change the options named in the message, or install the release that the other nodes run'
 }
 
 const afterTooFewStores = ({ command, node }: ErrorContext, error: unknown): string => {
-  const lowering = /coterie replicas \d+/.exec((error as Error).message)?.[0]
-  const shrink = lowering === undefined ? '' : `, or run ${lowering} --node ${node} and try again`
+  const { replicas } = parseRefusal((error as Error).message)
+  const shrink = replicas === undefined ? '' : `, or run coterie replicas ${replicas} --node ${node} and try again`
   const advice = `add a node or restart a missing one first${shrink}`
   if (command !== 'leave') return advice
   return (
@@ -64,7 +62,7 @@ const afterTooFewStores = ({ command, node }: ErrorContext, error: unknown): str
 
 const afterInvalidMembership = (context: ErrorContext, error: unknown): string => {
   if (context.command !== 'start') return seeHelp(context)
-  const dev = (error as Error).message.includes(NEEDS_SEEDS) ? 'to run a single node for development, pass --dev; ' : ''
+  const dev = 'needsSeeds' in (error as Error) ? 'to run a single node for development, pass --dev; ' : ''
   return (
     `${dev}to bootstrap a cluster, pass --found to one node, or the same --expect and --seed to all nodes; ` +
     'to join a cluster, pass --seed with the address of a member; see coterie start --help'
@@ -171,7 +169,7 @@ export function nextStep(error: unknown, context: ErrorContext): string {
   const { next } = error as { next?: unknown }
   if (typeof next === 'string') return next
   if (error instanceof UsageError) return seeHelp(context)
-  if (error instanceof Error && mentionsOtherVersion(error.message)) return FULL_STOP_STEPS
+  if (error instanceof Error && parseRefusal(error.message).otherVersion) return FULL_STOP_STEPS
   const code = codeOf(error)
   const steps: Readonly<Record<string, Advice | undefined>> = { ...SYSTEM_ADVICE, ...ADVICE_BY_CODE }
   const step = (Object.hasOwn(steps, code) ? steps[code] : undefined) ?? seeHelp

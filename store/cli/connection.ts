@@ -14,7 +14,7 @@ import { fetchReportOfNode } from '../client/node-report.ts'
 import { callDeadlineMs, fillSessionOptions } from '../client/options.ts'
 import { Runner } from '../client/calls/runner.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
-import { StoreError } from '../base/errors.ts'
+import { outOfReach, StoreError } from '../base/errors.ts'
 import { STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
 import { statusesIn } from '../admin/member-states.ts'
 import type { Survey } from '../admin/survey.ts'
@@ -212,10 +212,10 @@ export async function findMembersOutOfReach(target: ClusterTarget): Promise<Witn
 }
 
 /** The error for a command that needs a connection of its own to the members that are out of reach. */
-const outOfReachError = ({ node, outOfReach }: Witness): StoreError =>
-  withAdvice(new StoreError('STORE_DEADLINE_EXCEEDED', describeOutOfReach(outOfReach, node)), OUT_OF_REACH_ADVICE)
-
-export const isOutOfReach = (error: Error): boolean => 'next' in error && error.next === OUT_OF_REACH_ADVICE
+function outOfReachError(witness: Witness): StoreError {
+  const error = new StoreError('STORE_DEADLINE_EXCEEDED', describeOutOfReach(witness.outOfReach, witness.node))
+  return withAdvice(outOfReach(error), OUT_OF_REACH_ADVICE)
+}
 
 /**
  * Fetches each node's status, after applying `change` if given. Nodes that are still joining also respond. The status

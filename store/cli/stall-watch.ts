@@ -4,11 +4,11 @@ import { type Finding, pausedRebalance, rebalanceProgress } from '../admin/findi
 import { movementOf } from '../admin/movement.ts'
 import { OUT_OF_REACH_ADVICE } from '../admin/reach.ts'
 import type { NodeStatus } from '../admin/status.ts'
-import { StoreError } from '../base/errors.ts'
+import { isOutOfReach, StoreError } from '../base/errors.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
 import { type Terminal, withAdvice } from './command.ts'
 import { statusesIn } from '../admin/member-states.ts'
-import { type ClusterTarget, fetchStatuses, isOutOfReach, respondingStatuses } from './connection.ts'
+import { type ClusterTarget, fetchStatuses, respondingStatuses } from './connection.ts'
 
 /** The minimum interval between two queries of all members. */
 const QUERY_MS = 5000

@@ -6,7 +6,6 @@
  * however long this thread or the node's thread was blocked, and a busy node is not mistaken for an unreachable one.
  */
 import { type Log, unlessAborted } from '../../membership/environment/index.ts'
-import { mentionsTlsRejection } from '../../membership/transport/client.ts'
 import { StoreError } from '../base/errors.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
 import { optionChecks } from '../base/validation.ts'
@@ -33,7 +32,7 @@ const WARN_AFTER_MS = 10_000
 
 /** @throws as `Runner.refresh`; STORE_INVALID_OPTIONS if TLS rejects the client's own node */
 export async function firstView(
-  runner: Pick<Runner, 'refresh'>,
+  runner: Pick<Runner, 'refresh' | 'isTlsRejected'>,
   { log, ownNode, signal }: Opening,
   deadlineMs: number
 ): Promise<ClusterView> {
@@ -44,7 +43,7 @@ export async function firstView(
       return await runner.refresh(waitedMs === deadlineMs ? deadlineMs : STEP_MS)
     } catch (error) {
       if (ownNode === undefined || !(error instanceof StoreError) || error.code !== 'STORE_NO_SEED') throw error
-      if (mentionsTlsRejection(error.message))
+      if (runner.isTlsRejected)
         optionChecks.fail(`this node cannot connect to itself with its TLS options: ${error.message}`, error)
       // An aborted client does not wait for a blocked node.
       const state = await unlessAborted(ownNode.state(), { signal })

@@ -16,6 +16,7 @@ function complete(error: unknown): unknown {
   if (!(error instanceof Error) || 'definite' in error || listenerErrors.has(error)) return error
   const { code } = error as { readonly code?: unknown }
   if (error instanceof TypeError) {
+    // abstract-level gives its checks of arguments no code, so only their wording tells them from an encoding's errors.
     const isArgument = /^(?:The first argument|A batch operation)/.test(error.message)
     Reflect.set(error, 'code', code ?? (isArgument ? 'STORE_INVALID_OPTIONS' : 'STORE_INVALID_VALUE'))
     // It may come from an encoding of the application.

@@ -11,6 +11,7 @@ export function loadPeer(engine: string, name: string, require = createRequire(i
     if (!loaded.has(name)) loaded.set(name, require(name))
     return loaded.get(name)
   } catch (cause) {
+    // The code is MODULE_NOT_FOUND also if a dependency of the package is missing. Only the message names the module.
     const [reason] = String((cause as Error).message).split('\n')
     const problem =
       reason === `Cannot find module '${name}'`

@@ -22,9 +22,6 @@ import type { Identity } from '../storage/database/layout.ts'
 export const DEV_PARTITIONS = 64
 export const DEFAULT_PARTITIONS = 1024
 
-/** The CLI chooses its advice by this part of the message. */
-export const NEEDS_SEEDS = 'a node needs seeds (addresses of other nodes) to join a cluster'
-
 /**
  * The first argument of `startNode` and `createNode`. Every node needs a `directory`. To bootstrap a cluster, set
  * `found` on one node, or `expect` and `seeds` on all nodes. To join an existing cluster, set `seeds`. For a single
@@ -457,11 +454,10 @@ export function membershipOptions(
   const bootstrapsByVote = !isRejoining && !found && expect !== undefined
   // The membership would refuse this too, but it does not know the option `dev`.
   if (!isRejoining && !found && peers.length === 0 && startsAlone(options)) {
-    throw new MembershipError(
-      'MEMBERSHIP_INVALID_OPTIONS',
-      `${NEEDS_SEEDS}. To run a single node for development, set dev: true. ` +
-        'To bootstrap a new cluster, set found: true on one node'
-    )
+    const message =
+      'a node needs seeds (addresses of other nodes) to join a cluster. To run a single node for development, set ' +
+      'dev: true. To bootstrap a new cluster, set found: true on one node'
+    throw Object.assign(new MembershipError('MEMBERSHIP_INVALID_OPTIONS', message), { needsSeeds: true })
   }
   return {
     ...membership,

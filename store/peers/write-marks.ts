@@ -13,7 +13,7 @@
  *
  * Pure: time is an argument.
  */
-import { REFUSAL_PHRASES, wire } from '../../membership/base/index.ts'
+import { parseRefusal, REFUSAL_PHRASES, wire } from '../../membership/base/index.ts'
 import type { StartMark, StartMarks, StoreId } from '../../membership/model/index.ts'
 import { StoreError } from '../base/errors.ts'
 
@@ -43,9 +43,8 @@ export const rolledBackError = (finding: string): StoreError =>
 
 /** Returns the store's error for a join that was refused because of the marks, and undefined for any other error. */
 export function rolledBackErrorOf({ message }: Error): StoreError | undefined {
-  const finding = new RegExp(`(the node at \\S+ reports) that this data directory ${REFUSAL_PHRASES.rolledBack}`)
-  const match = finding.exec(message)
-  return match === null ? undefined : rolledBackError(match[1]!)
+  const { reporter } = parseRefusal(message)
+  return reporter === undefined ? undefined : rolledBackError(`the node at ${reporter} reports`)
 }
 
 export interface WriteMarksComponents {

@@ -15,7 +15,7 @@ const { bytes, flag, integer, list, natural, object, optional, refine, union } =
 /** Ends the message of a SNAPSHOT_LOST error. An export removes it, so it must match what 0.2.0 nodes send. */
 export const SNAPSHOT_LOST_ADVICE = '. Take a new snapshot'
 
-/** Part of the message of a SNAPSHOT_FAILED error that is caused by the client's place in the network. */
+/** Ends the message of an `outOfReach` error with the code SNAPSHOT_FAILED. */
 export const SNAPSHOT_NEEDS_LEADERS = 'a snapshot needs a direct connection to every leader'
 
 export const SNAPSHOT_LIMITS = Object.freeze({

@@ -122,6 +122,9 @@ export const isTransient = (error: unknown): boolean => diskErrorIn(error)?.tran
 /** True if the operation had no effect because the database was locked. */
 export const isBusy = (error: unknown): boolean => diskErrorIn(error)?.code === 'EBUSY'
 
+/** LevelDB and RocksDB use one code for any lock, and this wording if the database is open in the same process. */
+export const isLockedByThisProcess = ({ message }: Error): boolean => /held by (?:current )?process/.test(message)
+
 /**
  * Runs `work`, retrying transient errors with backoff for up to `RETRY_MS`, or until `stopped` returns true.
  * @throws the last error from `work`

@@ -6,6 +6,7 @@
  *
  * Pure.
  */
+import type { LinkEvent } from '../../environment/index.ts'
 
 /** The error code for a peer that sent an HTTP response instead of upgrading. The message has the details. */
 export const HTTP_REFUSAL = 'HTTP_REFUSAL'
@@ -27,12 +28,9 @@ const CERTIFICATE_REASONS: Readonly<Record<string, string>> = Object.freeze({
   UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNTRUSTED
 })
 
-const NO_CERTIFICATE = 'requires a client certificate, but this process has none'
-const REJECTED_HANDSHAKE = 'rejected the TLS handshake'
+type DialFailure = Pick<LinkEvent, 'reason' | 'isTlsRejected'>
 
-/** True if a text quotes a reason that only other TLS options can cure. */
-export const mentionsTlsRejection = (text: string): boolean =>
-  [...Object.values(CERTIFICATE_REASONS), NO_CERTIFICATE, REJECTED_HANDSHAKE].some(reason => text.includes(reason))
+const tlsRejection = (reason: string): DialFailure => ({ reason, isTlsRejected: true })
 
 /** The reason in an OpenSSL error message, between the function name and the file name. */
 const OPENSSL = /SSL routines:[^:]*:([^:]+)/
@@ -41,18 +39,23 @@ const OPENSSL = /SSL routines:[^:]*:([^:]+)/
  * @param usesTls whether this side uses TLS
  * @param code the code of the error that ended the attempt
  * @param message the message of that error
- * @returns the rest of a sentence that starts with the address; undefined if the peer simply did not respond
+ * @returns no reason if the peer simply did not respond
  */
-export function dialFailure(usesTls: boolean, code = '', message = ''): string | undefined {
-  if (code === HTTP_REFUSAL || code === CANNOT_DIAL) return message
-  if (code === 'ENOTFOUND') return 'has a host name that does not resolve'
-  if (Object.hasOwn(CERTIFICATE_REASONS, code)) return CERTIFICATE_REASONS[code]
+export function dialFailure(usesTls: boolean, code = '', message = ''): DialFailure {
+  if (code === HTTP_REFUSAL || code === CANNOT_DIAL) return { reason: message }
+  if (code === 'ENOTFOUND') return { reason: 'has a host name that does not resolve' }
+  if (Object.hasOwn(CERTIFICATE_REASONS, code)) return tlsRejection(CERTIFICATE_REASONS[code]!)
   const detail = OPENSSL.exec(message)?.[1]
   if (detail !== undefined) {
-    if (detail === 'wrong version number' || detail === 'packet length too long') return 'does not speak TLS'
-    return detail.endsWith('certificate required') ? NO_CERTIFICATE : `${REJECTED_HANDSHAKE} (${detail})`
+    if (detail === 'wrong version number' || detail === 'packet length too long')
+      return { reason: 'does not speak TLS' }
+    if (!detail.endsWith('certificate required')) return tlsRejection(`rejected the TLS handshake (${detail})`)
+    return tlsRejection('requires a client certificate, but this process has none')
   }
   // A TLS node gives no reason when it is dialled without TLS, or when it rejects a certificate.
-  if (code !== 'ECONNRESET') return undefined
-  return `closed the connection without a response: ${usesTls ? 'it may have rejected the certificate of this process' : 'it may require TLS, which this process does not use'}`
+  if (code !== 'ECONNRESET') return {}
+  const guess = usesTls
+    ? 'have rejected the certificate of this process'
+    : 'require TLS, which this process does not use'
+  return { reason: `closed the connection without a response: it may ${guess}` }
 }

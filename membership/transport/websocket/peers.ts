@@ -583,17 +583,12 @@ export class Peers implements ConnectionOwner {
     this.#dials.failed(this.#settings.clock.now(), link.address, connection.isConnected)
     const kind = end.code === 'ECONNREFUSED' ? 'refused' : 'unreachable'
     // If this side has sent a frame, the TLS and WebSocket handshakes succeeded, so the peer has exited since then.
-    const reason = end.isDenied
-      ? end.reason
-      : connection.hasSentFrame
-        ? undefined
-        : dialFailure(this.#settings.tls !== undefined, end.code, end.reason)
+    const failure = connection.hasSentFrame ? {} : dialFailure(this.#settings.tls !== undefined, end.code, end.reason)
     this.#host.emit({
       kind,
       address: link.address,
-      ...(reason === undefined ? {} : { reason }),
+      ...(end.isDenied ? { reason: end.reason!, isDenied: true } : failure),
       ...(end.isOtherVersion ? { otherVersion: `${end.reason!}: ${FULL_STOP_STEPS}` } : {}),
-      ...(end.isDenied ? { isDenied: true } : {}),
       ...(connection.isToSelf ? { isSelf: true } : {})
     })
   }

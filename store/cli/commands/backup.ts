@@ -4,12 +4,12 @@ import { createSystemClock, delay } from '../../../membership/environment/index.
 import { describeOutOfReach, OUT_OF_REACH_ADVICE } from '../../admin/reach.ts'
 import { backup } from '../../backup/backup.ts'
 import { type BackupSummary, checkBackup } from '../../backup/check.ts'
-import { type BackupDamage, BackupDamagedError, describeFile, STILL_RESTORABLE } from '../../backup/damage.ts'
+import { type BackupDamage, BackupDamagedError, describeFile } from '../../backup/damage.ts'
 import { readManifest } from '../../backup/manifest.ts'
 import type { BackupProgress, ProgressListener } from '../../backup/progress.ts'
 import { abortRestore, restore, type RestoreResult } from '../../backup/restore.ts'
 import { isOutageCode } from '../../base/error-traits.ts'
-import { StoreError } from '../../base/errors.ts'
+import { isOutOfReach, outOfReach, StoreError } from '../../base/errors.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { SNAPSHOT_NEEDS_LEADERS } from '../../protocol/snapshot-messages.ts'
 import {
@@ -72,8 +72,7 @@ export const backupCommand: CliCommand = {
         unlessTunnelled(target, db.view!, progress, watched => backup(db, directory, { ...options, ...watched }))
       ).catch((error: unknown) => {
         if (codeOf(error) === 'STORE_WRONG_CLUSTER') throw withAdvice(error as Error, 'run the command without --from')
-        if (codeOf(error) === 'SNAPSHOT_FAILED' && (error as Error).message.includes(SNAPSHOT_NEEDS_LEADERS))
-          throw withAdvice(error as Error, OUT_OF_REACH_ADVICE)
+        if (isOutOfReach(error)) throw withAdvice(error as Error, OUT_OF_REACH_ADVICE)
         throw resumable(error, 'run the same command again to resume the backup')
       })
     )
@@ -110,7 +109,7 @@ async function unlessTunnelled<Result>(
     if (witness === undefined || begun.signal.aborted) return
     if (witness.outOfReach.length + target.nodes.length < Object.keys(addresses).length) return
     const message = `${describeOutOfReach(witness.outOfReach, witness.node)}, and ${SNAPSHOT_NEEDS_LEADERS}`
-    tunnelled.abort(new StoreError('SNAPSHOT_FAILED', message))
+    tunnelled.abort(outOfReach(new StoreError('SNAPSHOT_FAILED', message)))
   }
   watch().catch((error: unknown) => {
     // The backup reports an outage itself.
@@ -256,7 +255,7 @@ function listDamage(error: unknown, terminal: Terminal, next: string | undefined
   const { damagedFiles, missingPartitions } = error
   const details = { damagedFiles, missingPartitions }
   if (missingPartitions.length === 0) {
-    const repair = error.message.endsWith(STILL_RESTORABLE) ? { next: MANIFEST_ADVICE } : {}
+    const repair = error.isRestorable ? { next: MANIFEST_ADVICE } : {}
     return Object.assign(error, { details }, repair)
   }
   for (const line of damageLines(error)) terminal.error(line)

@@ -4,7 +4,7 @@
  *
  * Pure: the caller supplies the function that reads the file.
  */
-import { splitLines, decodeText } from '../../../membership/base/index.ts'
+import { decodeText, parseJsonError, splitLines } from '../../../membership/base/index.ts'
 import { type OptionSpec, type OptionSpecs, type Setting, UsageError } from '../command.ts'
 import { containsCredential } from '../../../membership/transport/index.ts'
 import { suggestOption } from './names.ts'
@@ -44,12 +44,11 @@ function parse(path: string, json: string): object {
   try {
     content = JSON.parse(json)
   } catch (error) {
-    const { message } = error as Error
-    const [, reason = message, position] = /^(.*?)(?: in JSON)? at position (\d+)/.exec(message) ?? []
-    const where = position === undefined ? '' : `, on line ${splitLines(json.slice(0, Number(position))).length}`
+    const { reason, position, isEscape } = parseJsonError(error as Error)
+    const where = position === undefined ? '' : `, on line ${splitLines(json.slice(0, position)).length}`
     throw new UsageError(
       `the configuration file ${path} is not valid JSON: ${reason}${where}`,
-      /escape/.test(reason)
+      isEscape
         ? 'write each backslash twice, or use forward slashes: "C:/coterie/data"'
         : `write one JSON object, such as ${EXAMPLE}; YAML, TOML and NAME=value lines are not supported`
     )

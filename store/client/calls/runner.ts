@@ -85,6 +85,8 @@ export class Runner {
   readonly order: WriteOrder
   readonly writes: WriteGate
   readonly random: Random
+  /** True if TLS has rejected the latest connection attempt. */
+  isTlsRejected = false
   readonly #transport: Transport
   readonly #clock: Clock
   readonly #log: Log
@@ -151,6 +153,7 @@ export class Runner {
       isWaiting: () => this.#refreshWaiters.size > 0
     })
     this.#unlisten = this.#transport.onLink(event => {
+      this.isTlsRejected = event.isTlsRejected === true
       if (event.kind !== 'opened') {
         this.#seeds.resolveSoon()
         // The session may conclude that these requests never left the process, so they must not use a new connection.

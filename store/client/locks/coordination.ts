@@ -6,7 +6,6 @@ import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import type { InternalCallOptions } from '../calls/call.ts'
 import type { CommandEntry, RunOptions } from '../commands.ts'
 import type { LockoutListener } from '../routing/lockout.ts'
-import type { CallOptions } from '../options.ts'
 import type { ChangeFeed } from '../watch/feed.ts'
 
 export interface LockOptions {

@@ -6,7 +6,7 @@ import type { Outcome } from '../../protocol/queue-records.ts'
 import { decodeUserValue } from '../../protocol/user-values.ts'
 import type { FaultFinder, Judge } from './fault-finder.ts'
 import { describeFailure, GiveUpError, messageChain, RetryLaterError } from './job-errors.ts'
-import { LEASE_EXPIRED, type RunningJob, type Transact } from './running-job.ts'
+import { LOSSES, type RunningJob, type Transact } from './running-job.ts'
 import type { Job, WorkOptions } from './types.ts'
 
 interface HandlerComponents {
@@ -92,10 +92,10 @@ export class JobHandler {
   /** Reports a job whose handler succeeded too late. */
   lost(job: RunningJob): void {
     const message =
-      job.lostBecause === LEASE_EXPIRED
+      job.lostBecause === 'expired'
         ? "the handler succeeded after the worker's lease had expired, so the job may run twice. " +
           'Raise leaseMs if handlers block the event loop'
-        : `the handler succeeded, but ${job.lostBecause!}`
+        : `the handler succeeded, but ${LOSSES[job.lostBecause!]}`
     void this.#report(new StoreError('JOB_LOST', message), job, decodeUserValue(job.value!), 'lost')
   }
 

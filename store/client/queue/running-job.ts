@@ -27,13 +27,17 @@ export type Transact = <T>(
   companion: Companion
 ) => Promise<T>
 
-export const LEASE_LOST = "the worker's lease was not renewed in time, so the job may pass to another worker"
+const LEASE_LOST = "the worker's lease was not renewed in time, so the job may pass to another worker"
 
 const COMPLETED = 'another call of job.transaction has completed the job'
-const QUEUE_REMOVED = "the job's queue was removed"
-export const LEASE_EXPIRED = "the worker's lease has expired, and the job may have passed to another worker"
-/** A removal has no seal before its end, or once the queue is used again. The cluster may also have lost writes. */
-const TAKEN_AWAY = 'the worker no longer has the job, most likely because its queue was removed'
+
+/** The ways in which a worker can lose a job. */
+export const LOSSES = Object.freeze({
+  removed: "the job's queue was removed",
+  expired: "the worker's lease has expired, and the job may have passed to another worker",
+  /** A removal has no seal before its end, or once the queue is used again. The cluster may also have lost writes. */
+  unknown: 'the worker no longer has the job, most likely because its queue was removed'
+})
 
 /** Each further overrun doubles a job's lease, so that a handler that always blocks for too long still completes. */
 const OVERRUNS_TOLERATED = 2
@@ -64,7 +68,7 @@ export class RunningJob implements Fence {
   /** True once `job.transaction` has completed the job. */
   isCommitted = false
   /** Why the worker no longer has the job, once the shard has said so. */
-  lostBecause: string | undefined
+  lostBecause: keyof typeof LOSSES | undefined
   /** True once the job's shard has been seen with the seal of a removal. */
   isRemoved = false
   /** Undefined until it has been read. */
@@ -77,6 +81,8 @@ export class RunningJob implements Fence {
   /** Created on first use, because most handlers never look at their signal. */
   #ending: AbortController | undefined
   #reason: StoreError | undefined
+  /** True if `#reason` is that the lease ran out. */
+  #wasLapsed = false
   readonly #transactions = new Set<Promise<unknown>>()
   #transactionCount = 0
   #isOver = false
@@ -114,13 +120,13 @@ export class RunningJob implements Fence {
   }
 
   get isAborted(): boolean {
-    if (!this.#isOver && !this.#claim.hasLease()) this.abort(LEASE_LOST)
+    if (!this.#isOver && !this.#claim.hasLease()) this.lapse()
     return this.#reason !== undefined
   }
 
   /** True if the lease has run out at some time. Otherwise no other worker can have claimed the job. */
   get hasLapsed(): boolean {
-    return this.#reason?.message === LEASE_LOST || !this.#claim.hasLease()
+    return this.#wasLapsed || !this.#claim.hasLease()
   }
 
   /** Records that the shard no longer has the job for this worker. Call it before the lease is renewed. */
@@ -128,8 +134,14 @@ export class RunningJob implements Fence {
     this.lostBecause ??= this.#causeOfLoss()
   }
 
-  #causeOfLoss(): string {
-    return this.isRemoved ? QUEUE_REMOVED : (this.lostBecause ?? (this.hasLapsed ? LEASE_EXPIRED : TAKEN_AWAY))
+  #causeOfLoss(): keyof typeof LOSSES {
+    return this.isRemoved ? 'removed' : (this.lostBecause ?? (this.hasLapsed ? 'expired' : 'unknown'))
+  }
+
+  /** Aborts the job because its lease has run out. */
+  lapse(): void {
+    if (this.#reason === undefined) this.#wasLapsed = true
+    this.abort(LEASE_LOST)
   }
 
   abort(message: string, cause?: unknown): void {
@@ -208,7 +220,9 @@ export class RunningJob implements Fence {
     if (version === this.#claim.version) return false
     if (version === 0 && (await isSealed(runner, this.#claim.prefix, options))) this.isRemoved = true
     const mayBeComplete = this.#transactionCount > 1 && !this.isRemoved
-    const cause = this.isCommitted ? COMPLETED : `${mayBeComplete ? `${COMPLETED}, or ` : ''}${this.#causeOfLoss()}`
+    const cause = this.isCommitted
+      ? COMPLETED
+      : `${mayBeComplete ? `${COMPLETED}, or ` : ''}${LOSSES[this.#causeOfLoss()]}`
     this.#loss = new StoreError('JOB_LOST', `the transaction of the job '${this.id}' had no effect: ${cause}`)
     throw this.#loss
   }

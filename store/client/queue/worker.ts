@@ -38,7 +38,7 @@ import { LOOKAHEAD_MS } from './lookahead.ts'
 import { QueueNews } from './news.ts'
 import type { Producer } from './producer.ts'
 import { isSealed } from './removal.ts'
-import { LEASE_LOST, RunningJob, type Transact } from './running-job.ts'
+import { LOSSES, RunningJob, type Transact } from './running-job.ts'
 import { type ClaimLimits, INBOX_MAX, NO_CLAIM, type Round, ShardLink } from './shard-link.ts'
 import { afterTurn, Slots } from './slots.ts'
 import type { Job, WorkOptions } from './types.ts'
@@ -212,7 +212,7 @@ export class Worker {
     const now = this.#components.clock.now()
     this.#news.deliver()
     for (const link of this.#links) {
-      if (link.held.size > 0 && link.leftMs() <= 0) for (const job of link.held.values()) job.abort(LEASE_LOST)
+      if (link.held.size > 0 && link.leftMs() <= 0) for (const job of link.held.values()) job.lapse()
     }
     this.#slots.step(now)
     const isDrained =
@@ -353,7 +353,7 @@ export class Worker {
     for (const [job, as] of reported) {
       if (lost.includes(job.token)) job.lose()
       if (job.lostBecause === undefined) continue
-      if (link.held.has(job.token)) job.abort(job.lostBecause)
+      if (link.held.has(job.token)) job.abort(LOSSES[job.lostBecause])
       else if (as === 'ended' && link.finished.get(job)?.[1] === null && !job.isCommitted) this.#handler.lost(job)
     }
   }

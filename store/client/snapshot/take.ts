@@ -14,7 +14,7 @@
 import { backoff, jitter, JointSignal, list } from '../../../membership/base/index.ts'
 import { type Address, delay } from '../../../membership/environment/index.ts'
 import { hasTrait } from '../../base/error-traits.ts'
-import { StoreError } from '../../base/errors.ts'
+import { outOfReach, StoreError } from '../../base/errors.ts'
 import {
   type DecidedPart,
   SNAPSHOT_LIMITS,
@@ -96,22 +96,25 @@ export async function takeSnapshot(runner: Runner, options: TakeOptions): Promis
       outcome = await attempt.run()
     } catch (error) {
       // An attempt that the deadline cuts short sees only nodes that do not respond.
-      throw earlier instanceof OutOfReach && remainingMs() <= 1 ? failed(earlier.reason) : error
+      throw earlier instanceof OutOfReach && remainingMs() <= 1 ? expired(earlier) : error
     } finally {
       attempt.closeLeftovers()
     }
     if (outcome instanceof PinSet) return outcome
-    if (earlier instanceof OutOfReach && remainingMs() <= 1) throw failed(earlier.reason)
+    if (earlier instanceof OutOfReach && remainingMs() <= 1) throw expired(earlier)
     earlier = outcome
     const delayMs = backoff(attempts, BACKOFF_MS.start, BACKOFF_MS.max, jitter(runner.random.next(), 0.5))
     if (remainingMs() > 1) await findLeaders(runner, outcome.missing, options)
-    if (remainingMs() <= delayMs) throw failed(outcome.reason)
+    if (remainingMs() <= delayMs) throw expired(outcome)
     await delay(runner.clock, delayMs, signal)
   }
 }
 
 const failed = (reason: string): StoreError =>
   new StoreError('SNAPSHOT_FAILED', `no snapshot could be taken before the deadline: ${reason}`)
+
+const expired = (last: VoidAttempt): StoreError =>
+  last instanceof OutOfReach ? outOfReach(failed(last.reason)) : failed(last.reason)
 
 /** Waits until partitions are served, and teaches the router their leaders. */
 async function findLeaders(runner: Runner, partitions: readonly number[], options: TakeOptions): Promise<void> {

@@ -42,6 +42,8 @@ export class DirectoryWatch {
   /** Keeps one of the store's files open, so that its inode is not reused, and its links can be counted. */
   #descriptor: number | undefined
   #hasWarned = false
+  /** The failure that this watch has reported itself. */
+  #reported: Error | undefined
   #cancel: CancelTimer = () => {}
 
   constructor(components: DirectoryWatchComponents) {
@@ -78,11 +80,10 @@ export class DirectoryWatch {
   /** If the directory is no longer in its place, returns an error that says so instead of the node's `failure`. */
   explain(failure: Error): Error {
     const problem = this.#problem()
-    if (problem === undefined || !['STORE_FAILED', 'STORE_DIRECTORY_DAMAGED'].includes(codeOf(failure) ?? ''))
-      return failure
-    const error = this.#errorOf(problem)
+    if (problem === undefined || failure === this.#reported) return failure
+    if (!['STORE_FAILED', 'STORE_DIRECTORY_DAMAGED'].includes(codeOf(failure) ?? '')) return failure
     // The failure must not become the cause: a file that was not found would be recorded as damage.
-    return error.message === failure.message ? failure : Object.assign(error, { symptom: failure.message })
+    return Object.assign(this.#errorOf(problem), { symptom: failure.message })
   }
 
   #errorOf(problem: keyof typeof PROBLEMS): StoreError {
@@ -96,7 +97,7 @@ export class DirectoryWatch {
   #check(): void {
     const { log, lock, failed } = this.#components
     const problem = this.#problem()
-    if (problem !== undefined && problem !== 'moved') return failed(this.#errorOf(problem))
+    if (problem !== undefined && problem !== 'moved') return failed((this.#reported = this.#errorOf(problem)))
     this.#schedule()
     if (problem === 'moved' && !this.#hasWarned)
       log.warn(

@@ -23,7 +23,7 @@ import { BatchChain, checkBatchNumbers } from '../database/batch-chain.ts'
 import { hasRecords } from '../database/batches.ts'
 import { damaged, isCorruption } from '../checksum.ts'
 import { DatabaseSegments } from '../segments/database-segments.ts'
-import { diskErrorIn, diskMessage, isBusy } from '../disk-errors.ts'
+import { diskErrorIn, diskMessage, isBusy, isLockedByThisProcess } from '../disk-errors.ts'
 import { type EngineOptions, StorageEngine } from '../engine.ts'
 import { lockedError } from './directory-lock.ts'
 import { UNKNOWN_BOOT, writeIdentity } from './identity.ts'
@@ -226,11 +226,8 @@ export async function openDatabase(database: Database, directory: string): Promi
     const cause = (error as { cause?: Error & { code?: string } }).cause
     // The error comes from the storage's own file check.
     if (cause instanceof StoreError) throw cause
-    if (cause?.code === 'LEVEL_LOCKED' || isBusy(error)) {
-      // LevelDB and RocksDB use this wording if the database is open in the same process.
-      const isThisProcess = /held by (?:current )?process/.test((cause ?? (error as Error)).message)
-      throw lockedError(directory, isThisProcess, error)
-    }
+    if (cause?.code === 'LEVEL_LOCKED' || isBusy(error))
+      throw lockedError(directory, isLockedByThisProcess(cause ?? (error as Error)), error)
     if (isCorruption(error))
       throw damaged(`${directory} cannot be opened: ${((cause ?? error) as Error).message}`, error)
     throw cannotOpen(directory, cause instanceof Error ? cause : (error as Error), error)

@@ -7,7 +7,8 @@
  * gives up because of a certificate, or still reports it after it was replaced.
  */
 import { describe, expect, test } from 'vitest'
-import { describeOtherVersion, FULL_STOP_STEPS, mentionsOtherVersion } from '../../../../membership/base/versions.ts'
+import { parseRefusal } from '../../../../membership/base/refusal-phrases.ts'
+import { describeOtherVersion, FULL_STOP_STEPS } from '../../../../membership/base/versions.ts'
 import type { ClusterId, MemberId } from '../../../../membership/model/configuration.ts'
 import { phiAccrual } from '../../../../membership/detection/phi-accrual.ts'
 import { gossip } from '../../../../membership/dissemination/gossip.ts'
@@ -82,8 +83,8 @@ describe('with peers of another version', () => {
 
   test.each(['0.2.0', '9.0.0'])('the steps are recognized in a message from %s', release => {
     const steps = `stop all nodes, install ${release} on every node and client, then start the nodes on their directories`
-    expect(mentionsOtherVersion(`${SEED} ${describeOtherVersion(7)}: ${steps}`)).toBe(true)
-    expect(mentionsOtherVersion(`${SEED} does not speak TLS`)).toBe(false)
+    expect(parseRefusal(`${SEED} ${describeOtherVersion(7)}: ${steps}`).otherVersion).toBe(true)
+    expect(parseRefusal(`${SEED} does not speak TLS`).otherVersion).toBe(false)
   })
 
   test('the timeout error names the version', () => {

@@ -33,7 +33,7 @@ async function open({ deadlineMs, joinsAtMs, turns, blockedMs = 0 }: Scene) {
   }
   const ownNode = { isAwaitedUntilJoined: deadlineMs === undefined, state }
   const opening = { log: silentLog, ownNode, signal: undefined }
-  const outcome = await firstView({ refresh }, opening, deadlineMs ?? DEFAULT_DEADLINE_MS).then(
+  const outcome = await firstView({ refresh, isTlsRejected: false }, opening, deadlineMs ?? DEFAULT_DEADLINE_MS).then(
     () => 'open',
     (error: unknown) => (error as StoreError).code
   )
@@ -76,5 +76,5 @@ test('a signal ends the wait for a node whose thread is blocked', async () => {
   const state: OwnNode['state'] = () => new Promise(() => queueMicrotask(() => controller.abort('enough')))
   const refresh = () => Promise.reject(new StoreError('STORE_NO_SEED', 'no view'))
   const opening = { log: silentLog, ownNode: { isAwaitedUntilJoined: true, state }, signal: controller.signal }
-  await expect(firstView({ refresh }, opening, 1)).rejects.toBe('enough')
+  await expect(firstView({ refresh, isTlsRejected: false }, opening, 1)).rejects.toBe('enough')
 })

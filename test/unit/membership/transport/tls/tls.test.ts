@@ -102,10 +102,10 @@ describe('TLS', () => {
   })
 
   test('gives a reason for an unknown host name, but not for a timeout', () => {
-    expect(dialFailure(false, 'ENOTFOUND', 'getaddrinfo ENOTFOUND nowhere')).toBe(
+    expect(dialFailure(false, 'ENOTFOUND', 'getaddrinfo ENOTFOUND nowhere').reason).toBe(
       'has a host name that does not resolve'
     )
-    expect(dialFailure(true, undefined, 'not connected within 5000 ms')).toBeUndefined()
+    expect(dialFailure(true, undefined, 'not connected within 5000 ms')).toEqual({})
   })
 
   test('includes the reason in the errors of clients, status requests and joiners', async () => {
