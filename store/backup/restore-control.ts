@@ -1,6 +1,6 @@
 /** Reads and changes the agreed state of a restore (../protocol/restore-state.ts) through any member of the cluster. */
 import { delay } from '../../membership/environment/index.ts'
-import { PURPOSE } from '../client/calls/call.ts'
+import { RECORDS } from '../client/calls/call.ts'
 import type { ClientInternals } from '../client/internals.ts'
 import { readState } from '../client/routing/router.ts'
 import { hasTrait } from '../base/error-traits.ts'
@@ -62,7 +62,7 @@ export class RestoreControl {
     const partitions = Array.from({ length: runner.router.partitions }, (_, partition) => partition)
     let highest = 0
     await inParallel(partitions, FLUSH_WORKERS, signal, async (partition, signal) => {
-      const options = { deadlineMs, signal, [PURPOSE]: 'records' } as const
+      const options = { deadlineMs, signal, ...RECORDS }
       const response = await repeatIfExpired(() => runner.perform(payload, partition, 0, options))
       if (response.kind === 'written') highest = Math.max(highest, response.seq)
     })

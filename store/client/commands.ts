@@ -9,7 +9,7 @@ import { blamed } from './calls/blame.ts'
 import type { CallOptions } from './options.ts'
 import { isCommandTimeout } from './outages.ts'
 import { checkKey } from './requests.ts'
-import { type InternalCallOptions, PURPOSE } from './calls/call.ts'
+import { type PerformOptions, PURPOSE } from './calls/call.ts'
 import type { Runner } from './calls/runner.ts'
 
 export interface RunOptions extends CallOptions {
@@ -68,7 +68,7 @@ export async function runCommand(
   runner: Runner,
   name: string,
   input: unknown,
-  options: Partial<RunOptions> & InternalCallOptions = {},
+  options: Partial<RunOptions> & PerformOptions = {},
   warn?: WarnOnce
 ): Promise<CommandEntry<unknown>> {
   refuseUnknownNames(options, RUN_NAMES)
@@ -91,7 +91,6 @@ export async function runCommand(
     routing.length + encoded.length,
     call
   )
-  if (response.kind !== 'ran') throw new Error(`a command was settled by '${response.kind}'`)
   const outcome = decodeOutcome(response.outcome)
   if ('value' in outcome) return { value: outcome.value, version: response.seq }
   const cause = causeOf(outcome.error)

@@ -8,8 +8,8 @@ import { featureRefusal, RECORDS_LEVEL } from '../protocol/levels.ts'
 import { type Page, PAGE_BYTES_MAX, type ScanSpec } from '../protocol/scan-messages.ts'
 import { callDeadlineMs, type CallOptions } from './options.ts'
 import { Pace, RequestWindow } from './pace.ts'
-import { INTERNAL, readOne } from './requests.ts'
-import { type InternalCallOptions, PURPOSE } from './calls/call.ts'
+import { readOne } from './requests.ts'
+import { type PerformOptions, RECORDS } from './calls/call.ts'
 import type { Runner } from './calls/runner.ts'
 import { VERSIONS } from './versions.ts'
 
@@ -41,24 +41,18 @@ export async function requireLevel(
 export async function readRecord(
   runner: Runner,
   key: Uint8Array,
-  options?: InternalCallOptions
+  options?: PerformOptions
 ): Promise<{ readonly value: Buffer | undefined; readonly version: number }> {
   const versions: number[] = []
-  const value = await readOne(runner, key, { ...options, [INTERNAL]: true, [VERSIONS]: versions })
+  const value = await readOne(runner, key, { ...RECORDS, ...options, [VERSIONS]: versions })
   return { value, version: versions[0]! }
 }
 
 /** Writes internal keys of one partition. @returns their version */
-export async function writeRecords(
-  runner: Runner,
-  operations: Operation[],
-  options?: InternalCallOptions
-): Promise<number> {
+export async function writeRecords(runner: Runner, operations: Operation[], options?: PerformOptions): Promise<number> {
   const partition = runner.router.partitionOf(operations[0]!.key)
-  const call = { [PURPOSE]: 'records', ...options } as const
-  const response = await runner.perform({ kind: 'write', operations }, partition, stepsBytes(operations), call)
-  if (response.kind !== 'written') throw new Error(`invariant: a write was settled by '${response.kind}'`)
-  return response.seq
+  const call = { ...RECORDS, ...options }
+  return (await runner.perform({ kind: 'write', operations }, partition, stepsBytes(operations), call)).seq
 }
 
 /** Returns a window for requests with these options, `shares` of which may be in flight at a time. */
@@ -83,9 +77,7 @@ export async function* recordPages(
       only: 'records',
       ...(returns === 'entries' && { ttls: true })
     }
-    const response = await runner.perform({ kind: 'scan', scan }, partition, start.length, options)
-    if (response.kind !== 'page') throw new Error(`invariant: a scan was settled by '${response.kind}'`)
-    return response.page
+    return (await runner.perform({ kind: 'scan', scan }, partition, start.length, options)).page
   }
   for (let last: Pick<Page, 'next' | 'nextBytes'> = { next: from }; last.next !== null; ) {
     const start = last.next

@@ -7,10 +7,9 @@ import { type Operation, operationBytes, type TransactionStep, WIRE_LIMITS } fro
 import { isInternalKey, checkNotInternalKey } from '../protocol/internal-keys.ts'
 import { optionChecks } from '../base/validation.ts'
 import { StoreError } from '../base/errors.ts'
-import type { CallPayload, SuccessResponse } from './calls/call.ts'
+import { type CallPayload, type PerformOptions, PURPOSE } from './calls/call.ts'
 import {
   callConsistency,
-  type CallOptions,
   CLIENT_LIMITS,
   conditionOf,
   type PutOptions,
@@ -29,9 +28,6 @@ export type BatchEntry = PutOptions &
 /** With this option a read only checks which keys exist, and returns an empty value for each. */
 export const KEYS_ONLY = Symbol('keysOnly')
 
-/** With this option a call may use internal keys. Otherwise they read as absent and cannot be written. */
-export const INTERNAL = Symbol('internal')
-
 /** The option that holds a list for `readMany` to fill: for each key, the log index of the response that had it. */
 export const LOG_INDEXES = Symbol('logIndexes')
 
@@ -41,19 +37,15 @@ export const BYTES_MAX = Symbol('bytesMax')
 /** The client's method that requests the hot keys of a node. */
 export const HOT_KEYS = Symbol('hotKeys')
 
-interface Internal {
-  readonly [INTERNAL]?: true
-}
-
 export type ByteReadOptions = ReadOptions &
   Versioned &
-  Internal & {
+  PerformOptions & {
     readonly snapshot?: unknown
     readonly [KEYS_ONLY]?: true
     readonly [BYTES_MAX]?: number
     readonly [LOG_INDEXES]?: number[]
   }
-export type ByteWriteOptions = PutOptions & CallOptions & Versioned & Internal
+export type ByteWriteOptions = PutOptions & PerformOptions & Versioned
 
 /** The keys of one call. */
 interface Group<Item> {
@@ -76,13 +68,13 @@ export function checkKey(key: Uint8Array): void {
   )
 }
 
-const isHidden = (key: Uint8Array, options: Internal | undefined): boolean =>
-  isInternalKey(key) && options?.[INTERNAL] !== true
+const isHidden = (key: Uint8Array, options: PerformOptions | undefined): boolean =>
+  isInternalKey(key) && options?.[PURPOSE] === undefined
 
 /** @throws {StoreError} STORE_INVALID_KEY; STORE_INVALID_VALUE */
-export function checkStep(operation: TransactionStep, options: Internal | undefined): void {
+export function checkStep(operation: TransactionStep, options: PerformOptions | undefined): void {
   checkKey(operation.key)
-  if (options?.[INTERNAL] !== true) checkNotInternalKey(operation.key)
+  if (options?.[PURPOSE] === undefined) checkNotInternalKey(operation.key)
   if (operation.kind !== 'put' || operation.value.length <= WIRE_LIMITS.valueBytesMax) return
   throw new StoreError(
     'STORE_INVALID_VALUE',
@@ -130,7 +122,7 @@ export const operationOf = (entry: BatchEntry, onUnknown?: UnknownOptionListener
 function groupReads(
   keys: readonly Bytes[],
   partitionOf: (key: Uint8Array) => number,
-  options: Internal | undefined
+  options: PerformOptions | undefined
 ): Group<Bytes>[] {
   const open = new Map<number, Group<Bytes>>()
   const groups: Group<Bytes>[] = []
@@ -153,20 +145,6 @@ function groupReads(
 
 // Calls
 
-/** Performs a call, and narrows the type of its response. The session has already checked the kind. */
-async function perform<Kind extends 'values' | 'written'>(
-  runner: Runner,
-  kind: Kind,
-  payload: CallPayload,
-  partition: number,
-  bytes: number,
-  options: CallOptions | undefined
-): Promise<SuccessResponse & { kind: Kind }> {
-  const response = await runner.perform(payload, partition, bytes, options)
-  if (response.kind !== kind) throw new Error(`a call that expects '${kind}' was settled by '${response.kind}'`)
-  return response as SuccessResponse & { kind: Kind }
-}
-
 /**
  * Builds the payload of a read. The fields are spelled out, because V8 is slow with objects that start with a spread.
  * @throws {StoreError} STORE_INVALID_OPTIONS
@@ -188,7 +166,7 @@ export async function readOne(runner: Runner, key: Bytes, options?: ByteReadOpti
     values: [value],
     versions: [version],
     ttlsMs
-  } = await perform(runner, 'values', read, runner.router.partitionOf(key), key.length, options)
+  } = await runner.perform(read, runner.router.partitionOf(key), key.length, options)
   options?.[VERSIONS]?.push(version!)
   options?.[TTLS]?.push(ttlsMs?.[0] ?? 0)
   return value == null ? undefined : asBuffer(value)
@@ -212,14 +190,8 @@ export async function readMany(
       // A response has as many values as fit, and at least one. Request the rest again.
       for (let from = 0; from < items.length; ) {
         const read = readOf(from === 0 ? items : items.slice(from), options)
-        const response = await perform(
-          runner,
-          'values',
-          read,
-          partition,
-          bytes,
-          from === 0 ? options : { ...options, deadlineMs: remainingMs() }
-        )
+        const call = from === 0 ? options : { ...options, deadlineMs: remainingMs() }
+        const response = await runner.perform(read, partition, bytes, call)
         for (const [index, value] of response.values.entries()) {
           const place = places[from + index]!
           if (value !== null) values[place] = asBuffer(value)
@@ -237,17 +209,11 @@ export async function readMany(
 export async function writeOne(
   runner: Runner,
   operation: Operation,
-  options?: CallOptions & Versioned & Internal
+  options?: PerformOptions & Versioned
 ): Promise<void> {
   checkStep(operation, options)
   const partition = runner.router.partitionOf(operation.key)
-  const { seq } = await perform(
-    runner,
-    'written',
-    { kind: 'write', operations: [operation] },
-    partition,
-    operationBytes(operation),
-    options
-  )
+  const payload = { kind: 'write', operations: [operation] } as const
+  const { seq } = await runner.perform(payload, partition, operationBytes(operation), options)
   options?.[VERSIONS]?.push(seq)
 }

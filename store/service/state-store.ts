@@ -14,7 +14,6 @@ import type { StoreId } from '../../membership/model/index.ts'
 import { optionChecks } from '../base/validation.ts'
 import { BACKGROUND } from '../client/calls/call.ts'
 import type { AnyClient } from '../client/client.ts'
-import { INTERNAL } from '../client/requests.ts'
 import { hasTrait } from '../base/error-traits.ts'
 import { StoreError } from '../base/errors.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
@@ -38,13 +37,7 @@ interface OwnerRecord {
   readonly version: number
 }
 
-const TEXT = Object.freeze({
-  keyEncoding: 'utf8',
-  valueEncoding: 'utf8',
-  deadlineMs: 10_000,
-  [INTERNAL]: true,
-  ...BACKGROUND
-})
+const TEXT = Object.freeze({ keyEncoding: 'utf8', valueEncoding: 'utf8', deadlineMs: 10_000, ...BACKGROUND })
 /** The number of partitions that are read or written concurrently. Each can have 4 MiB of state. */
 const CONCURRENCY = 16
 const RETRY_FIRST_MS = 20

@@ -44,6 +44,8 @@ const pauses = {
     await db.watch('key', { deadlineMs: deadlineMs / 2 }).ready()
   },
   queues: async () => {
+    // The job waits for this worker's registration of the queue, which is background work.
+    void other.queue('new').work(() => {}, { signal })
     await Promise.allSettled([other.queue('new').add(1, { deadlineMs: 1.5 * deadlineMs })])
     await other.queue('new').counts({ deadlineMs: deadlineMs / 2 })
   }

@@ -56,10 +56,10 @@ const PURPOSES = Object.freeze({
 
 export type Purpose = keyof typeof PURPOSES
 
-/** The option that states the purpose of a call. */
+/** The option that states the purpose of a call. Without it, internal keys read as absent and cannot be written. */
 export const PURPOSE = Symbol('purpose')
 
-/** The options of a call with the purpose `background`. */
+export const RECORDS = Object.freeze({ [PURPOSE]: 'records' } as const)
 export const BACKGROUND = Object.freeze({ [PURPOSE]: 'background' } as const)
 
 /**
@@ -68,7 +68,7 @@ export const BACKGROUND = Object.freeze({ [PURPOSE]: 'background' } as const)
  */
 export const WHILE_ARRIVING = Symbol('whileArriving')
 
-export interface InternalCallOptions extends CallOptions {
+export interface PerformOptions extends CallOptions {
   readonly [PURPOSE]?: Purpose
   readonly [WHILE_ARRIVING]?: boolean
 }
@@ -127,7 +127,23 @@ export type CallPayload =
   /** A request about one node itself. Its response is a `status`. */
   | { readonly kind: 'admin'; readonly address: Address; readonly body: AdminCallBody }
 
+/** The kind of response with which each kind of call succeeds. That of a snapshot depends on the request. */
+const RESPONSES = Object.freeze({
+  read: 'values',
+  write: 'written',
+  run: 'ran',
+  transaction: 'committed',
+  validate: 'done',
+  reserve: 'done',
+  scan: 'page',
+  lookup: 'values',
+  admin: 'status'
+} as const)
+
 export type SuccessResponse = Exclude<NodeResponse, { kind: 'error' | 'view' | 'progress' }>
+export type ResponseTo<Payload extends CallPayload> = Payload['kind'] extends keyof typeof RESPONSES
+  ? SuccessResponse & { kind: (typeof RESPONSES)[Payload['kind']] }
+  : SuccessResponse
 export type ProgressResponse = Extract<NodeResponse, { kind: 'progress' }>
 export type ErrorResponse = Extract<NodeResponse, { kind: 'error' }>
 
@@ -235,7 +251,7 @@ export class Call {
     deadline: number,
     resolve: Call['resolve'],
     reject: Call['reject'],
-    options?: InternalCallOptions
+    options?: PerformOptions
   ) {
     this.payload = payload
     this.partition = partition
@@ -392,29 +408,13 @@ export class Call {
 
   /** True if a response is a success of the kind that this call expects. */
   accepts(response: NodeResponse): response is SuccessResponse {
-    switch (this.payload.kind) {
-      case 'read':
-        return (
-          response.kind === 'values' && response.values.length > 0 && response.values.length <= this.payload.keys.length
-        )
-      case 'write':
-        return response.kind === 'written'
-      case 'transaction':
-        return response.kind === 'committed'
-      case 'validate':
-      case 'reserve':
-        return response.kind === 'done'
-      case 'run':
-        return response.kind === 'ran'
-      case 'scan':
-        return response.kind === 'page' && isPageOf(response.page, this.payload.scan, this.partition)
-      case 'lookup':
-        return response.kind === 'values'
-      case 'admin':
-        return response.kind === 'status'
-      case 'snapshot':
-        return isSnapshotResponse(response, this.payload.body)
-    }
+    const { payload } = this
+    if (payload.kind === 'snapshot') return isSnapshotResponse(response, payload.body)
+    if (payload.kind === 'read' && response.kind === 'values')
+      return response.values.length > 0 && response.values.length <= payload.keys.length
+    if (payload.kind === 'scan' && response.kind === 'page')
+      return isPageOf(response.page, payload.scan, this.partition)
+    return response.kind === RESPONSES[payload.kind]
   }
 
   error(

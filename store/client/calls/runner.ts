@@ -27,7 +27,14 @@ import { decodeResponse, requestNumberOf } from '../../protocol/client-codec.ts'
 import { bundleRequests, type OutgoingRequest, unpackResponses } from '../../protocol/bundles.ts'
 import { isWatchResponse } from '../../protocol/watch-messages.ts'
 import { StoreError } from '../../base/errors.ts'
-import { type AdminCallBody, Call, type CallPayload, type InternalCallOptions, type SuccessResponse } from './call.ts'
+import {
+  type AdminCallBody,
+  Call,
+  type CallPayload,
+  type PerformOptions,
+  type ResponseTo,
+  type SuccessResponse
+} from './call.ts'
 import { callDeadlineMs, type CallOptions, type FilledSessionOptions } from '../options.ts'
 import { callSignal } from '../../base/validation.ts'
 import { createWarnOnce, type WarnOnce } from '../../base/warnings.ts'
@@ -271,43 +278,31 @@ export class Runner {
   }
 
   /**
-   * Performs one call.
+   * Performs one call. `Call.accepts` checks the kind of its response.
    * @param partition -1 for a request about a node
    * @param bytes the size of its keys and values, for `bytesInFlightMax`
    * @throws {StoreError} the errors that the methods of `Client` list
    */
-  perform(
-    payload: CallPayload,
+  perform<Payload extends CallPayload>(
+    payload: Payload,
     partition: number,
     bytes: number,
-    options: InternalCallOptions | undefined
-  ): Promise<SuccessResponse> {
-    return new Promise((resolve, reject) => {
-      const deadlineMs = callDeadlineMs(options, this.#options.deadlineMs)
+    options: PerformOptions | undefined
+  ): Promise<ResponseTo<Payload>> {
+    return new Promise<SuccessResponse>((resolve, reject) => {
+      const deadline = this.#clock.now() + callDeadlineMs(options, this.#options.deadlineMs)
       const signal = callSignal(options)
-      const deadline = this.#clock.now() + deadlineMs
       if (signal === undefined)
         return this.#pass([new Call(payload, partition, bytes, deadline, resolve, reject, options)], options)
-      const calls = [
-        new Call(
-          payload,
-          partition,
-          bytes,
-          deadline,
-          response => {
-            unlisten()
-            resolve(response)
-          },
-          error => {
-            unlisten()
-            reject(error)
-          },
-          options
-        )
-      ]
+      const settle = (outcome: SuccessResponse | StoreError): void => {
+        unlisten()
+        if (outcome instanceof StoreError) reject(outcome)
+        else resolve(outcome)
+      }
+      const calls = [new Call(payload, partition, bytes, deadline, settle, settle, options)]
       const unlisten = this.#abortOn(signal, calls)
       this.#pass(calls, options)
-    })
+    }) as Promise<ResponseTo<Payload>>
   }
 
   /** @param calls have the same purpose */
@@ -321,9 +316,7 @@ export class Runner {
    * @throws as `perform`
    */
   async ask(address: Address, body: AdminCallBody, options?: CallOptions): Promise<unknown> {
-    const response = await this.perform({ kind: 'admin', address, body }, -1, 0, options)
-    if (response.kind !== 'status') throw new Error(`invariant: an admin request was settled by '${response.kind}'`)
-    return response.status
+    return (await this.perform({ kind: 'admin', address, body }, -1, 0, options)).status
   }
 
   /**
@@ -334,7 +327,7 @@ export class Runner {
    */
   performAll(
     parts: readonly Pick<Call, 'payload' | 'partition' | 'bytes'>[],
-    options: InternalCallOptions | undefined
+    options: PerformOptions | undefined
   ): Promise<(SuccessResponse | StoreError)[]> {
     return new Promise(resolve => {
       const deadline = this.#clock.now() + callDeadlineMs(options, this.#options.deadlineMs)

@@ -3,7 +3,7 @@ import type { Clock, Random } from '../../../membership/environment/index.ts'
 import { optionChecks } from '../../base/validation.ts'
 import type { StoreError } from '../../base/errors.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
-import type { InternalCallOptions } from '../calls/call.ts'
+import type { PerformOptions } from '../calls/call.ts'
 import type { CommandEntry, RunOptions } from '../commands.ts'
 import type { LockoutListener } from '../routing/lockout.ts'
 import type { ChangeFeed } from '../watch/feed.ts'
@@ -53,10 +53,10 @@ export interface CoordinationComponents {
   readonly run: <Result>(
     name: string,
     input: unknown,
-    options: RunOptions & InternalCallOptions
+    options: RunOptions & PerformOptions
   ) => Promise<CommandEntry<Result>>
   /** Reads internal keys as text. */
-  readonly read: (keys: readonly string[], options: InternalCallOptions | undefined) => Promise<(string | undefined)[]>
+  readonly read: (keys: readonly string[], options: PerformOptions | undefined) => Promise<(string | undefined)[]>
   /** Starts a feed of a lock's wake keys, after a log index or FROM_NOW. `wake` is called when the feed has news. */
   readonly watch: (prefix: Uint8Array, after: number, wake: () => void) => ChangeFeed
   /** Listens for lockouts (lockout.ts), and returns a function that stops listening. */

@@ -21,8 +21,8 @@ import { decodeUserValue } from '../../protocol/user-values.ts'
 import type { CallOptions } from '../options.ts'
 import { countFitting, type RequestWindow } from '../pace.ts'
 import { recordPages, windowFor } from '../records.ts'
-import { INTERNAL, readMany } from '../requests.ts'
-import type { InternalCallOptions } from '../calls/call.ts'
+import { readMany } from '../requests.ts'
+import { type PerformOptions, RECORDS } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import type { JobInfo, JobState, QueueCounts } from './job-info.ts'
 
@@ -61,11 +61,11 @@ type Expired = ReadonlyMap<string, { readonly job: JobRecord; readonly since: nu
 export class ShardReader {
   readonly #runner: Runner
   readonly #prefix: string
-  readonly #options: InternalCallOptions | undefined
+  readonly #options: PerformOptions | undefined
   readonly #window: RequestWindow
 
   /** @param window sizes the pages. The readers of one operation share it. */
-  constructor(runner: Runner, prefix: string, options?: InternalCallOptions, window = windowFor(runner, options)) {
+  constructor(runner: Runner, prefix: string, options?: PerformOptions, window = windowFor(runner, options)) {
     this.#window = window
     this.#runner = runner
     this.#prefix = prefix
@@ -202,7 +202,7 @@ export class ShardReader {
 
   #read(paths: readonly string[]): Promise<(Buffer | undefined)[]> {
     const keys = paths.map(path => Buffer.from(this.#prefix + path))
-    return readMany(this.#runner, keys, { ...this.#options, [INTERNAL]: true })
+    return readMany(this.#runner, keys, { ...RECORDS, ...this.#options })
   }
 
   #pages(range: KeyRange, returns: 'entries' | 'count', limit: number): ReturnType<typeof recordPages> {

@@ -3,7 +3,8 @@ import { Semaphore } from '../../../membership/base/index.ts'
 import { type Head, PATHS, shardPrefix, SHARDS } from '../../protocol/queue-records.ts'
 import type { Runner } from '../calls/runner.ts'
 import type { CallOptions } from '../options.ts'
-import { INTERNAL, readMany } from '../requests.ts'
+import { RECORDS } from '../calls/call.ts'
+import { readMany } from '../requests.ts'
 
 /** The reads are small, and each unavailable partition holds its turn until the deadline. */
 const CONCURRENT_READS_MAX = 128
@@ -29,7 +30,7 @@ export async function occupiedQueues(
   const occupied = new Set<string>()
   const read = async (shards: readonly { name: string; key: Buffer }[]): Promise<void> => {
     const keys = shards.map(({ key }) => key)
-    for (const [index, head] of (await readMany(runner, keys, { ...options, [INTERNAL]: true })).entries()) {
+    for (const [index, head] of (await readMany(runner, keys, { ...options, ...RECORDS })).entries()) {
       if (head === undefined) continue
       const { waiting, delayed, running, dead } = JSON.parse(head.toString()) as Head
       if (waiting + delayed + running + dead > 0) occupied.add(shards[index]!.name)

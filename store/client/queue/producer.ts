@@ -36,7 +36,7 @@ import { isTransient, RETRY_MS } from '../outages.ts'
 import { CALL_NAMES, callDeadlineMs, type CallOptions } from '../options.ts'
 import type { RequestWindow } from '../pace.ts'
 import { awaitShared, requireLevel, windowFor, writeRecords } from '../records.ts'
-import { BASELESS_BYTES_MAX, PURPOSE, type Purpose } from '../calls/call.ts'
+import { BACKGROUND, BASELESS_BYTES_MAX, type PerformOptions, RECORDS } from '../calls/call.ts'
 import { keepAlive } from '../detachable-clock.ts'
 import type { Runner } from '../calls/runner.ts'
 import type { TransactionRun } from '../transactions/run.ts'
@@ -88,11 +88,11 @@ export class Producer {
    * in each epoch. Only the first time is awaited.
    * @throws {StoreError} always a definite error
    */
-  register(queue: string, purpose: Purpose = 'records'): Promise<unknown> {
+  register(queue: string, options?: PerformOptions): Promise<unknown> {
     const epoch = this.#runner.router.view?.epoch
     const known = this.#registrations.get(queue)
     if (known === undefined) {
-      const first = this.#writeName(queue, purpose).catch((cause: StoreError) => {
+      const first = this.#writeName(queue, options).catch((cause: StoreError) => {
         this.#registrations.delete(queue)
         throw definite(cause)
       })
@@ -103,7 +103,7 @@ export class Producer {
     if (known.epoch !== epoch) {
       known.epoch = epoch
       // After a failure, the next call tries again.
-      this.#writeName(queue, 'background').catch(() => (known.epoch = undefined))
+      this.#writeName(queue, BACKGROUND).catch(() => (known.epoch = undefined))
     }
     return known.first
   }
@@ -113,10 +113,10 @@ export class Producer {
     this.#registrations.delete(queue)
   }
 
-  async #writeName(queue: string, purpose: Purpose): Promise<void> {
+  async #writeName(queue: string, options: PerformOptions | undefined): Promise<void> {
     await requireLevel(this.#runner, 'a queue')
     const put = { kind: 'put', key: Buffer.from(nameKey(queue)), value: new Uint8Array(0) } as const
-    await writeRecords(this.#runner, [put], { [PURPOSE]: purpose })
+    await writeRecords(this.#runner, [put], options)
   }
 
   /** @throws as `Queue.add` */
@@ -247,7 +247,7 @@ export class Producer {
     // A command without a base travels twice. It cannot omit its input the first time, because nodes authorize that.
     if (bytes > BASELESS_BYTES_MAX && !this.#runner.hasBase(partition))
       await this.#runner.perform({ kind: 'lookup' }, partition, 0, { deadlineMs })
-    const options = { tag: prefix, deadlineMs: remainingMs(), [PURPOSE]: 'records' } as const
+    const options = { tag: prefix, deadlineMs: remainingMs(), ...RECORDS }
     const { value } = await runCommand(this.#runner, QUEUE_COMMAND, input, options)
     const { done, existing } = value as AddResult
     adding.forEach((call, index) => call.resolve(done[index]! ? 'added' : (existing?.[index] ?? 'exists')))

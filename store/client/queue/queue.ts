@@ -11,7 +11,7 @@ import {
 } from '../../protocol/queue-records.ts'
 import { REMOVAL_LEVEL } from '../../protocol/levels.ts'
 import { PURGE_STATES } from '../../protocol/queue-removal.ts'
-import { PURPOSE } from '../calls/call.ts'
+import { RECORDS } from '../calls/call.ts'
 import { CALL_NAMES, type CallOptions } from '../options.ts'
 import { requireLevel, windowFor } from '../records.ts'
 import { ShardReader } from './inspect.ts'
@@ -188,7 +188,7 @@ export class Queue<T = unknown, K = AnyType, V = AnyType> {
     const { value } = await run<QueueResult>(QUEUE_COMMAND, { change: { act, id } } satisfies QueueInput, {
       ...options,
       tag,
-      [PURPOSE]: 'records'
+      ...RECORDS
     })
     return value.done[0]!
   }

@@ -24,7 +24,7 @@ import {
   SEAL_PATH
 } from '../../protocol/queue-removal.ts'
 import { entriesOf } from '../../protocol/scan-messages.ts'
-import { PURPOSE } from '../calls/call.ts'
+import { RECORDS } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import { runCommand } from '../commands.ts'
 import type { CallOptions } from '../options.ts'
@@ -163,8 +163,7 @@ export class Remover {
 
   async #run<Step extends RemovalStep>(tag: string, removal: Step): Promise<RemovalResults[Step['kind']]> {
     const input: RemovalInput = { removal }
-    const options = { ...this.#options, tag, [PURPOSE]: 'records' } as const
-    const { value } = await runCommand(this.#runner, QUEUE_COMMAND, input, options)
+    const { value } = await runCommand(this.#runner, QUEUE_COMMAND, input, { ...this.#options, tag, ...RECORDS })
     return value as RemovalResults[Step['kind']]
   }
 

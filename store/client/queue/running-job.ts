@@ -220,9 +220,8 @@ export class RunningJob implements Fence {
     if (version === this.#claim.version) return false
     if (version === 0 && (await isSealed(runner, this.#claim.prefix, options))) this.isRemoved = true
     const mayBeComplete = this.#transactionCount > 1 && !this.isRemoved
-    const cause = this.isCommitted
-      ? COMPLETED
-      : `${mayBeComplete ? `${COMPLETED}, or ` : ''}${LOSSES[this.#causeOfLoss()]}`
+    const loss = LOSSES[this.#causeOfLoss()]
+    const cause = this.isCommitted ? COMPLETED : `${mayBeComplete ? `${COMPLETED}, or ` : ''}${loss}`
     this.#loss = new StoreError('JOB_LOST', `the transaction of the job '${this.id}' had no effect: ${cause}`)
     throw this.#loss
   }

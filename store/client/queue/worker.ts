@@ -158,7 +158,7 @@ export class Worker {
     const { signal } = this.#stopping
     while (!signal.aborted) {
       try {
-        await producer.register(this.#queue, 'background')
+        await producer.register(this.#queue, BACKGROUND)
         if (!signal.aborted) this.#news.start()
         return
       } catch (error) {

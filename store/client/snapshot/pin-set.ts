@@ -6,7 +6,7 @@
 import type { Address, CancelTimer } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import { SNAPSHOT_LIMITS, type SnapshotResult, type SnapshotStep } from '../../protocol/snapshot-messages.ts'
-import { type InternalCallOptions, PURPOSE, type SnapshotCallBody, type SuccessResponse } from '../calls/call.ts'
+import { type PerformOptions, PURPOSE, type SnapshotCallBody, type SuccessResponse } from '../calls/call.ts'
 import type { CallOptions } from '../options.ts'
 import type { Runner } from '../calls/runner.ts'
 
@@ -26,7 +26,7 @@ export async function requestStep(
   runner: Runner,
   address: Address,
   step: SnapshotStep,
-  options: InternalCallOptions
+  options: PerformOptions
 ): Promise<SnapshotResult> {
   const response = await runner.perform({ kind: 'snapshot', address, body: { kind: 'snapshot', step } }, -1, 0, options)
   if (response.kind !== 'snapshot') throw new Error(`invariant: a step was settled by '${response.kind}'`)
@@ -37,11 +37,9 @@ export async function requestStep(
  * Sends a step whose failure needs no handling: a hold or a pin that is left over expires, and a read reports a loss.
  */
 async function notify(runner: Runner, address: Address, step: SnapshotStep, deadlineMs: number): Promise<void> {
+  const purpose = step.kind === 'renew' ? 'renewal' : 'application'
   try {
-    await requestStep(runner, address, step, {
-      deadlineMs,
-      [PURPOSE]: step.kind === 'renew' ? 'renewal' : 'application'
-    })
+    await requestStep(runner, address, step, { deadlineMs, [PURPOSE]: purpose })
   } catch (error) {
     if (!(error instanceof StoreError)) throw error
   }

@@ -9,7 +9,7 @@ import { stepsBytes, type TransactionStep } from '../../protocol/client-messages
 import { splitTransaction, type TransactionPart } from '../../protocol/transaction-parts.ts'
 import { WIRE_LIMITS } from '../../protocol/wire-limits.ts'
 import type { CallOptions } from '../options.ts'
-import type { InternalCallOptions } from '../calls/call.ts'
+import type { PerformOptions } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 
 /** The checks per `validate` request. This many stay below `transactionBytesMax` even with the largest bounds. */
@@ -46,17 +46,11 @@ export function sizeProblem(steps: readonly TransactionStep[]): string | undefin
 export async function commit(
   runner: Runner,
   { steps, parts, startedAt, rank }: Commit,
-  options: InternalCallOptions
+  options: PerformOptions
 ): Promise<Map<number, number> | undefined> {
   const home = parts[0]!.partition
-  const response = await runner.perform(
-    { kind: 'transaction', startedAt, rank, steps },
-    home,
-    stepsBytes(steps),
-    options
-  )
-  if (response.kind !== 'committed') throw new Error(`invariant: a transaction was settled by '${response.kind}'`)
-  const { seq, partitions, seqs, inexact } = response
+  const payload = { kind: 'transaction', startedAt, rank, steps } as const
+  const { seq, partitions, seqs, inexact } = await runner.perform(payload, home, stepsBytes(steps), options)
   if (inexact === true) return undefined
   return new Map(partitions.map((partition, index) => [partition, seqs[index]!])).set(home, seq)
 }

@@ -23,7 +23,7 @@ import type { CallOptions, FilledSessionOptions } from '../options.ts'
 import { countFitting } from '../pace.ts'
 import { awaitShared, readRecord, requireLevel, windowFor, writeRecords } from '../records.ts'
 import { KEYS_ONLY, readMany } from '../requests.ts'
-import { BACKGROUND, type InternalCallOptions, PURPOSE } from '../calls/call.ts'
+import { BACKGROUND, type PerformOptions, PURPOSE } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import { commit, startTime } from '../transactions/commit.ts'
 import { VERSIONS } from '../versions.ts'
@@ -286,7 +286,7 @@ class EphemeralSession implements Fence {
     this.#isOver = true
     this.#cancelHeartbeat()
     const ending = [{ kind: 'put', key, value: ENDED } as const, { kind: 'del', key: leaseKey(this.#number) } as const]
-    const within = (ms: number): InternalCallOptions => ({ deadlineMs: ms, [PURPOSE]: 'renewal' })
+    const within = (ms: number): PerformOptions => ({ deadlineMs: ms, [PURPOSE]: 'renewal' })
     await writeRecords(runner, ending, within(Math.min(deadlineMs, 3 * attemptTimeoutMs)))
     const remainingMs = runner.countdown({ deadlineMs })
     for (let attempt = 0; (await readRecord(runner, key, within(remainingMs()))).version > 0; attempt++) {

@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest'
 import { encodeMessage } from '../../../membership/transport/framing/message-codec.ts'
 import { partitionOf, type PartitionIndex } from '../../../ring/index.ts'
 import type { Client } from '../../../store/client/client.ts'
-import { INTERNAL } from '../../../store/client/requests.ts'
+import { RECORDS } from '../../../store/client/calls/call.ts'
 import { createService } from '../../../store/service/create-service.ts'
 import type { ServiceOptions } from '../../../store/service/options.ts'
 import type { Simulation } from '../../../store/testing/world/simulation.ts'
@@ -147,7 +147,7 @@ describe('the store keeps the states', () => {
           },
           { type: 'put', key: `${PREFIX}owner/2`, value: 'no JSON' }
         ],
-        { [INTERNAL]: true } as object
+        RECORDS as object
       )
     )
     const tokens: number[] = []
