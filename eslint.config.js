@@ -27,13 +27,14 @@ const NAME = '/^#?(message|reason|detail|stderr)$/'
 const isText = path =>
   `:matches(${['', '.expression'].flatMap(chain => [`[${path}${chain}.name=${NAME}]`, `[${path}${chain}.property.name=${NAME}]`])})`
 const isWording = path =>
-  `:matches([${path}.value=/\\s/], [${path}.type='TemplateLiteral'], [${path}.name=/^[A-Z_]+$/])`
+  `:matches([${path}.value=/\\s/], [${path}.type='TemplateLiteral'], [${path}.name=/^[A-Z_]+$/], [${path}.property.name=/^[A-Z_]+$/])`
 const SEARCH = 'CallExpression[callee.property.name=/^(includes|startsWith|endsWith|indexOf|match|search|test|exec)$/]'
 
-// Two texts may be compared with each other, as when a repeated log line is dropped. That depends on no wording.
+// Two texts may be compared with each other, to drop a repeated log line or a finding that a health's summary quotes.
+// That depends on no wording.
 const wording = [
   `${SEARCH}${isText('callee.object')}`,
-  `${SEARCH}${isText('arguments.0')}`,
+  `${SEARCH}${isText('arguments.0')}:not([callee.object.name='summary'])`,
   `BinaryExpression[operator=/^[!=]==$/]${isText('left')}${isWording('right')}`,
   `SwitchStatement${isText('discriminant')} > SwitchCase${isWording('test')}`
 ].map(selector => ({
