@@ -83,7 +83,9 @@ describe('TLS', () => {
     expect(await outcome(other.transport, server.address)).toEqual({
       kind: 'unreachable',
       address: server.address,
-      reason: named
+      reason: named,
+      // A connection that is closed without a response proves nothing.
+      isTlsRejected: String(reason).startsWith('closed the connection') ? undefined : true
     })
     expect(server.received).toEqual([])
   })
@@ -97,7 +99,8 @@ describe('TLS', () => {
     expect(await outcome(other.transport, server.address)).toEqual({
       kind: 'unreachable',
       address: server.address,
-      reason
+      reason,
+      isTlsRejected: options.tls === undefined ? undefined : true
     })
   })
 
