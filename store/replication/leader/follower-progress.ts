@@ -12,7 +12,7 @@
  *             held                  ready        the window has room, or the entries are now urgent or unnecessary
  *             ready, held           reading      the next entries may be sent, but are only on disk
  *             reading               ready        the disk has returned them
- *     timer   unset                 running      the leader starts a generation, appends, or gets an ack
+ *     timer   unset                 running      the leader starts a generation, appends, or gets an ack of new entries
  *             unset, running        overdue      an ack is late
  *             overdue               running      an `appended` message arrives
  *

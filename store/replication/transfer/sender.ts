@@ -18,21 +18,24 @@
  * | Admission      | Event                                                | Next state                             |
  * | -------------- | ---------------------------------------------------- | -------------------------------------- |
  * | new            | the first tick sends a request                       | asking                                 |
- * | any but new    | ack                                                  | complete, deferred, or else accepted   |
+ * | asking         | ack of a pushed chunk: the request is repeated       | asking                                 |
+ * | any but new    | any other ack                                        | complete, deferred, or else accepted   |
  * | asking         | a late response to the request before a push         | accepted                               |
  * | deferred       | `DEFERRAL_MS` passes, and the request is repeated    | asking                                 |
  * | deferred       | the transfer becomes a repair                        | accepted                               |
  * | deferred       | the receiver's notice that its turn has come         | ready                                  |
- * | accepted       | ack without data, but the transfer gets no permit    | ready                                  |
+ * | accepted       | ack without data or deferral, and no permit is free  | ready                                  |
  * | ready          | the transfer gets a permit in the same epoch         | accepted, and the first chunk is due   |
  *
  * | NextChunk      | Event                                                | Next state                             |
  * | -------------- | ---------------------------------------------------- | -------------------------------------- |
- * | none           | a push, an ack that needs a chunk, or a failed delta | due                                    |
+ * | none           | a push, a failed delta, or `ready` gets its permit   | due                                    |
+ * | not reading    | ack that needs a chunk                               | due                                    |
  * | due, throttled | the entries that the chunk must reflect are applied  | reading, or throttled by a rate limit  |
- * | due, throttled | ack, but the transfer gets no permit                 | none                                   |
- * | reading        | the chunk is outdated, or exceeds the rate limit     | due                                    |
+ * | due, throttled | incomplete ack, but the transfer gets no permit      | none                                   |
+ * | reading        | the chunk is outdated, or exceeds the rate limit     | due, or none if admission is complete  |
  * | reading        | the chunk is sent, damaged, or too large for a push  | none                                   |
+ * | any            | the sender is stopped                                | none                                   |
  *
  * Pure.
  */
