@@ -537,8 +537,8 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
     this.#environment.log.warn(
       { hasStorage, quorum: `${classicQuorum} of ${listAddresses(voters.map(({ address }) => address).sort())}` },
       hasStorage
-        ? 'a majority of the members is unreachable: the membership cannot change until it is reachable again; restart any crashed members with their existing data'
-        : 'a majority of the members is unreachable: the membership cannot change until it is reachable again; if those processes have exited, the cluster cannot recover, because they have no storage'
+        ? 'a majority of the voters is unreachable: the membership cannot change until it is reachable again; restart any crashed members with their existing data'
+        : 'a majority of the voters is unreachable: the membership cannot change until it is reachable again; if those processes have exited, the cluster cannot recover, because they have no storage'
     )
     this.#emit('isolated', true)
   }

@@ -89,7 +89,7 @@ async function confirmBriefly(membership: ConfiguredMembership, { kind }: Cluste
     await membership.confirm({ signal: timeout.signal })
   } catch (cause) {
     if (timeout.signal.aborted) {
-      const next = 'repeat the change when this node reaches a majority of the members'
+      const next = 'repeat the change when this node reaches a majority of the voters'
       log.warn(
         { change: kind, next },
         'the change is already in effect on this node, but no majority has confirmed that'

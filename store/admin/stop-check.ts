@@ -159,8 +159,8 @@ export class StopCheck {
 
   #explain(view: StopView, stopping: ReadonlySet<StoreId>): string {
     const { controls, placement } = view.state
-    if (!view.hasQuorum) return 'it cannot reach a majority of the members'
-    if (!stopping.has(this.#self)) return view.refusal ?? 'a majority of the members did not respond'
+    if (!view.hasQuorum) return 'it cannot reach a majority of the voters'
+    if (!stopping.has(this.#self)) return view.refusal ?? 'a majority of the voters did not respond'
     if (this.#mustStay(view, stopping)) {
       const staying = view.configuration.members.filter(
         ({ storeId, metadata }) => metadata.weight > 0 && !stopping.has(storeId)

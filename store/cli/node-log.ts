@@ -252,7 +252,7 @@ export class NodeLog {
     { configuration: { members }, state: { expect, placement, abandoned } }: ViewChange<AgreedState>
   ): void {
     const isolated = status.membership === 'isolated'
-    if (this.#isolated && !isolated) this.#log.info({}, 'a majority of the members is reachable again')
+    if (this.#isolated && !isolated) this.#log.info({}, 'a majority of the voters is reachable again')
     this.#isolated = isolated
     const addresses = Object.fromEntries(members.map(({ storeId, address }) => [storeId, address]))
     const report = { node: status.address, status: { ...status, inventory: summarizeReplicas(this.#node.replicas) } }

@@ -273,7 +273,7 @@ describe('a node that is gone', () => {
       state: 'unavailable',
       summary: '2 of 3 nodes do not respond: 127.0.0.1:7001 and 127.0.0.1:7002. No key can be read or written.'
     })
-    // A forced recovery needs a majority of the members.
+    // A forced recovery needs a majority of the voters.
     expect(two.findings.map(({ next }) => next).join()).not.toContain('force')
   })
 
