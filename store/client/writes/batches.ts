@@ -13,6 +13,7 @@ import { optionChecks } from '../../base/validation.ts'
 import { StoreError } from '../../base/errors.ts'
 import { valuesOfWrite } from '../../protocol/client-codec.ts'
 import { isWrite, type Operation, stepsBytes, type TransactionStep } from '../../protocol/client-messages.ts'
+import { isInternalKey } from '../../protocol/internal-keys.ts'
 import { splitTransaction, type TransactionPart, weightOf } from '../../protocol/transaction-parts.ts'
 import { WIRE_LIMITS } from '../../protocol/wire-limits.ts'
 import type { WarnOnce } from '../../base/warnings.ts'
@@ -29,6 +30,7 @@ import {
   refuseMisspelt
 } from '../options.ts'
 import { type BatchEntry, type ByteWriteOptions, checkStep, operationOf } from '../requests.ts'
+import { PURPOSE } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import { commit, sizeProblem, startTime } from '../transactions/commit.ts'
 import { commitGuarded, isGuarded } from '../transactions/guarded-commit.ts'
@@ -80,6 +82,9 @@ export class Batches {
     const checks = options?.[CHECKS] ?? []
     const steps = checks.length === 0 ? operations : mergeChecks(operations, checks)
     for (const step of steps) checkStep(step, options)
+    // A prewrite hook may have added user keys, which must wait for earlier writes and snapshots.
+    if (options?.[PURPOSE] === 'background' && !steps.every(({ key }) => isInternalKey(key)))
+      options = { ...options, [PURPOSE]: 'application' }
     const parts = splitTransaction(steps, runner.router.partitions)
     if (isGuarded(operations, fences)) {
       if (atomic === false) optionChecks.fail('a batch with a lock or with ephemeral keys cannot have atomic: false')

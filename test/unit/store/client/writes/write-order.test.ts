@@ -1,6 +1,7 @@
 /** One client's writes to a key take effect in the order of their calls, although they are not awaited. */
-import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
+import { BACKGROUND } from '../../../../../store/client/calls/call.ts'
 import { INTERNALS } from '../../../../../store/client/internals.ts'
 import type { Client, Commands } from '../../../../../store/index.ts'
 import { startTestCluster, type TestCluster } from '../../../../../store/testing/index.ts'
@@ -53,6 +54,21 @@ describe('on a cluster', () => {
   const KINDS: Kind[] = ['put', 'large', 'del', 'batch', 'loose', 'chained', 'sublevel', 'increment', 'clear']
   /** A padded value is not an integer. */
   const isValid = (kinds: readonly Kind[]): boolean => !kinds.join().includes('large,increment')
+
+  test("a service's batch becomes an ordinary write if a hook adds a user key", async () => {
+    const db = await cluster.connect({ deadlineMs: 60_000 })
+    const { runner } = db[INTERNALS]()
+    const pass = vi.spyOn(runner.order, 'pass')
+    const purposesOfBatch = async (): Promise<string[]> => {
+      pass.mockClear()
+      await db.batch([put('{coterie.service.hooked}owner/0', '')], { ...BACKGROUND } as object)
+      return [...new Set(pass.mock.calls.flatMap(([calls]) => calls.map(({ purpose }) => purpose)))]
+    }
+    expect(await purposesOfBatch()).toEqual(['background'])
+    db.hooks.prewrite.add((_operation, batch) => batch.add(put('hooked', 'added')))
+    expect(await purposesOfBatch()).toEqual(['application'])
+    expect(await db.get('hooked')).toBe('added')
+  })
 
   test('every pair of writes', async () => {
     const db = await cluster.connect({ deadlineMs: 60_000 })
