@@ -3,7 +3,7 @@ import { onTestFinished } from 'vitest'
 import type { Client } from '../../store/client/client.ts'
 import { connect } from '../../store/client/connect.ts'
 import { type ClusterOptions, ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
-import { Traffic } from './traffic.ts'
+import { type Load, Traffic } from './traffic.ts'
 
 /** With five nodes and three replicas, any two nodes still share a partition. */
 const PARTITIONS = 16
@@ -20,8 +20,8 @@ export async function connected(seeds: readonly string[]): Promise<Client> {
   return client
 }
 
-export function startTraffic(clients: readonly Client[], seed: number): Traffic {
-  const traffic = new Traffic(clients, seed)
+export function startTraffic(clients: readonly Client[], seed: number, load?: Load): Traffic {
+  const traffic = new Traffic(clients, seed, load)
   onTestFinished(async () => {
     await traffic.stop()
   })

@@ -14,7 +14,8 @@ import type { ClusterOptions, ProcessCluster } from '../../store/testing/verify/
 import { sleep } from '../../store/testing/verify/eventually.ts'
 import { POSIX } from '../platform.ts'
 import { connected, formCluster, startTraffic } from './cluster.ts'
-import { load, missing, type Traffic } from './traffic.ts'
+import { setTransferRate, settledUnder, slowTransfers } from './rebalance.ts'
+import { type Load, load, missing, type Traffic } from './traffic.ts'
 
 const NODES = 5
 
@@ -34,13 +35,14 @@ function expectConsistent(result: WorkloadResult, statuses: readonly NodeStatus[
 async function survives(
   seed: number,
   happen: (cluster: ProcessCluster, observer: Client, traffic: Traffic) => Promise<void>,
-  options: Partial<ClusterOptions> = {}
+  options: Partial<ClusterOptions> = {},
+  trafficLoad?: Load
 ): Promise<void> {
   const cluster = await formCluster({ nodes: NODES, ...options })
   const clients = [await connected([cluster.address(0)]), await connected([cluster.address(4)])]
   const observer = clients[0]!
   await load(observer)
-  const traffic = startTraffic(clients, seed)
+  const traffic = startTraffic(clients, seed, trafficLoad)
   await traffic.progress(200)
   await happen(cluster, observer, traffic)
   const statuses = await cluster.settled(observer)
@@ -62,21 +64,27 @@ test('stays linearizable and loses no write when killed nodes return before or d
   })
 })
 
-test('stays linearizable and loses no write when nodes return after their replicas were reassigned', async () => {
+test('stays linearizable and loses no write under full load when nodes return after their replicas were reassigned', async () => {
   // With 32 partitions, a returning node gets more replicas than `transfersMax`.
   await survives(
     4,
     async (cluster, observer, traffic) => {
+      await slowTransfers(cluster, observer)
       for (const victim of [1, 4]) {
         await cluster.node(victim).kill()
-        await cluster.settled(observer, others(victim))
+        if (victim === 1) {
+          await settledUnder(traffic, cluster, observer, others(victim))
+          // One long rebalance is enough, because full load takes all the CPU that it can get.
+          await setTransferRate(cluster, 'default')
+        } else await cluster.settled(observer, others(victim))
         await traffic.progress(200)
         cluster.restart(victim)
         await cluster.settled(observer)
         await traffic.progress(200)
       }
     },
-    { partitions: 32 }
+    { partitions: 32 },
+    'full'
   )
 })
 

@@ -38,6 +38,12 @@ export async function missing(client: Client): Promise<string[]> {
   return keys.filter((_, index) => values[index] !== loadedValue(index))
 }
 
+/**
+ * `bursts` runs at full speed only around `progress`, which saves CPU while the cluster settles. `full` never slows
+ * down.
+ */
+export type Load = 'bursts' | 'full'
+
 export class Traffic {
   readonly #running: Promise<WorkloadResult>
   #stopped = false
@@ -45,12 +51,12 @@ export class Traffic {
   /** The workers run at full speed until this many operations have succeeded. */
   #burstEnd = BURST_TAIL
 
-  constructor(clients: readonly Client[], seed: number) {
+  constructor(clients: readonly Client[], seed: number, load: Load = 'bursts') {
     const system = createSystemClock()
     const clock: Clock = {
       ...system,
       setTimer: (thinkMs, resume) =>
-        system.setTimer(this.#succeeded < this.#burstEnd ? thinkMs : SLOWDOWN * thinkMs, resume)
+        system.setTimer(load === 'full' || this.#succeeded < this.#burstEnd ? thinkMs : SLOWDOWN * thinkMs, resume)
     }
     this.#running = runWorkload(
       { clock, random: new SeededRandom(seed) },
@@ -68,6 +74,10 @@ export class Traffic {
     this.#running.catch(() => {
       this.#stopped = true
     })
+  }
+
+  get succeeded(): number {
+    return this.#succeeded
   }
 
   #counted(client: Client): WorkloadDatabase {
