@@ -5,7 +5,7 @@
  */
 import { expect, test } from 'vitest'
 import { foldPlacement, plan } from '../../../ring/index.ts'
-import type { CoterieNode } from '../../../store/index.ts'
+import { type CoterieNode, createAgreedStateFold } from '../../../store/index.ts'
 import { createTestWorld } from '../../../store/testing/index.ts'
 import { seedsToRun } from '../../effort.ts'
 
@@ -30,15 +30,21 @@ test.each(seedsToRun(1).flatMap(seed => MODES.map(mode => ({ seed, ...mode }))))
     const values = KEYS.map((key, at) => (at < LOADED ? key.padEnd(1000) : undefined))
     let writes = 0
     let isGrowing = true
+    // Otherwise each of the 100 nodes would compute the same placement in every view change.
+    const fold = createAgreedStateFold()
 
     const start = (index: number) =>
-      world.startNode(`node-${index}`, {
-        seeds: ['node-0:7000', 'node-1:7000', 'node-2:7000'],
-        expect: 3,
-        partitions: PARTITIONS,
-        zone: seed % 2 === 0 ? `zone ${index % 3}` : '',
-        replication
-      })
+      world.startNode(
+        `node-${index}`,
+        {
+          seeds: ['node-0:7000', 'node-1:7000', 'node-2:7000'],
+          expect: 3,
+          partitions: PARTITIONS,
+          zone: seed % 2 === 0 ? `zone ${index % 3}` : '',
+          replication
+        },
+        { fold }
+      )
     const copies = () => nodes.reduce((sum, node) => sum + node.status().rebalanceTotals.snapshots, 0)
 
     function isAtRest() {
