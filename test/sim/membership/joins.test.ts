@@ -10,7 +10,7 @@
 import { describe, expect, test } from 'vitest'
 import type { MembershipMessage } from '../../../membership/protocol/messages.ts'
 import type { MembershipOptions } from '../../../membership/model/options.ts'
-import { seedsToRun } from '../../effort.ts'
+import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
 import { addressOf, MembershipCluster, type Process } from './harness.ts'
 import type { Tampering } from '../store/tampering.ts'
 import { WIRE_VERSIONS } from '../../../membership/base/versions.ts'
@@ -139,7 +139,7 @@ describe('joiners that change during the join', () => {
     for (const seed of seedsToRun(20)) {
       const cluster = await formed(5, seed)
       const first = cluster.start(addressOf(5))
-      await cluster.simulation.runFor(seed * 30)
+      await cluster.simulation.runFor((seed % 21) * 30)
       cluster.crash(addressOf(5))
       const second = cluster.start(addressOf(5))
       await cluster.converge(6, 10_000)
@@ -173,7 +173,7 @@ describe('joiners that change during the join', () => {
         cluster.finish()
       }
     }
-    expect(admitted).toBeGreaterThan(3)
+    if (HAS_USUAL_SEEDS) expect(admitted).toBeGreaterThan(3)
   })
 
   test('a new process with another store takes over an address', async () => {
@@ -181,7 +181,7 @@ describe('joiners that change during the join', () => {
       for (const silent of [false, true]) {
         const cluster = await formed(5, seed)
         cluster.crash(addressOf(2), silent)
-        await cluster.simulation.runFor(seed * 40)
+        await cluster.simulation.runFor((seed % 11) * 40)
         const heir = cluster.start(addressOf(2), { storeId: 'another store' as never })
         await cluster.converge(5, 15_000)
         const there = cluster.live[0]!.membership.configuration.members.filter(

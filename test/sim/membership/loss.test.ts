@@ -25,7 +25,7 @@ describe('loss and crashes (section 6, rules M5 and M10)', () => {
   test('the survivors agree on one crash among three within a second, in the median', async () => {
     const took: number[] = []
     for (const seed of seedsToRun(21)) {
-      const cluster = await MembershipCluster.formed({ seed, size: 3, idleMs: 5000 + seed * 47 })
+      const cluster = await MembershipCluster.formed({ seed, size: 3, idleMs: 5000 + (seed % 22) * 47 })
       cluster.crash(addressOf(seed % 3))
       took.push(await cluster.converge(2))
       cluster.finish()

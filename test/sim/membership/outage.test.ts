@@ -52,7 +52,7 @@ for (const [name, detector] of [
         await expectOnlyDeadRemoved({
           seed,
           size: 3 + (seed % 4),
-          durationMs: 2000 + seed * 1500,
+          durationMs: 2000 + (seed % 15) * 1500,
           detector,
           renewsConnections: false,
           deaths
@@ -112,14 +112,14 @@ for (const [name, detector] of [
 
     test('an outage removes no live member from a cluster with agents', async () => {
       for (const seed of seedsToRun(4))
-        await expectOnlyDeadRemoved({ seed, size: 8, voters: 3, durationMs: 3000 + seed * 2500, detector })
+        await expectOnlyDeadRemoved({ seed, size: 8, voters: 3, durationMs: 3000 + (seed % 5) * 2500, detector })
     })
   })
 }
 
 test('members that joined a second before the outage stay', async () => {
   for (const seed of seedsToRun(6))
-    await expectOnlyDeadRemoved({ seed, size: 3, joiners: 2, durationMs: 1000 + seed * 1500 })
+    await expectOnlyDeadRemoved({ seed, size: 3, joiners: 2, durationMs: 1000 + (seed % 7) * 1500 })
 })
 
 test('with gossip: 3 of 30 members crash, or 28 split into two halves', async () => {

@@ -5,6 +5,7 @@
  * Mutations caught: a cut does not wait for joiners that are on their way; the fast round times out while votes arrive.
  */
 import { expect, test } from 'vitest'
+import { seedsToRun } from '../../effort.ts'
 import { addressOf, MembershipCluster } from './harness.ts'
 
 /**
@@ -54,11 +55,11 @@ test.each([
   { size: 5, joiners: 4, costMs: 40 },
   { size: 40, joiners: 10, costMs: 20 }
 ])('$joiners processes join $size starved members in one view change, without a ballot', async row => {
-  for (const seed of [1, 2, 3])
+  for (const seed of seedsToRun(3))
     expect(await join(seed, row.size, row.joiners, row.costMs), `seed ${seed}`).toEqual({ viewChanges: 1, ballots: 0 })
 })
 
 test('two waves of joiners enter a starved cluster in one view change', async () => {
-  for (const seed of [1, 2, 3])
+  for (const seed of seedsToRun(3))
     expect(await join(seed, 40, 10, 30, 1400), `seed ${seed}`).toEqual({ viewChanges: 1, ballots: 0 })
 })

@@ -235,7 +235,7 @@ describe('updates (rule M13)', () => {
     for (const seed of seedsToRun(10)) {
       const cluster = new MembershipCluster({ seed })
       const processes = await cluster.form(6)
-      await cluster.simulation.runFor(1000 + seed)
+      await cluster.simulation.runFor(1000 + (seed % 11))
       const leaver = processes[3]!
       const { id } = leaver.membership.self
       const outcome = trackUpdate(leaver, { weight: 9 })
@@ -255,7 +255,7 @@ describe('updates (rule M13)', () => {
     for (const seed of seedsToRun(10)) {
       const cluster = new MembershipCluster({ seed })
       const processes = await cluster.form(6)
-      await cluster.simulation.runFor(1000 + seed)
+      await cluster.simulation.runFor(1000 + (seed % 11))
       const leaver = processes[3]!
       cluster.simulation.network.faults.setEgress(leaver.address, { blocked: true })
       const outcome = trackUpdate(leaver, { weight: 9 })

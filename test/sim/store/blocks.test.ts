@@ -15,7 +15,7 @@ import { LeaderRun } from '../../../store/replication/leader/pending-run.ts'
 import { Journal } from '../../../store/storage/wal/journal.ts'
 import { checkHistory } from '../../../store/testing/verify/checker.ts'
 import { runWorkload } from '../../../store/testing/verify/workload.ts'
-import { seedsToRun } from '../../effort.ts'
+import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
 import { meterBlocks } from './block-meter.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 import { NEW, OLD, UpgradingCluster } from './upgrading.ts'
@@ -254,7 +254,7 @@ describe.each([
       expect(cluster.oracle.generations, 'there were handovers').toBeGreaterThan(partitions)
       const { blocks, logged, declined } = counts()
       expect(logged, 'followers logged runs').toBeGreaterThan(puts.length / 4)
-      expect(declined, 'other runs became appends').toBeGreaterThan(0)
+      if (HAS_USUAL_SEEDS) expect(declined, 'other runs became appends').toBeGreaterThan(0)
       expect(logged + declined, 'partitions shared blocks').toBeGreaterThan(blocks)
     }
   )

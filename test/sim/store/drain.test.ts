@@ -232,7 +232,7 @@ test('a store that is drained while receiving snapshots keeps no partial snapsho
     const joining = cluster.start(5)
     const isTaught = (): boolean => [...joining.replicas.values()].some(({ receiver }) => receiver.active)
     expect(await simulation.run({ untilMs: simulation.nowMs + 20_000, until: isTaught })).toBe('condition')
-    await simulation.runFor(20 * seed)
+    await simulation.runFor(20 * (seed % 9))
     await simulation.settle(joining.drain(), 120_000)
     expect(isTaught()).toBe(false)
     expect(joining.status()).toMatchObject({ drain: { state: 'drained', copies: 0 } })

@@ -12,7 +12,7 @@ import { partitionOf } from '../../../ring/index.ts'
 import type { Client } from '../../../store/client/client.ts'
 import type { StoreError } from '../../../store/base/errors.ts'
 import { type ForcePlan, planForce } from '../../../store/admin/force.ts'
-import { seedsToRun } from '../../effort.ts'
+import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
 import { StoreCluster } from './cluster.ts'
 
 const PARTITIONS = 16
@@ -88,6 +88,21 @@ class Life {
     return this.cluster.nodes.get(index)!.storeId
   }
 
+  /** Picks random nodes that include a majority of some group. */
+  victims(count: number): number[] {
+    const { nodes, simulation } = this.cluster
+    const groups = [...nodes.values()].flatMap(({ replicas }) =>
+      [...replicas.values()].map(({ group }) => group?.members ?? [])
+    )
+    for (let attempt = 0; attempt < 100; attempt++) {
+      const victims = simulation.random.shuffle([...nodes.keys()]).slice(0, count)
+      const stores = victims.map(index => this.store(index))
+      if (groups.some(members => members.filter(store => stores.includes(store)).length > members.length / 2))
+        return victims
+    }
+    throw new Error(`found no ${count} nodes that are a majority of a group`)
+  }
+
   /** Kills processes with writes in flight, so that the remaining replicas differ, and waits for the view change. */
   async lose(indexes: readonly number[]): Promise<StoreId[]> {
     const { cluster } = this
@@ -148,26 +163,24 @@ class Life {
   }
 }
 
-let lostEntries = 0
-
 /** The partitions that are unavailable for lack of a majority. */
 const stopped = (life: Life): number =>
   [...life.cluster.nodes.values()].reduce((sum, node) => sum + node.status().partitions.unavailable, 0)
 
-/** In the first case, some partitions lose all replicas, so entries are lost. */
+/** In the first case, with the usual seed, some partitions lose all replicas, so entries are lost. */
 const LOSSES = [
-  { size: 7, replicas: 3, lose: 3 },
+  { size: 7, replicas: 3, lose: 3, losesEntries: true },
   { size: 8, replicas: 5, lose: 3 },
   { size: 6, replicas: 3, lose: 2 }
 ]
 
-for (const { size, replicas, lose } of LOSSES) {
+for (const { size, replicas, lose, losesEntries = false } of LOSSES) {
   describe(`${lose} of ${size} stores are lost for good, with ${replicas} replicas`, () => {
     for (const seed of seedsToRun(1)) {
       test(`their partitions continue with the remaining data, and nothing else is lost: seed ${seed}`, async () => {
         const life = await Life.form(seed, size, replicas)
         const { cluster } = life
-        const victims = cluster.simulation.random.shuffle([...cluster.nodes.keys()]).slice(0, lose)
+        const victims = life.victims(lose)
         const lost = await life.lose(victims)
         const stood = stopped(life)
         expect(stood).toBeGreaterThan(0)
@@ -193,23 +206,19 @@ for (const { size, replicas, lose } of LOSSES) {
         await life.expectAll(new Set())
         life.expectOnce()
         await cluster.compareData()
-        lostEntries += cluster.oracle.lost
+        if (losesEntries && HAS_USUAL_SEEDS) expect(cluster.oracle.lost, 'the oracle has seen loss').toBeGreaterThan(0)
         expect(cluster.nodes.size).toBe(size - lose)
       })
     }
   })
 }
 
-test('the oracle has seen loss', () => {
-  expect(lostEntries).toBeGreaterThan(0)
-})
-
 describe('the chosen store', () => {
   for (const seed of seedsToRun(1, 11)) {
     test(`may crash before it does, and a store that was away meanwhile takes up what it says: seed ${seed}`, async () => {
       const life = await Life.form(seed, 8, 5)
       const { cluster } = life
-      const lost = await life.lose(cluster.simulation.random.shuffle([...cluster.nodes.keys()]).slice(0, 3))
+      const lost = await life.lose(life.victims(3))
       const plan = life.plan(lost)
       expect(plan.partitions.length).toBeGreaterThan(0)
       const survivors = new Set(plan.partitions.map(({ survivor }) => survivor))
@@ -239,7 +248,7 @@ describe('the chosen store is lost too', () => {
     test(`before it has sent any snapshot, a second force continues from the best remaining replica: seed ${seed}`, async () => {
       const life = await Life.form(seed, 8, 5)
       const { cluster } = life
-      const lost = await life.lose(cluster.simulation.random.shuffle([...cluster.nodes.keys()]).slice(0, 3))
+      const lost = await life.lose(life.victims(3))
       const first = life.plan(lost)
       const next = [...cluster.nodes.keys()].find(index =>
         first.partitions.some(({ survivor }) => survivor === life.store(index))

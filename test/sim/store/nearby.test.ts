@@ -1,6 +1,7 @@
 /** Which replicas a client's `stale` and `session` reads go to, by the distances of the nodes. */
 import { describe, expect, test } from 'vitest'
 import { createTestWorld } from '../../../store/testing/index.ts'
+import { seedsToRun } from '../../effort.ts'
 
 const NODES = ['a', 'b', 'c']
 const CLIENT = 'client-1'
@@ -44,7 +45,7 @@ async function setUp(seed: number, roundTripsMs: readonly number[], jitterMs = 0
   return { world, db, place, read }
 }
 
-describe.each([1, 2])('seed %i', seed => {
+describe.each(seedsToRun(2))('seed %i', seed => {
   test.each([
     { roundTripsMs: [1, 80, 150], pauseMs: 10, consistency: 'stale' },
     { roundTripsMs: [1, 12, 12], pauseMs: 0, consistency: 'session' },

@@ -9,7 +9,7 @@ import { partitionOf } from '../../../ring/index.ts'
 import { StoreError } from '../../../store/base/errors.ts'
 import type { Client } from '../../../store/client/client.ts'
 import type { Simulation } from '../../../store/testing/world/simulation.ts'
-import { seedsToRun } from '../../effort.ts'
+import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
 import { StoreCluster } from './cluster.ts'
 
 const PARTITIONS = 2
@@ -209,7 +209,7 @@ test.each(seedsToRun(2))('keys expire on time and for good, behind a backlog and
   expect(await simulation.settle(client.keys({ prefix: 'code/' }).all())).toEqual(lasting.sort())
   for (const [key, ending] of model.endings) expect(ending.events, key).toContain(events.get(key) ?? 0)
   expect(cluster.oracle.expiring, 'the backlog has lasted').toBeGreaterThan(BACKLOG / 4)
-  expect(model.firstToMiss.size, 'kinds of requests').toBeGreaterThan(12)
+  if (HAS_USUAL_SEEDS) expect(model.firstToMiss.size, 'kinds of requests').toBeGreaterThan(12)
   await simulation.settle(Promise.all([watch.return(), watched]))
 })
 

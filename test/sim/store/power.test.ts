@@ -7,7 +7,7 @@ import { describe, expect, test } from 'vitest'
 import type { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { StoreError } from '../../../store/base/errors.ts'
-import { seedsToRun } from '../../effort.ts'
+import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
 import { addressOf, StoreCluster } from './cluster.ts'
 import { runStoreScenario } from './scenario.ts'
 
@@ -30,7 +30,7 @@ describe('the store keeps its invariants under all faults while a minority loses
     let losses = 0
     for (const seed of seeds)
       losses += (await runStoreScenario(seed, 12_000, 'os')).faults['loss of what was not synced'] ?? 0
-    if (seeds.length > 1) expect(losses, 'power was lost').toBeGreaterThanOrEqual(seeds.length)
+    if (HAS_USUAL_SEEDS) expect(losses, 'power was lost').toBeGreaterThanOrEqual(seeds.length)
   })
 })
 
@@ -107,7 +107,7 @@ describe('after a total power loss, each group continues with one history once a
   inGroups(20, async seeds => {
     let lost = 0
     for (const seed of seeds) lost += await loseAll(seed)
-    if (seeds.length > 1) expect(lost, 'something was lost').toBeGreaterThan(0)
+    if (HAS_USUAL_SEEDS) expect(lost, 'something was lost').toBeGreaterThan(0)
   })
 })
 

@@ -1,10 +1,11 @@
 /** A load balancer must keep its other targets while one node is deployed. */
 import { expect, test } from 'vitest'
+import { seedsToRun } from '../../effort.ts'
 import { createTestWorld } from '../../kit/index.ts'
 
 const NAMES = ['a', 'b', 'c']
 
-test.each([1, 2, 3])('seed %i: restarted nodes stay ready while another leaves and is replaced', async seed => {
+test.each(seedsToRun(3))('seed %i: restarted nodes stay ready while another leaves and is replaced', async seed => {
   const world = createTestWorld(seed)
   await world.run(async () => {
     const first = await world.startCluster(NAMES)

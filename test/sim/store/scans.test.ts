@@ -7,7 +7,7 @@ import { MemoryLevel } from 'memory-level'
 import { expect, test } from 'vitest'
 import type { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import type { Client } from '../../../store/client/client.ts'
-import { seedsToRun } from '../../effort.ts'
+import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
 import { addressOf, StoreCluster, type StoreClusterOptions } from './cluster.ts'
 
 const keyOf = (number: number): string => `key ${String(number).padStart(3, '0')}`
@@ -112,6 +112,6 @@ test.each(seedsToRun(3))('seed %i: scans match memory-level while nodes join, cr
     await simulation.settle(scanning)
   }
   await Promise.all([scanning, changing()])
-  expect(cluster.pages.counts.partial, 'pages that left out a partition').toBeGreaterThan(0)
+  if (HAS_USUAL_SEEDS) expect(cluster.pages.counts.partial, 'pages that left out a partition').toBeGreaterThan(0)
   await cluster.compareData()
 })

@@ -4,7 +4,7 @@
  * `TEST_SEED=n` runs a single seed. `npm run soak` runs more and longer seeds.
  */
 import { expect, test } from 'vitest'
-import { seedsToRun } from '../../effort.ts'
+import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
 import { levelPlanOf } from './level-plan.ts'
 import { runStoreScenario } from './scenario.ts'
 
@@ -34,8 +34,8 @@ export function testSeeds(count: number, from: number): void {
           watched += result.watched
           longMessages += result.longMessages
         }
-        // A single seed is usually run for debugging.
-        if (seeds.length === 1) return
+        // The faults of a single seed, or of other seeds, may leave little time for work.
+        if (seeds.length === 1 || !HAS_USUAL_SEEDS) return
         expect(operations, 'the seeds did work worth checking').toBeGreaterThan(150 * some.length)
         expect(watched, 'the watches saw some of it').toBeGreaterThan(50 * some.length)
         expect(longMessages, 'some of it went in pieces').toBeGreaterThan(10 * some.length)

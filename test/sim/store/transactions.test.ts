@@ -8,7 +8,7 @@ import { planForce } from '../../../store/admin/force.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { StoreError } from '../../../store/base/errors.ts'
 import { LEVELS } from '../../../store/protocol/levels.ts'
-import { seedsToRun } from '../../effort.ts'
+import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 import { runTransactionScenario } from './transaction-scenario.ts'
 
@@ -47,6 +47,8 @@ const lockCount = ({ nodes }: StoreCluster): number =>
 
 test.each(seedsToRun(6, 3))('every result fits the true state, under all faults: seed %i', async seed => {
   const result = await runTransactionScenario(seed, 8000, seed % 2 === 0 ? 'os' : 'sync')
+  // The faults of another seed may leave little time for work.
+  if (!HAS_USUAL_SEEDS) return
   expect(result.transactions).toBeGreaterThan(0)
   expect(result.snapshotReads).toBeGreaterThan(0)
 })
