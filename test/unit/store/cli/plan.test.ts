@@ -171,7 +171,7 @@ test('coterie status and /status report the same health and fields', async () =>
   expect(fields(page)).toEqual(fields(command))
 })
 
-test('status and explain name a removed node by its address', async () => {
+test('status and explain name a removed node by its address, and check fails while it is absent', async () => {
   const healthy = await coterie('status')
   expect(healthy).toMatchObject({ code: 0, errors: [] })
   expect(healthy.out[0]).toBe('healthy, 4 of 4 nodes, 64 partitions on 3 replicas')
@@ -192,9 +192,10 @@ test('status and explain name a removed node by its address', async () => {
   expect(status.health.summary).toMatch(
     new RegExp(`^1 of 4 nodes has been missing for .*: ${gone.address}\\. All keys can be read and written\\.$`)
   )
-})
 
-test('check fails while a node that holds replicas is absent', async () => {
-  const { code, out } = await coterie('check', '--json')
-  expect([code, JSON.parse(out[0]!)]).toMatchObject([1, { ok: false, code: 'CHECK_INCOMPLETE', damage: [] }])
+  const check = await coterie('check', '--json')
+  expect([check.code, JSON.parse(check.out[0]!)]).toMatchObject([
+    1,
+    { ok: false, code: 'CHECK_INCOMPLETE', damage: [] }
+  ])
 })
