@@ -1,5 +1,5 @@
 /**
- * Rolls a cluster with full logs back to a real release, and upgrades it again. The logs of 0.4.0 are a quarter as long.
+ * Rolls a cluster with full logs back to a real release, and upgrades it again. Logs in 0.4.0 are a quarter as long.
  *
  * The earlier release founds the cluster, because this release would found it at a level that allows no rollback.
  */
