@@ -16,17 +16,27 @@ const MARGIN_MS = 12_000
 /** The maximum time between the first and the last link recovering. */
 const SPREAD_MS = 3000
 
+/**
+ * The time from the end of an outage until the dead are reported. If old connections are kept, contact returns with
+ * TCP's next retransmission, whose delay doubles from 200 ms. The survivors then wait until the silence has doubled.
+ */
+function reportedAfterMs({ durationMs, renewsConnections = true }: Outage): number {
+  const lastsMs = durationMs + SPREAD_MS
+  const silenceMs = renewsConnections ? lastsMs : 200 * (2 ** Math.ceil(Math.log2(lastsMs / 200 + 1)) - 1)
+  return 2 * silenceMs - lastsMs
+}
+
 /** Expects that exactly the dead members were removed. */
 async function expectOnlyDeadRemoved(outage: Outage): Promise<void> {
-  const { removedAlive, deadLeft, removedAfterMs, cluster } = await runOutage({ spreadMs: SPREAD_MS, ...outage })
+  const hasDeaths = (outage.deaths ?? 0) > 0
+  const boundMs = reportedAfterMs(outage) + MARGIN_MS
+  const watchMs = Math.max(30_000 + 2 * outage.durationMs, hasDeaths ? boundMs : 0)
+  const outcome = await runOutage({ spreadMs: SPREAD_MS, watchMs, ...outage })
+  const { removedAlive, deadLeft, removedAfterMs, cluster } = outcome
   const what = `seed ${outage.seed}, ${outage.size} members, ${outage.durationMs} ms`
   expect(removedAlive, what).toEqual([])
   expect(deadLeft, what).toEqual([])
-  // If old connections are kept, the survivors must wait for TCP to retransmit, which can take as long as the outage
-  // did.
-  const lastsMs = outage.durationMs + SPREAD_MS
-  const boundMs = lastsMs * (outage.renewsConnections === false ? 2 : 1) + MARGIN_MS
-  if ((outage.deaths ?? 0) > 0) expect(removedAfterMs, what).toBeLessThan(boundMs)
+  if (hasDeaths) expect(removedAfterMs, what).toBeLessThan(boundMs)
   for (const { removals } of cluster.live) expect(removals, what).toBe(0)
   cluster.finish()
 }
