@@ -342,9 +342,9 @@ export class RunningNode {
   /** Warns if the cluster loses a majority with this node, which has transferred its leadership and is closing. */
   warnAboutClose(check: CloseCheck): void {
     const { environment } = this.#components
-    const { view } = this.placement
-    if (view === undefined || this.leaving.status?.state === 'left') return
-    const warning = check.warning(view.configuration, this.placement.missingStores().length > 0)
+    if (this.placement.view === undefined || this.leaving.status?.state === 'left') return
+    // The placement stops following the views when the close begins, so it may lack a node that has just rejoined.
+    const warning = check.warning(this.membership.configuration, this.placement.missingStores().length > 0)
     if (warning !== undefined) environment.log.warn({ next: CLOSE_ADVICE }, warning)
   }
 

@@ -87,6 +87,19 @@ describe.each(seedsToRun(1))('seed %i', seed => {
     expect(warnings()).toEqual([])
   })
 
+  test('a node stays quiet if another rejoins while it is closing', async () => {
+    const { cluster, simulation, nodes, close, warnings } = await watched(3)
+    await close(0)
+    await simulation.runFor(5000)
+    const closing = nodes.get(1)!
+    // Its placement no longer follows the views once it has begun to close.
+    closing.membership.prependOnceListener('view-change', () => void closing.close())
+    cluster.start(0)
+    await simulation.runFor(5000)
+    expect(closing.status().state).toBe('closed')
+    expect(warnings()).toEqual([])
+  })
+
   test.each(['close', 'kill', 'leave'])('after a crash, only a close warns: %s', async way => {
     const { cluster, simulation, nodes, close, warnings } = await watched(3)
     cluster.crash(0)
