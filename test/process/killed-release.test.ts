@@ -35,7 +35,8 @@ import {
 const RELEASES = [
   { version: '0.2.0', level: 1 },
   { version: '0.3.0', level: 2 },
-  { version: '0.4.0', level: 3 }
+  { version: '0.4.0', level: 3 },
+  { version: '0.6.0', level: 4 }
 ]
 
 async function unpack(version: string): Promise<string> {
