@@ -128,19 +128,39 @@ test('a node with a slow disk is elected if only it has the latest entries', asy
   await run.cluster.simulation.settle(Promise.all(puts))
 })
 
-test('a node with a bad link is found slow while it waits for its first replicas', async () => {
-  const run = await ObservedCluster.start({ size: 8, partitions: 2 }, 0)
+/** Crashes a node with data. Returns a node without data that gets its slot, and must wait for the grace period. */
+async function crashHolder(run: ObservedCluster): Promise<number> {
   const hasSlot = (index: number): boolean =>
     [...run.node(index).replicas.values()].some(({ view, self }) => view!.slots.includes(self))
   const indexes = [...run.cluster.nodes.keys()]
   const spares = indexes.filter(index => !hasSlot(index))
   run.cluster.crash(indexes.find(hasSlot)!)
   await run.until(() => spares.some(hasSlot), 10_000)
-  const heir = spares.find(hasSlot)!
+  return spares.find(hasSlot)!
+}
+
+test('a node with a bad link is found slow while it waits for its first replicas', async () => {
+  const run = await ObservedCluster.start({ size: 8, partitions: 2 }, 0)
+  const heir = await crashHolder(run)
   lossy(run, heir)
   await run.until(() => run.node(heir).status().slow?.cause === 'network', 45_000)
   expect([...run.node(heir).replicas.values()].some(({ isMember }) => isMember)).toBe(false)
 })
+
+test.each([
+  ['vanished', 'removals'],
+  ['closed', undefined]
+] as const)(
+  'a node that has %s twice while it waits for its first replicas is slow because of: %s',
+  async (ending, cause) => {
+    const run = await ObservedCluster.start({ size: 4, partitions: 1 }, 0)
+    const heir = await crashHolder(run)
+    for (let removals = 0; removals < 2; removals++) await reboot(run, heir, ending)
+    const replicas = [...run.node(heir).replicas.values()]
+    expect([replicas.length > 0, replicas.some(({ isMember }) => isMember)]).toEqual([true, false])
+    expect(run.node(heir).status().slow?.cause).toBe(cause)
+  }
+)
 
 test('equal disks are not slow merely because only some of them have work', async () => {
   const run = await ObservedCluster.start({ size: 7 }, 0)
