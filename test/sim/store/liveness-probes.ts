@@ -33,6 +33,8 @@ const TTL_MS = 1000
 const EXPIRED_MS = 4000
 /** The manual promises about 11 s. */
 const REAPED_MS = 15_000
+/** Longer than the random faults and the recovery from them. */
+const WATCH_START_MS = 300_000
 
 export const isSlow = ({ kind, tookMs = Infinity }: Probe): boolean =>
   tookMs > SLOW_MS + (kind === 'connect' || kind === 'first put' ? ATTEMPT_TIMEOUT_MS : 0)
@@ -55,6 +57,8 @@ export class LivenessProbes {
   readonly ended: string[] = []
   /** The kinds of operations that no longer start. */
   readonly skipped = new Set<string>()
+  /** True from the settling time on. */
+  isSettled = false
   #doomedHost = ''
   #serial = 0
   #round: string[] = []
@@ -123,15 +127,26 @@ export class LivenessProbes {
         this.#db
           .queue<string>('probes')
           .work(({ value }) => this.#awaited.get(value)!(), { concurrency: 8, onError: () => {} }),
-      'old watch': async () => {
-        for await (const { key } of watch) this.#awaited.get(key)!()
-      }
+      'old watch': () => this.#follow(watch)
     }
     for (const [name, run] of Object.entries(tasks))
       run().catch((error: unknown) => this.ended.push(`the ${name} has ended: ${describeError(error)}`))
     await simulation.settle(this.#own(this.#db, 'owner/living'))
     await simulation.settle(this.#own(await this.#cluster.connect(), 'owner/doomed'))
     this.#doomedHost = this.#cluster.clientHosts.at(-1)!
+  }
+
+  /**
+   * Reports the changes of the old watch. If it is behind while a partition moves to a new node, that node lacks the
+   * missed changes. The manual allows that error, so the watch starts again, but only until the settling time.
+   */
+  async #follow(watch: AsyncIterable<{ readonly key: string }>): Promise<void> {
+    try {
+      for await (const { key } of watch) this.#awaited.get(key)!()
+    } catch (error) {
+      if (this.isSettled || (error as { code?: string }).code !== 'WATCH_TOO_OLD') throw error
+      await this.#follow(this.#db.watch('watched/', { deadlineMs: WATCH_START_MS }))
+    }
   }
 
   /** Writes an ephemeral key, and again after every loss. A loss counts as a failed operation. */

@@ -257,6 +257,7 @@ class LivenessScenario {
     report.observe()
     await simulation.runFor(this.#options.settleMs ?? SETTLE_MS)
     const settledMs = simulation.nowMs
+    probes.isSettled = true
     const meetsLateJoin = ({ startMs, dueMs, tookMs = Infinity }: Probe): boolean =>
       this.#lateJoinsMs.some(joinMs => dueMs + tookMs >= joinMs && startMs < joinMs + LATE_SETTLE_MS)
     const judged = (): Probe[] => probes.records.filter(probe => probe.startMs >= settledMs && !meetsLateJoin(probe))
