@@ -18,13 +18,13 @@ export interface Run {
   readonly alive: readonly number[]
 }
 
-/** Finds the processes whose TMPDIR is `directory`. */
+/** Finds the processes whose TMPDIR is `directory`, or lies within it. */
 async function processesOf(directory: string): Promise<number[]> {
   const alive: number[] = []
   for (const name of await readdir('/proc')) {
     if (!/^\d+$/.test(name)) continue
     const environment = await readFile(`/proc/${name}/environ`, 'latin1').catch(() => '')
-    if (environment.split('\0').includes(`TMPDIR=${directory}`)) alive.push(Number(name))
+    if (environment.includes(`TMPDIR=${directory}`)) alive.push(Number(name))
   }
   return alive
 }

@@ -125,9 +125,16 @@ export class Subprocess<Event extends { readonly event: string }> {
    * @param name what error messages call the process
    * @param nodeArgs Node.js options
    */
-  constructor(name: string, program: string, args: readonly string[], nodeArgs: readonly string[] = []) {
+  constructor(
+    name: string,
+    program: string,
+    args: readonly string[],
+    nodeArgs: readonly string[] = [],
+    variables: NodeJS.ProcessEnv = {}
+  ) {
     this.#name = name
-    const child = (this.#child = launch([...nodeArgs, '--import', STDIN_CONTROL], args, NOHUP_ENV, program))
+    const env = { ...NOHUP_ENV, ...variables }
+    const child = (this.#child = launch([...nodeArgs, '--import', STDIN_CONTROL], args, env, program))
     // Writing to a process that has just exited fails. The `close` handler below reports the exit.
     child.stdin!.on('error', () => {})
     createInterface({ input: child.stdout! }).on('line', line => {
@@ -234,8 +241,9 @@ export class NodeProcess extends Subprocess<NodeEvent> {
    * @param args extra arguments for `coterie start --json`
    * @param nodeArgs Node.js options
    * @param cli the CLI of the release to run
+   * @param variables extra environment variables
    */
-  constructor(args: readonly string[], nodeArgs: readonly string[] = [], cli = CLI) {
-    super('node', cli, ['start', '--json', ...args], nodeArgs)
+  constructor(args: readonly string[], nodeArgs: readonly string[] = [], cli = CLI, variables?: NodeJS.ProcessEnv) {
+    super('node', cli, ['start', '--json', ...args], nodeArgs, variables)
   }
 }

@@ -125,7 +125,9 @@ export class ProcessCluster {
   #launch(index: number, listen: string, args: readonly string[], cli = this.#cli): NodeProcess {
     this.#signal?.throwIfAborted()
     const fixed = ['--listen', listen, '--directory', this.directory(index)]
-    const node = new NodeProcess([...fixed, ...this.#args, ...args], this.#nodeArgs, cli)
+    // A node that is killed while it starts leaves temporary files. On macOS, earlier releases need a short TMPDIR.
+    const temporary = cli === CLI ? { TMPDIR: this.root, TEMP: this.root } : {}
+    const node = new NodeProcess([...fixed, ...this.#args, ...args], this.#nodeArgs, cli, temporary)
     this.#nodes.set(index, node)
     return node
   }
