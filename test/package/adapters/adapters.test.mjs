@@ -281,7 +281,10 @@ test('rejects a missing client and an empty prefix', () => {
 
 test('the samples of the guide run', async () => {
   const guide = readFileSync('node_modules/coterie/store/docs/guides/adapters.md', 'utf8')
-  const samples = [...guide.matchAll(/```js.*\n([^]*?)```/g)].map(([, code]) => code)
+  const samples = []
+  // A block without an import continues the program before it.
+  for (const [, code] of guide.matchAll(/```js.*\n([^]*?)```/g))
+    samples.push(code.startsWith('import ') ? code : samples.pop() + code)
   expect(samples).toHaveLength(3)
   await times(samples.length, async index => {
     const code = samples[index].replace('127.0.0.1:7001', cluster.seeds[0]).replace('(3000)', "(0, '127.0.0.1')")
