@@ -41,7 +41,7 @@ const SOLE_ATTEMPTS = 3
 
 /** Why a join is pending until a member responds, from the least to the most informative. */
 const FOUND = Object.freeze({
-  nobody: 'no seed responded',
+  none: 'no seed responded',
   joiners: 'only other joiners responded: start a member or, if the cluster is new, set the option expect',
   cluster: 'the processes that responded are waiting to rejoin'
 })
@@ -93,7 +93,7 @@ export class JoinProtocol {
   #hasRequested = false
   #reason: string | undefined
   /** Explains the wait until there is a `#reason`. */
-  #found: keyof typeof FOUND = 'nobody'
+  #found: keyof typeof FOUND = 'none'
   #heldCount = 0
   /** Addresses that lead to a process of another version or to this process itself, each with a description. */
   readonly #unusable = new Map<Address, Obstacle>()
@@ -332,7 +332,7 @@ export class JoinProtocol {
         if (this.#isForeign(answer.cluster)) break
         this.#learn(now, answer.addresses)
         if (answer.cluster.clusterId !== '') this.#found = 'cluster'
-        else if (this.#found === 'nobody') this.#found = 'joiners'
+        else if (this.#found === 'none') this.#found = 'joiners'
         break
       case 'join-refused':
         if (answer.cluster !== undefined && this.#isForeign(answer.cluster)) {

@@ -64,7 +64,7 @@ export class RestoreControl {
     await inParallel(partitions, FLUSH_WORKERS, signal, async (partition, signal) => {
       const options = { deadlineMs, signal, ...RECORDS }
       const response = await repeatIfExpired(() => runner.perform(payload, partition, 0, options))
-      if (response.kind === 'written') highest = Math.max(highest, response.seq)
+      highest = Math.max(highest, response.seq)
     })
     return highest
   }
