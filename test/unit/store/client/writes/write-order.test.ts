@@ -59,15 +59,20 @@ describe('on a cluster', () => {
     const db = await cluster.connect({ deadlineMs: 60_000 })
     const { runner } = db[INTERNALS]()
     const pass = vi.spyOn(runner.order, 'pass')
+    const record = '{coterie.service.hooked}owner/0'
+    // A batch across partitions is a transaction, which is always an operation of the application.
+    const partitionOf = (key: string): number => runner.router.partitionOf(bytes(key))
+    const candidates = Array.from({ length: 100 }, (_, index) => `hooked/${index}`)
+    const added = candidates.find(key => partitionOf(key) === partitionOf(record))!
     const purposesOfBatch = async (): Promise<string[]> => {
       pass.mockClear()
-      await db.batch([put('{coterie.service.hooked}owner/0', '')], { ...BACKGROUND } as object)
+      await db.batch([put(record, '')], { ...BACKGROUND } as object)
       return [...new Set(pass.mock.calls.flatMap(([calls]) => calls.map(({ purpose }) => purpose)))]
     }
     expect(await purposesOfBatch()).toEqual(['background'])
-    db.hooks.prewrite.add((_operation, batch) => batch.add(put('hooked', 'added')))
+    db.hooks.prewrite.add((_operation, batch) => batch.add(put(added, 'added')))
     expect(await purposesOfBatch()).toEqual(['application'])
-    expect(await db.get('hooked')).toBe('added')
+    expect(await db.get(added)).toBe('added')
   })
 
   test('every pair of writes', async () => {
