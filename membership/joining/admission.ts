@@ -148,7 +148,8 @@ export class Admission {
       cluster: clusterOf(this.#view.configuration),
       reason,
       retry: false,
-      spent: mismatch === undefined
+      spent: mismatch === undefined,
+      ...(mismatch === undefined && { member: ask.member.id })
     }
   }
 

@@ -183,7 +183,8 @@ export class JoinHandler {
         cluster: clusterOf(view.configuration),
         reason,
         retry: false,
-        spent: true
+        spent: true,
+        member: member.id
       })
     }
     // Equivalent to a probe response from a later process of the same store (rule M10).

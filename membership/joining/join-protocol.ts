@@ -23,6 +23,7 @@ import { JoinRequests, type SinceProgressMs } from './join-requests.ts'
 import {
   type ClusterName,
   clusterToJoin,
+  type JoinRefused,
   type JoinResponse,
   type JoinAsk,
   type ProbeReply
@@ -57,6 +58,15 @@ interface Obstacle {
   readonly isOtherVersion: boolean
 }
 
+interface Refusal {
+  readonly error: MembershipError
+  /**
+   * True if the process may have been admitted and removed without knowing it. It can then rejoin with a new ID and a
+   * higher incarnation.
+   */
+  readonly spent: boolean
+}
+
 export class JoinProtocol {
   readonly requests: JoinRequests
   readonly #options: ResolvedOptions
@@ -89,8 +99,11 @@ export class JoinProtocol {
    * them.
    */
   #requested: string | undefined
-  /** True once observers have been contacted. From then on this process may have been admitted without knowing it. */
-  #hasRequested = false
+  /**
+   * True once a member has accepted this process's request: it has named observers, or has probed this process. From
+   * then on the process may be admitted without knowing it.
+   */
+  #mayBeAdmitted = false
   #reason: string | undefined
   /** Explains the wait until there is a `#reason`. */
   #found: keyof typeof FOUND = 'none'
@@ -227,9 +240,8 @@ export class JoinProtocol {
     const addresses = this.#allAddresses
     if (!addresses.includes(address)) return undefined
     this.#unusable.set(address, obstacle)
-    // A former member waits for its cluster indefinitely, and a joiner that has contacted observers may already be
-    // admitted.
-    if (this.#deadlineMs === Infinity || this.#hasRequested || !addresses.every(known => this.#unusable.has(known)))
+    // A former member waits for its cluster indefinitely.
+    if (this.#deadlineMs === Infinity || this.#mayBeAdmitted || !addresses.every(known => this.#unusable.has(known)))
       return undefined
     const problem = this.otherVersion === undefined ? this.addressProblem : `; ${this.otherVersion}`
     return new MembershipError('MEMBERSHIP_JOIN_REFUSED', `No known address ${wanted}${problem}.`)
@@ -298,14 +310,9 @@ export class JoinProtocol {
 
   /**
    * Handles a response other than a configuration snapshot.
-   * @returns an error if the cluster refuses this process. `spent` is true if the process may have been admitted and
-   * removed without knowing it, in which case it can rejoin with a new ID and a higher incarnation.
+   * @returns undefined unless the cluster refuses this process
    */
-  answered(
-    now: number,
-    peer: Peer,
-    answer: Exclude<JoinResponse, { kind: 'snapshot' }>
-  ): { error: MembershipError; spent: boolean } | undefined {
+  answered(now: number, peer: Peer, answer: Exclude<JoinResponse, { kind: 'snapshot' }>): Refusal | undefined {
     this.#soleAttempts = answer.kind === 'join-observers' && answer.observers.length > 0 ? 1 : 0
     switch (answer.kind) {
       case 'join-observers':
@@ -316,7 +323,7 @@ export class JoinProtocol {
         this.#position = answer.position
         this.#setLastResponder(peer)
         for (const address of [peer.address ?? [], answer.observers].flat()) this.requests.expectFrom(now, address)
-        if (answer.observers.length > 0) this.#hasRequested = true
+        if (answer.observers.length > 0) this.#mayBeAdmitted = true
         for (const address of answer.observers)
           this.#out.send(address, { kind: 'join-request', ask: this.#ask, position: answer.position })
         this.#reason = `the observers of epoch ${answer.position.epoch} were contacted, but the join has not been decided`
@@ -343,13 +350,7 @@ export class JoinProtocol {
         }
         this.#reason = answer.reason
         if (answer.retry) break
-        return {
-          error: new MembershipError(
-            'MEMBERSHIP_JOIN_REFUSED',
-            `The cluster refused this process: ${withRemedy(answer.reason)}`
-          ),
-          spent: answer.spent && this.#hasRequested
-        }
+        return this.#refused(answer)
       case 'admitted':
         // Ignore a message meant for the previous process at this address.
         if (answer.member !== this.#self.id) break
@@ -364,6 +365,12 @@ export class JoinProtocol {
     return undefined
   }
 
+  #refused({ reason, spent }: JoinRefused): Refusal {
+    const text = `The cluster refused this process: ${withRemedy(reason)}`
+    const isSpent = spent && this.#mayBeAdmitted
+    return { error: new MembershipError('MEMBERSHIP_JOIN_REFUSED', text, { definite: !isSpent }), spent: isSpent }
+  }
+
   isFromForeignCluster(answer: Exclude<JoinResponse, { kind: 'snapshot' }>): boolean {
     return 'cluster' in answer && answer.cluster !== undefined && this.#isForeign(answer.cluster)
   }
@@ -372,11 +379,10 @@ export class JoinProtocol {
   identified(reply: ProbeReply): MembershipError | undefined {
     const probe = this.#clusterProbe
     probe.answered(reply)
-    // A former member waits for its cluster indefinitely, and a joiner that has contacted observers may already be
-    // admitted.
+    // A former member waits for its cluster indefinitely.
     if (
       this.#deadlineMs === Infinity ||
-      this.#hasRequested ||
+      this.#mayBeAdmitted ||
       !this.#allAddresses.every(address => probe.isForeignAddress(address))
     )
       return undefined
@@ -413,6 +419,8 @@ export class JoinProtocol {
     if (this.#lastProber !== undefined && this.#lastProber.clusterId !== clusterId && now < this.#lastProber.untilMs)
       return false
     this.#lastProber = { clusterId, untilMs: now + this.#options.quietTimeoutMs }
+    // A probe without a cluster is this process's own, which it has sent to an alias.
+    if (clusterId !== '') this.#mayBeAdmitted = true
     return true
   }
 

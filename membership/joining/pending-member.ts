@@ -373,6 +373,8 @@ export class PendingMember<State> {
   }
 
   #onJoinResponse(now: number, peer: Peer, answer: JoinResponse): void {
+    if (answer.kind === 'join-refused' && answer.member !== undefined && answer.member !== this.#components.self.id)
+      return
     if (this.#isHeld || this.#seedGuard !== undefined) {
       if (answer.kind === 'snapshot') this.#onRecovery(now, answer)
     } else if (this.#bootstrapGuard !== undefined) {

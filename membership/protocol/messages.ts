@@ -166,7 +166,12 @@ export const MembershipMessage = union({
      * True if the cluster has seen the joiner's ID or incarnation before: it may have been admitted and removed without
      * noticing. It then retries with a new ID and the next incarnation (rule R3).
      */
-    spent: boolean
+    spent: boolean,
+    /**
+     * The joiner, if the refusal is due to its identity. A late refusal must not stop a process that has since rejoined
+     * with another ID. Earlier releases omit the field.
+     */
+    member: optional(memberId)
   }),
   /**
    * The cluster has admitted the joiner `member`. If `offer` is true, the joiner can request the configuration from the

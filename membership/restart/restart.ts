@@ -299,7 +299,14 @@ export class Restart<State> {
     if (added === 'refused') {
       this.#out.counters.joinsRefused.incarnation++
       const reason = `store ${member.storeId} has already been started with incarnation ${member.incarnation} or higher, or is not a member of this cluster: its directory ${REFUSAL_PHRASES.copiedDirectory}`
-      this.#out.reply(peer, { kind: 'join-refused', cluster: this.#cluster, reason, retry: false, spent: true })
+      this.#out.reply(peer, {
+        kind: 'join-refused',
+        cluster: this.#cluster,
+        reason,
+        retry: false,
+        spent: true,
+        member: member.id
+      })
       return
     }
     // A process counts only after it has responded at its advertised address, because others must be able to reach it

@@ -89,7 +89,7 @@ export class SuccessorGuard {
   screen(now: number, peer: Peer, { kind, member, mark }: Returned | JoinAsk, handle: Handler): void {
     const { self } = this.#components
     if (member.storeId === self.storeId && member.id !== self.id) return this.#meetTwin(peer, member)
-    if (this.#isRolledBack(member, mark)) return this.#refuse(peer, rolledBackReason(self.address))
+    if (this.#isRolledBack(member, mark)) return this.#refuse(peer, member, rolledBackReason(self.address))
     const former = this.#successors.formerOf(member)
     if (former === undefined) return handle(now)
     const predecessor = this.#accepted.get(former.id) ?? former
@@ -133,7 +133,7 @@ export class SuccessorGuard {
     if (held === undefined) return
     if (!isFromTwin(reply, held.member, this.#configuration)) return this.#release(now, held)
     this.#held.delete(held.member.id)
-    this.#refuse(held.peer, runningTwinReason(reply.member))
+    this.#refuse(held.peer, held.member, runningTwinReason(reply.member))
   }
 
   link(now: number, { kind, address }: LinkEvent): void {
@@ -167,7 +167,7 @@ export class SuccessorGuard {
     const { self } = this.#components
     const isOriginal = twin.address !== self.address && this.#successors.formerOf(self)?.address === twin.address
     if (isOriginal && this.#options.yieldTo !== undefined) this.#options.yieldTo(twin)
-    else this.#refuse(peer, runningTwinReason(self))
+    else this.#refuse(peer, twin, runningTwinReason(self))
   }
 
   /** Whether the predecessor is known to be gone. An address leads to only one process. */
@@ -214,7 +214,7 @@ export class SuccessorGuard {
     for (const handle of handlers) handle(now)
   }
 
-  #refuse(peer: Peer, reason: string): void {
+  #refuse(peer: Peer, newcomer: Member, reason: string): void {
     const { out } = this.#components
     out.counters.joinsRefused.incarnation++
     out.reply(peer, {
@@ -222,7 +222,8 @@ export class SuccessorGuard {
       cluster: clusterOf(this.#configuration),
       reason,
       retry: false,
-      spent: false
+      spent: false,
+      member: newcomer.id
     })
   }
 }

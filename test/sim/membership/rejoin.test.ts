@@ -1,10 +1,12 @@
 /**
- * The delay before a removed process rejoins.
+ * How a removed process rejoins.
  *
  * Mutations caught: removals are never forgotten; the delay does not grow.
  */
 import { describe, expect, test } from 'vitest'
-import { MembershipCluster, type Process } from './harness.ts'
+import type { JoinAsk } from '../../../membership/protocol/messages.ts'
+import { seedsToRun } from '../../effort.ts'
+import { addressOf, MembershipCluster, type Process } from './harness.ts'
 
 describe('rejoining', () => {
   /**
@@ -46,5 +48,59 @@ describe('rejoining', () => {
     await cluster.simulation.runFor(300_000)
     expect(await awayMs(cluster, processes[3]!)).toBeLessThan(2500)
     cluster.finish()
+  })
+})
+
+describe.each(seedsToRun(3))('a joiner that is removed soon after its admission, seed %i', seed => {
+  const SIZE = 5
+  const JOINER = addressOf(SIZE)
+
+  /** Cuts the joiner off as soon as it is admitted, until it is removed. Returns its first ID. */
+  async function admitAndRemove(cluster: MembershipCluster): Promise<string> {
+    const { simulation } = cluster
+    const members = () => cluster.processes.get(addressOf(0))!.membership.configuration.members
+    await simulation.run({ untilMs: simulation.nowMs + 10_000, until: () => members().length > SIZE, everyMs: 1 })
+    const { id } = members().find(({ address }) => address === JOINER)!
+    await simulation.runFor(100)
+    const others = Array.from({ length: SIZE }, (_, index) => addressOf(index))
+    simulation.network.faults.partition([JOINER], others)
+    await simulation.run({ untilMs: simulation.nowMs + 120_000, until: () => members().length === SIZE })
+    expect(members()).toHaveLength(SIZE)
+    simulation.network.faults.heal()
+    return id
+  }
+
+  async function expectRejoin(cluster: MembershipCluster, joiner: Process, firstId: string): Promise<void> {
+    await cluster.converge(SIZE + 1)
+    await cluster.simulation.settle(joiner.started)
+    expect(joiner.membership.self.id).not.toBe(firstId)
+    cluster.finish()
+  }
+
+  test('ignores the refusal of a request that it sent with its first ID', async () => {
+    const cluster = await MembershipCluster.formed({ seed, size: SIZE, idleMs: 1000 })
+    let firstAsk: JoinAsk | undefined
+    let refusals = 0
+    // On a thin link, the old requests arrive before the new ones.
+    const joiner = cluster.start(JOINER, {}, false, {
+      outgoing: message => (message.kind === 'join-ask' && refusals === 0 ? (firstAsk ??= message) : message),
+      incoming: message => {
+        if (message.kind === 'join-refused') refusals++
+        return message
+      }
+    })
+    await expectRejoin(cluster, joiner, await admitAndRemove(cluster))
+    expect(refusals).toBeGreaterThan(0)
+  })
+
+  test('rejoins with a new ID if it has received nothing but probes', async () => {
+    const cluster = await MembershipCluster.formed({ seed, size: SIZE, idleMs: 1000 })
+    let isLossy = true
+    const joiner = cluster.start(JOINER, { joinTimeoutMs: 300_000 }, false, {
+      incoming: message => (isLossy && message.kind !== 'probe' ? undefined : message)
+    })
+    const firstId = await admitAndRemove(cluster)
+    isLossy = false
+    await expectRejoin(cluster, joiner, firstId)
   })
 })

@@ -7,6 +7,7 @@ const PUSH_TEST = 'test/unit/store/replication/transfer/push.test.ts'
 const PUSH = { rule: 'S20', file: 'store/replication/transfer/sender.ts', test: PUSH_TEST }
 const UNTOUCHED = { rule: 'S21', file: 'store/replication/state/replica-state.ts', test: PUSH_TEST }
 const PROBES = { rule: 'M10', test: 'test/unit/membership/detection/monitor.test.ts' }
+const REJOIN = { rule: 'M12', test: 'test/sim/membership/rejoin.test.ts' }
 const COST = 'test/sim/store/join-cost.test.ts'
 
 const mutant = mutantsOf('join')
@@ -94,5 +95,17 @@ export const JOIN_MUTANTS: readonly Mutant[] = [
     { ...PROBES, file: 'membership/detection/probe-clock.ts' },
     'LATE_PERIODS = 2',
     'LATE_PERIODS = 1'
+  ),
+  mutant(
+    'the refusal of an earlier ID stops a process',
+    { ...REJOIN, file: 'membership/joining/pending-member.ts' },
+    'answer.member !== this.#components.self.id',
+    'false'
+  ),
+  mutant(
+    'a joiner that was only probed keeps its removed ID',
+    { ...REJOIN, file: 'membership/joining/join-protocol.ts' },
+    "if (clusterId !== '') this.#mayBeAdmitted = true",
+    ''
   )
 ]
