@@ -134,6 +134,49 @@ describe('lost responses are sent again', () => {
   })
 })
 
+describe('M6: members that cannot reach a joiner', () => {
+  /** In clusters of these sizes, every member observes the joiner. */
+  const L_BY_SIZE = [
+    [2, 2],
+    [3, 2],
+    [4, 2],
+    [6, 2],
+    [7, 3],
+    [10, 3]
+  ] as const
+
+  async function joinPast(size: number, cutOff: number, seed: number): Promise<MembershipCluster> {
+    const cluster = await formed(size, seed)
+    const last = Array.from({ length: cutOff }, (_, index) => addressOf(size - 1 - index))
+    cluster.simulation.network.faults.partition([addressOf(size)], last)
+    cluster.start(addressOf(size), { joinTimeoutMs: 3_600_000 })
+    return cluster
+  }
+
+  test.each(L_BY_SIZE.slice(1))('of %i members, fewer than %i do not keep it out', async (size, low) => {
+    for (const seed of seedsToRun(3)) {
+      const cluster = await joinPast(size, low - 1, seed)
+      const { epoch } = cluster
+      await cluster.converge(size + 1, 15_000)
+      await cluster.simulation.runFor(30_000)
+      expect(cluster.epoch).toBe(epoch + 1)
+      cluster.finish()
+    }
+  })
+
+  test.each(L_BY_SIZE)('of %i members, those that would remove it again keep it out', async (size, low) => {
+    for (const seed of seedsToRun(2)) {
+      const cluster = await joinPast(size, Math.min(low, size - 1), seed)
+      const { epoch } = cluster
+      await cluster.simulation.runFor(30_000)
+      expect(cluster.epoch).toBe(epoch)
+      cluster.simulation.network.faults.heal()
+      await cluster.converge(size + 1)
+      cluster.finish()
+    }
+  })
+})
+
 describe('joiners that change during the join', () => {
   test('a joiner that restarts at any point of its join is admitted under its new ID', async () => {
     for (const seed of seedsToRun(20)) {
