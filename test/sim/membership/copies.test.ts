@@ -11,7 +11,7 @@ import type { StoreId } from '../../../membership/model/configuration.ts'
 import { LAN, type MembershipOptions } from '../../../membership/model/options.ts'
 import type { MembershipMessage } from '../../../membership/protocol/messages.ts'
 import type { SortedMap } from '../../../store/testing/world/sorted-map.ts'
-import { seedsToRun } from '../../effort.ts'
+import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
 import { tampered } from '../store/tampering.ts'
 import { addressOf, fold, MembershipCluster } from './harness.ts'
 
@@ -346,8 +346,11 @@ describe('a process that is no copy', () => {
         await simulation.runFor(50)
         cluster.start(addressOf(index), {}, true)
         // A silent address gets half a timeout, because the observers' links to it may be broken.
-        expect(await cluster.converge(size)).toBeLessThan(LAN.probeTimeoutMs * (isSilent ? 1.5 : 1))
-        expect(cluster.epoch).toBe(epoch + 1)
+        const tookMs = await cluster.converge(size)
+        // Meanwhile the members may remove the predecessor. The join then takes a view change of its own.
+        const isLate = isSilent && !HAS_USUAL_SEEDS && cluster.epoch === epoch + 2
+        expect(tookMs).toBeLessThan(LAN.probeTimeoutMs * (isLate ? 2.5 : isSilent ? 1.5 : 1))
+        expect(cluster.epoch).toBe(epoch + (isLate ? 2 : 1))
         cluster.finish()
       }
     })

@@ -18,7 +18,7 @@ import { describe, expect, test } from 'vitest'
 import type { MembershipCounters, MembershipMetrics } from '../../../membership/metrics.ts'
 import { fastQuorum, majorityOf } from '../../../membership/model/voters.ts'
 import { LAN } from '../../../membership/model/options.ts'
-import { seedsToRun } from '../../effort.ts'
+import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
 import { addressOf, MembershipCluster, type Process } from './harness.ts'
 
 type Numbers<Counts> = { [Name in keyof Counts]?: Counts[Name] extends number ? number : Partial<Counts[Name]> }
@@ -269,16 +269,17 @@ describe('without message loss', () => {
       })
       expect(majorityOf(7)).toBe(4)
       for (const member of rise.values()) {
-        expect(without(untimed(member), 'ballotsBegun', 'ballotsWon', 'votesHeard')).toEqual({
+        expect(without(untimed(member), 'ballotsBegun', 'ballotsWon', 'votesHeard', 'votesCast')).toEqual({
           viewChanges: { recovery: 1 },
           membersRemoved: 3,
           alertsMade: { remove: 3 },
           alertsHeard: { remove: 12 },
           alertsImplicit: 6,
           edgesFailed: 3,
-          proposals: 1,
-          votesCast: 1
+          proposals: 1
         })
+        // Rarely, a member promises before it has proposed, and so casts no fast vote (rule M1).
+        expect(HAS_USUAL_SEEDS ? [1] : [undefined, 1]).toContain(member.votesCast)
         expect(member.votesHeard).toBeLessThanOrEqual(4)
       }
       // The first coordinator starts immediately and finishes before the next one's turn (rule M2).

@@ -27,6 +27,9 @@ async function sceneOf(world: TestWorld, names: string[], options: Partial<NodeO
     for (let left = entries; left > 0; left -= 100)
       await Promise.all(Array.from({ length: Math.min(100, left) }, (_, at) => db.put(`{tag}other ${at}`, `${left}`)))
     await world.sleep(4000)
+    // A replica compacts only when it stores something, and only the entries that it had applied before.
+    await db.put('{tag}other', 'last')
+    await world.sleep(4000)
   }
 
   async function restartAll(options: Partial<NodeOptions>) {

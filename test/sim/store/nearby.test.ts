@@ -14,7 +14,8 @@ async function setUp(seed: number, roundTripsMs: readonly number[], jitterMs = 0
     const client = await world.connect()
     await client.waitFor('healthy')
     await client.put('key', value)
-    await world.sleep(3000)
+    // Until a replica has applied the put, it reads the value from memory.
+    await world.sleep(15_000)
     return client
   })
   const place = (times: readonly number[]): void =>
@@ -62,8 +63,8 @@ describe.each(seedsToRun(2))('seed %i', seed => {
     { roundTripsMs: [1, 2, 80], jitterMs: 1, near: 2 }
   ])('reads spread at $roundTripsMs ms with $jitterMs ms of jitter', async ({ roundTripsMs, jitterMs, near }) => {
     const { read } = await setUp(seed, roundTripsMs, jitterMs)
-    const { reads } = await read(300, 0)
-    for (const count of reads.slice(0, near)) expect(count).toBeGreaterThan((0.75 * 300) / near)
+    const { reads } = await read(900, 0)
+    for (const count of reads.slice(0, near)) expect(count).toBeGreaterThan((0.75 * 900) / near)
   })
 
   test('reads follow a change of the distances, and probes stay rare', async () => {
