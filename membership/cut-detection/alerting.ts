@@ -67,8 +67,6 @@ export class Alerting {
   #heard!: ReportTable
   /** Members that sent conflicting updates. The host is notified once per member. */
   #contradicted = new Set<MemberId>()
-  /** By joiner, the few observers that did not report it in time. Later reports count for them too (rule M6). */
-  #excused = new Map<MemberId, readonly MemberId[]>()
   /** When a tally last changed, in this or an earlier configuration. */
   #changedAtMs = 0
   #hasProposed = false
@@ -106,7 +104,6 @@ export class Alerting {
     this.#delay = new ProposalDelay(this.#tuning, view.electorate.size, this.#changedAtMs)
     this.#heard = new ReportTable(view.overlay)
     this.#contradicted = new Set()
-    this.#excused = new Map()
     // Only voters propose.
     this.#hasProposed = !view.votes
     this.#loneVoterProbe.enter()
@@ -149,7 +146,7 @@ export class Alerting {
 
   /** @param stuck members that cannot report in this configuration. The report counts for them too (rule M6). */
   reportJoin(now: number, joiner: Member, stuck: readonly MemberId[] = []): void {
-    this.#report(now, `join ${joiner.id}`, { joiner, stuck: [...stuck, ...(this.#excused.get(joiner.id) ?? [])] })
+    this.#report(now, `join ${joiner.id}`, { joiner, stuck })
   }
 
   /** Announces this member's new metadata. Call at most once per configuration. */
@@ -294,12 +291,11 @@ export class Alerting {
         this.#counters.alertsReinforced++
     }
     for (const joiner of joins) if (!this.#own.has(`join ${joiner.id}`)) this.#host.verifyJoiner(joiner)
-    const { promoted, voided, excused, lapsed } = this.#detector.expire(now, this.#heardSubjects())
+    const { promoted, voided, lapsed } = this.#detector.expire(now, this.#heardSubjects())
     if (promoted.length + voided.length + lapsed.length > 0) this.version++
     this.#counters.removalsPromoted += promoted.length
     this.#counters.joinsVoided += voided.length
     this.#counters.removalsLapsed += lapsed.length
-    for (const [joiner, silent] of excused) this.#excused.set(joiner, silent)
     for (const joiner of voided) {
       if (this.#own.forget(`join ${joiner.id}`)) this.#host.verifyJoiner(joiner)
     }

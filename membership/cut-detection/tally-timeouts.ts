@@ -6,7 +6,7 @@
  * - A removal between L and H is *promoted* to stable after two timeouts (rule M7).
  * - Failure reports that stay below L *lapse* after ten timeouts (rule M7).
  * - A join that is not ready after two timeouts is *voided* (rule M6). Its reports are discarded, and observers that
- *   can still reach the joiner report it again. If fewer than L observers were silent, those are *excused*.
+ *   can still reach the joiner report it again.
  *
  * Removals are few, so every check scans them all. There may be thousands of joins, so they are scanned only when the
  * earliest can be due.
@@ -30,8 +30,6 @@ export interface CutExpiry {
   readonly promoted: MemberId[]
   /** Joiners whose reports were discarded. Observers that can still reach them report them again. */
   readonly voided: Member[]
-  /** By voided joiner, its silent observers, if they are fewer than L and so could not remove it either. */
-  readonly excused: Map<MemberId, MemberId[]>
   /** Members whose reports were discarded, with the reporting observers, which reset their detectors. */
   readonly lapsed: { readonly subject: MemberId; readonly observers: MemberId[] }[]
 }
@@ -84,7 +82,7 @@ export class TallyTimeouts {
    */
   expire(now: number, heard: ReadonlySet<MemberId>): CutExpiry {
     this.notice(now)
-    const expiry: CutExpiry = { promoted: [], voided: [], excused: new Map(), lapsed: [] }
+    const expiry: CutExpiry = { promoted: [], voided: [], lapsed: [] }
     // An expiry can change the state of other tallies, so iterate to a fixed point. Every pass but the last expires at
     // least one tally.
     for (let ended = true; ended; ) {
@@ -101,10 +99,6 @@ export class TallyTimeouts {
       const lapsed = this.#removals.filter(tally => this.#removalEndsMs(tally) <= now)
       this.#removals.forget(lapsed)
       const voided = now < this.#earliestJoinMs() ? [] : this.#joins.filter(tally => this.#joinEndsMs(tally) <= now)
-      for (const { subject, observers, reporters, low } of voided.filter(tally => this.#joins.unstable.has(tally))) {
-        const silent = observers.filter(observer => !reporters.has(observer))
-        if (silent.length < low) expiry.excused.set(subject, silent)
-      }
       this.#joins.forget(voided)
       this.notice(now)
       for (const { subject } of promoted) expiry.promoted.push(subject)

@@ -85,19 +85,19 @@ test('rule M6: a sole voter admits a live joining voter together with other join
 })
 
 test('agents report a joiner again after the voters have voided its tally', async () => {
-  const late = [addressOf(3), addressOf(4)]
+  const late = addressOf(4)
   let deaf = false
   const cluster = await form(2, 3, {}, false, index =>
     index >= 2
       ? {}
       : {
           incoming: (message: MembershipMessage) =>
-            deaf && message.kind === 'alerts' && sentBy(message, late) ? undefined : message
+            deaf && message.kind === 'alerts' && sentBy(message, [late]) ? undefined : message
         }
   )
   deaf = true
   cluster.start(addressOf(9), { role: 'agent' })
-  // The alerts of two agents, too many to be excused, are lost until the voters have voided the tally.
+  // One agent's alerts are lost until the voters have voided the tally with the other agents' alerts.
   await cluster.simulation.runFor(5500)
   deaf = false
   await cluster.converge(6)

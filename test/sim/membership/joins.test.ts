@@ -134,47 +134,18 @@ describe('lost responses are sent again', () => {
   })
 })
 
-describe('M6: members that cannot reach a joiner', () => {
-  /** In clusters of these sizes, every member observes the joiner. */
-  const L_BY_SIZE = [
-    [2, 2],
-    [3, 2],
-    [4, 2],
-    [6, 2],
-    [7, 3],
-    [10, 3]
-  ] as const
-
-  async function joinPast(size: number, cutOff: number, seed: number): Promise<MembershipCluster> {
+test.each([2, 3, 6, 9])('M6: a joiner waits until each of %i members can reach it', async size => {
+  for (const seed of seedsToRun(2)) {
     const cluster = await formed(size, seed)
-    const last = Array.from({ length: cutOff }, (_, index) => addressOf(size - 1 - index))
-    cluster.simulation.network.faults.partition([addressOf(size)], last)
+    const { epoch, simulation } = cluster
+    simulation.network.faults.partition([addressOf(size)], [addressOf(size - 1)])
     cluster.start(addressOf(size), { joinTimeoutMs: 3_600_000 })
-    return cluster
+    await simulation.runFor(30_000)
+    expect(cluster.epoch).toBe(epoch)
+    simulation.network.faults.heal()
+    await cluster.converge(size + 1)
+    cluster.finish()
   }
-
-  test.each(L_BY_SIZE.slice(1))('of %i members, fewer than %i do not keep it out', async (size, low) => {
-    for (const seed of seedsToRun(3)) {
-      const cluster = await joinPast(size, low - 1, seed)
-      const { epoch } = cluster
-      await cluster.converge(size + 1, 15_000)
-      await cluster.simulation.runFor(30_000)
-      expect(cluster.epoch).toBe(epoch + 1)
-      cluster.finish()
-    }
-  })
-
-  test.each(L_BY_SIZE)('of %i members, those that would remove it again keep it out', async (size, low) => {
-    for (const seed of seedsToRun(2)) {
-      const cluster = await joinPast(size, Math.min(low, size - 1), seed)
-      const { epoch } = cluster
-      await cluster.simulation.runFor(30_000)
-      expect(cluster.epoch).toBe(epoch)
-      cluster.simulation.network.faults.heal()
-      await cluster.converge(size + 1)
-      cluster.finish()
-    }
-  })
 })
 
 describe('joiners that change during the join', () => {

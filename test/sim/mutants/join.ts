@@ -8,11 +8,6 @@ const PUSH = { rule: 'S20', file: 'store/replication/transfer/sender.ts', test: 
 const UNTOUCHED = { rule: 'S21', file: 'store/replication/state/replica-state.ts', test: PUSH_TEST }
 const PROBES = { rule: 'M10', test: 'test/unit/membership/detection/monitor.test.ts' }
 const REJOIN = { rule: 'M12', test: 'test/sim/membership/rejoin.test.ts' }
-const EXCUSED = {
-  rule: 'M6',
-  file: 'membership/cut-detection/tally-timeouts.ts',
-  test: 'test/sim/membership/joins.test.ts'
-}
 const COST = 'test/sim/store/join-cost.test.ts'
 
 const mutant = mutantsOf('join')
@@ -112,7 +107,5 @@ export const JOIN_MUTANTS: readonly Mutant[] = [
     { ...REJOIN, file: 'membership/joining/join-protocol.ts' },
     "if (clusterId !== '') this.#mayBeAdmitted = true",
     ''
-  ),
-  mutant('one observer can keep a joiner out', EXCUSED, 'silent.length < low', 'false'),
-  mutant('observers that would remove a joiner are excused', EXCUSED, 'silent.length < low', 'silent.length <= low')
+  )
 ]
