@@ -415,9 +415,9 @@ export class JoinProtocol {
    * a member that never participates.
    */
   answersProbe(now: number, clusterId: ClusterId): boolean {
-    if (this.#chosen !== undefined) return clusterId === this.#chosen
-    if (this.#lastProber !== undefined && this.#lastProber.clusterId !== clusterId && now < this.#lastProber.untilMs)
-      return false
+    const last = this.#lastProber
+    const owed = this.#chosen ?? (last !== undefined && now < last.untilMs ? last.clusterId : clusterId)
+    if (clusterId !== owed) return false
     this.#lastProber = { clusterId, untilMs: now + this.#options.quietTimeoutMs }
     // A probe without a cluster is this process's own, which it has sent to an alias.
     if (clusterId !== '') this.#mayBeAdmitted = true

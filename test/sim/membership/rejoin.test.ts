@@ -93,11 +93,15 @@ describe.each(seedsToRun(3))('a joiner that is removed soon after its admission,
     expect(refusals).toBeGreaterThan(0)
   })
 
-  test('rejoins with a new ID if it has received nothing but probes', async () => {
+  test.each(['probes', 'probes and no observers'])('rejoins with a new ID if it has received only %s', async heard => {
     const cluster = await MembershipCluster.formed({ seed, size: SIZE, idleMs: 1000 })
     let isLossy = true
     const joiner = cluster.start(JOINER, { joinTimeoutMs: 300_000 }, false, {
-      incoming: message => (isLossy && message.kind !== 'probe' ? undefined : message)
+      incoming: message => {
+        if (!isLossy || message.kind === 'probe') return message
+        // A cluster that is restarting responds like this.
+        return heard !== 'probes' && message.kind === 'join-observers' ? { ...message, observers: [] } : undefined
+      }
     })
     const firstId = await admitAndRemove(cluster)
     isLossy = false
