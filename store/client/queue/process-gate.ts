@@ -12,6 +12,7 @@
  * Pure, except for the table of gates.
  */
 import type { Clock } from '../../../membership/environment/index.ts'
+import { UNCONFIRMED_LOSSES_MAX } from '../../protocol/job-attempts.ts'
 import { STAGES } from '../../protocol/queue-records.ts'
 import type { RunningJob } from './running-job.ts'
 
@@ -97,11 +98,16 @@ export class ProcessGate {
 
   /**
    * Returns the time from which a job may start. If that is in the future, the member is also woken when it may have
-   * changed. The gate must be open to the member, or have taken the job on. The solo job becomes `liable` here.
+   * changed. The gate must be open to the member, or have taken the job on.
+   *
+   * Any round may report a job's stage, so the solo job becomes `liable` as late as possible (rule Q8): when it starts,
+   * or here if its shard must confirm that first. It then waits for nothing else.
    */
   admit(member: GateMember, job: RunningJob, now: number): number {
+    if (job.stage === STAGES.liable) return now
     const at = Math.max(this.#turnAt(member, job, now), this.#renewingUntil(now))
     if (at > now) this.#waiting.add(member)
+    else if (this.#solo?.job === job && job.losses >= UNCONFIRMED_LOSSES_MAX) job.stage = STAGES.liable
     return at
   }
 
@@ -126,7 +132,6 @@ export class ProcessGate {
     if (this.#solo !== undefined || busy.length > 0) return Infinity
     this.#solo = { ...suspect, until: Infinity }
     this.#suspect = undefined
-    job.stage = STAGES.liable
     return now
   }
 
@@ -150,7 +155,10 @@ export class ProcessGate {
   started(member: GateMember, job: RunningJob, now: number): void {
     this.#running.set(job, { job, member, since: now })
     if (!this.hasTakenOn(job)) return
-    if (this.#solo?.job === job) this.#solo = { ...this.#solo, until: now + job.aloneMs }
+    if (this.#solo?.job === job) {
+      this.#solo = { ...this.#solo, until: now + job.aloneMs }
+      job.stage = STAGES.liable
+    }
     this.#suspect = undefined
     this.#wakeAll()
   }

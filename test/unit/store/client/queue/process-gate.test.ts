@@ -38,7 +38,25 @@ test('a suspect does not wait for the handler of a worker that has ended', () =>
   gate.started(other, job('early'), 0)
   expect(gate.admit(own, suspect, 10)).toBe(1000)
   gate.leave(other)
-  expect([gate.admit(own, suspect, 20), suspect.stage]).toEqual([20, STAGES.liable])
+  expect(gate.admit(own, suspect, 20)).toBe(20)
+  gate.started(own, suspect, 20)
+  expect(suspect.stage).toBe(STAGES.liable)
+})
+
+test.each([
+  { spare: 0, admitted: STAGES.claimed, nextAt: 5000 },
+  { spare: -1, admitted: STAGES.liable, nextAt: 2000 }
+])('a suspect is not liable while it waits for a renewal: %o', ({ spare, admitted, nextAt }) => {
+  let renewingUntil = 1000
+  const [gate, own, suspect] = [new ProcessGate(), member(), job('alone', spare)]
+  gate.join(own)
+  gate.join({ ...member(), renewingUntil: () => renewingUntil })
+  expect([gate.admit(own, suspect, 0), suspect.stage]).toEqual([1000, STAGES.claimed])
+  expect([gate.admit(own, suspect, 1000), suspect.stage]).toEqual([1000, admitted])
+  renewingUntil = 5000
+  expect([gate.admit(own, suspect, 2000), suspect.stage]).toEqual([nextAt, admitted])
+  gate.started(own, suspect, nextAt)
+  expect(suspect.stage).toBe(STAGES.liable)
 })
 
 test('no handler starts while any worker of the process waits for a renewal', () => {
