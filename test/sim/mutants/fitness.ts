@@ -24,7 +24,7 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
     'probesMissed > this.#probes.probesMissed',
     'false'
   ),
-  mutant('reads are never tested', liveness('store/partitions/fitness/sampler'), 'now < this.#until.read', 'false'),
+  mutant('reads are never tested', fitness('store/partitions/fitness/sampler'), 'now < this.#until.read', 'false'),
   mutant(
     'a detour ends without a response',
     at('S26', 'test/unit/store/node/detours.test.ts')('store/node/detours'),

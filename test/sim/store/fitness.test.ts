@@ -162,6 +162,15 @@ test.each([
   }
 )
 
+test('a node with slow reads stays slow although it no longer serves any', async () => {
+  const run = await ObservedCluster.start({}, 0)
+  run.disk(0).readSlowness = 10_000
+  for (let round = 0; round < 10 && run.leading(0) > 0; round++) await run.slowestMs(key => run.client.get(key))
+  await run.until(() => run.leading(0) === 0, 45_000)
+  await run.runFor(60_000)
+  expect([run.node(0).status().slow, run.leading(0)]).toMatchObject([{ state: 'slow', cause: 'disk' }, 0])
+})
+
 test('equal disks are not slow merely because only some of them have work', async () => {
   const run = await ObservedCluster.start({ size: 7 }, 0)
   for (const index of run.cluster.nodes.keys()) run.disk(index).slowness = 200
