@@ -153,6 +153,18 @@ test('workers that start after the delayed jobs were added do not all claim the 
   expect(Math.max(...starts.map(({ lateMs }) => lateMs))).toBeLessThan(200)
 })
 
+test('workers that have reported to a shard with a delayed job do not all claim it', async () => {
+  const fleet = await Fleet.of(20)
+  void fleet.add({ id: '{tenant}late', delayMs: 5000 })
+  for (const id of range(20)) void fleet.add({ id: `{tenant}${id}`, runMs: 1500 })
+  await fleet.started(20)
+  await fleet.cluster.simulation.runFor(2500)
+  fleet.traffic.commands = 0
+  await fleet.started(1)
+  await fleet.cluster.simulation.runFor(500)
+  expect(fleet.traffic.commands).toBeLessThanOrEqual(4)
+})
+
 describe('the converse', () => {
   test.each(seedsToRun(3))('a job starts within a second while any worker is idle, seed %i', async seed => {
     const fleet = await Fleet.of(40, { seed })
