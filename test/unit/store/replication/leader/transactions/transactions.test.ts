@@ -139,6 +139,8 @@ describe('locks (X2, X3)', () => {
     expect(participant.data('A')).toMatchObject({ b1: 'checked' })
     expect(participant.data('A')).not.toHaveProperty('b2')
     release(world, 200)
+    // A read would remove the value by itself.
+    expect(participant.data('A')).not.toHaveProperty('b1')
     expect(world.get(participant, 'b1')).toBe('none')
   })
 
@@ -149,6 +151,7 @@ describe('locks (X2, X3)', () => {
     world.participant.writeFor('A', 'b2', 'moves the search past b', 300)
     world.pass(600)
     release(world, 500)
+    expect(world.participant.data('A')).not.toHaveProperty('b')
     expect(values(world)).toEqual(['value new', 'none'])
   })
 
