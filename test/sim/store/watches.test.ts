@@ -3,9 +3,10 @@
  * against memory-level. The random scenario (scenario.ts) checks every delivered change against the committed history.
  */
 import { MemoryLevel } from 'memory-level'
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
 import type { Client } from '../../../store/client/client.ts'
+import { NodeStream } from '../../../store/node/watch/stream.ts'
 import { seedsToRun } from '../../effort.ts'
 import { addressOf, StoreCluster, type StoreClusterOptions } from './cluster.ts'
 import { SimulatedMirror } from './simulated-mirror.ts'
@@ -68,8 +69,12 @@ test('a leader that is replaced while cut off from its peers does not keep a wat
   const others = [0, 1, 2].map(addressOf).filter(address => address !== stale)
   // The watcher misses the new configuration, so only the old leader can tell it to look elsewhere.
   const { faults } = simulation.network
+  const release = vi.spyOn(NodeStream.prototype, 'release')
+  onTestFinished(() => release.mockRestore())
   faults.partition([stale, 'client 1'], others)
   await simulation.settle(writer.put('{t}', '1'))
+  await simulation.runFor(10_000)
+  expect(release).toHaveBeenCalled()
   faults.heal()
   faults.partition([stale], others)
   await simulation.runFor(10_000)
