@@ -101,10 +101,9 @@ export class ProcessGate {
    * changed. The gate must be open to the member, or have taken the job on.
    *
    * Any round may report a job's stage, so the solo job becomes `liable` as late as possible (rule Q8): when it starts,
-   * or here if its shard must confirm that first. It then waits for nothing else.
+   * or here if its shard must confirm that first.
    */
   admit(member: GateMember, job: RunningJob, now: number): number {
-    if (job.stage === STAGES.liable) return now
     const at = Math.max(this.#turnAt(member, job, now), this.#renewingUntil(now))
     if (at > now) this.#waiting.add(member)
     else if (this.#solo?.job === job && job.losses >= UNCONFIRMED_LOSSES_MAX) job.stage = STAGES.liable

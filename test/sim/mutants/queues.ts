@@ -153,7 +153,6 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   jobs('Q8', 'the notice of a start stays in the process', WORKER, 'this.#components.runner.flush()', '', ATTEMPTS),
   jobs('Q8', 'a notice is never awaited', RUNNING, 'this.losses >= UNCONFIRMED_LOSSES_MAX', 'false', ATTEMPTS),
   jobs('Q8', 'a suspect is liable before it starts', GATE, 'job.losses >= UNCONFIRMED_LOSSES_MAX', 'true', ADMISSION),
-  jobs('Q8', 'a liable job waits for a renewal', GATE, 'job.stage === STAGES.liable', 'false', ADMISSION),
   jobs('Q9', 'no suspect runs alone', VERDICTS, "? 'last' : 'alone'", "? 'last' : 'last'", QUEUES),
   jobs('Q9', 'a suspect starts beside running jobs', GATE, 'if (this.#running.size > 0)', 'if (false)', RACES),
   jobs('Q9', 'each worker has its own gate', GATE, '!gates.has(key)', 'true', ATTEMPTS),

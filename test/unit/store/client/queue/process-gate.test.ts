@@ -44,18 +44,19 @@ test('a suspect does not wait for the handler of a worker that has ended', () =>
 })
 
 test.each([
-  { spare: 0, admitted: STAGES.claimed, nextAt: 5000 },
-  { spare: -1, admitted: STAGES.liable, nextAt: 2000 }
-])('a suspect is not liable while it waits for a renewal: %o', ({ spare, admitted, nextAt }) => {
+  { spare: 0, admitted: STAGES.claimed },
+  { spare: -1, admitted: STAGES.liable }
+])('a suspect does not become liable while it waits for a renewal: %o', ({ spare, admitted }) => {
   let renewingUntil = 1000
   const [gate, own, suspect] = [new ProcessGate(), member(), job('alone', spare)]
   gate.join(own)
   gate.join({ ...member(), renewingUntil: () => renewingUntil })
   expect([gate.admit(own, suspect, 0), suspect.stage]).toEqual([1000, STAGES.claimed])
   expect([gate.admit(own, suspect, 1000), suspect.stage]).toEqual([1000, admitted])
+  // Even a liable job must not start on a lease that is nearly spent (rule Q5).
   renewingUntil = 5000
-  expect([gate.admit(own, suspect, 2000), suspect.stage]).toEqual([nextAt, admitted])
-  gate.started(own, suspect, nextAt)
+  expect([gate.admit(own, suspect, 2000), suspect.stage]).toEqual([5000, admitted])
+  gate.started(own, suspect, 5000)
   expect(suspect.stage).toBe(STAGES.liable)
 })
 
