@@ -366,7 +366,10 @@ export class TestWorld {
     this.#existingHost(machine).pause()
   }
 
-  /** Resumes a process that `pause` suspended. */
+  /**
+   * Resumes a process that `pause` suspended. As in Node.js, its overdue timers run before it receives the messages
+   * that have arrived meanwhile.
+   */
   resume(machine: Machine): void {
     this.#existingHost(machine).resume()
   }

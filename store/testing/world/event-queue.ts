@@ -18,6 +18,8 @@ export interface SimulatedEvent {
   /** Invariant: unique, and increasing in the order of `add`. */
   readonly sequence: number
   readonly owner: EventOwner | undefined
+  /** After a pause, overdue timers run before the process's other events. */
+  isTimer: boolean
   /** Undefined once cancelled. */
   run: (() => void) | undefined
 }
@@ -39,7 +41,7 @@ export class EventQueue {
   }
 
   add(timeMs: number, owner: EventOwner | undefined, run: () => void): SimulatedEvent {
-    const event: SimulatedEvent = { timeMs, sequence: this.#sequence++, owner, run }
+    const event: SimulatedEvent = { timeMs, sequence: this.#sequence++, owner, isTimer: false, run }
     const heap = this.#heap
     let index = heap.length
     while (index > 0) {

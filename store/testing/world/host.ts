@@ -105,6 +105,7 @@ class SimulatedProcess implements EventOwner {
         let event: SimulatedEvent
         const arm = (): void => {
           event = scheduler.schedule((dueMs - now()) / rate, this, fire)
+          event.isTimer = true
         }
         // Re-arm if the clock was suspended in the meantime, but not for a rounding error.
         const fire = (): void => {
@@ -241,6 +242,7 @@ export class SimulatedHost {
     this.wallOffsetMs = offsetMs
   }
 
+  /** Ends a pause. As in Node.js, the overdue timers run before the process reads its sockets or finishes disk work. */
   resume(): void {
     const process = this.#process
     if (process === undefined || !process.paused) return
@@ -249,7 +251,8 @@ export class SimulatedHost {
     process.paused = false
     if (process.suspendedAtMs !== undefined) process.suspendedMs += scheduler.nowMs - process.suspendedAtMs
     process.suspendedAtMs = undefined
-    for (const event of process.held.splice(0)) scheduler.schedule(0, process, () => event.run?.())
+    for (const event of process.held.splice(0).sort((a, b) => Number(b.isTimer) - Number(a.isTimer)))
+      scheduler.schedule(0, process, () => event.run?.()).isTimer = event.isTimer
   }
 
   /** Returns the disk for a directory, creating it on first use. */

@@ -311,21 +311,24 @@ describe('hosts', () => {
     }
   })
 
-  test('a pause holds timers and messages, in order, and loses none', async () => {
+  test.each([1, 2])('after %i pauses in a row, overdue timers run before the messages that arrived', async pauses => {
     const { simulation, a, b } = await pair()
     a.transport.connect('b:1')
     await simulation.run()
     simulation.host('b:1').pause()
-    b.clock.setTimer(5, () => {
-      b.received.push('timer')
-    })
+    for (const delayMs of [900, 5]) b.clock.setTimer(delayMs, () => b.received.push(`timer ${delayMs}`))
     a.transport.send('b:1', membership, 1)
     a.transport.send('b:1', membership, 2)
-    await simulation.runFor(1000)
+    await simulation.runFor(800)
+    if (pauses === 2) {
+      simulation.host('b:1').resume()
+      simulation.host('b:1').pause()
+    }
+    await simulation.runFor(200)
     expect(b.received).toEqual([])
     simulation.host('b:1').resume()
     await simulation.run()
-    expect(b.received).toEqual([1, 2, 'timer'])
+    expect(b.received).toEqual(['timer 5', 'timer 900', 1, 2])
   })
 
   test('a fast clock fires timers early in true time, and clocks have different origins', async () => {
