@@ -13,7 +13,6 @@ export { originsProblem } from './websocket/request-guard.ts'
 export { remoteAddressOf, type TransportAccess } from './websocket/endpoint.ts'
 export { NODE_GUARDS } from './websocket/options.ts'
 export { createWebSocketTransport } from './websocket/transport.ts'
-export { setIoTimeout } from './websocket/io-timeout.ts'
 export {
   type Authentication,
   Authenticator,

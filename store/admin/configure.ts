@@ -1,6 +1,7 @@
 /** Has the cluster agree on a `ClusterChange` (rule C1, protocol/cluster-change.ts). */
 import { isDeepStrictEqual } from 'node:util'
 import { wire } from '../../membership/base/index.ts'
+import { setIoTimeout } from '../../membership/environment/index.ts'
 import { type Membership, MembershipError } from '../../membership/index.ts'
 import { StoreError } from '../base/errors.ts'
 import { refuseUnknownNames } from '../base/validation.ts'
@@ -84,7 +85,7 @@ export async function configureCluster(
 async function confirmBriefly(membership: ConfiguredMembership, { kind }: ClusterChange): Promise<void> {
   const { clock, log } = membership.environment
   const timeout = new AbortController()
-  const cancel = clock.setTimer(CONFIRM_MS, () => timeout.abort())
+  const cancel = setIoTimeout(clock, CONFIRM_MS, () => timeout.abort())
   try {
     await membership.confirm({ signal: timeout.signal })
   } catch (cause) {

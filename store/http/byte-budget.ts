@@ -7,7 +7,7 @@
  *
  * Owns: the queue of reservations, and a timer while it is not empty.
  */
-import type { CancelTimer, Clock } from '../../membership/environment/index.ts'
+import { type Clock, IoTimer } from '../../membership/environment/index.ts'
 import { whenAborted } from '../../membership/base/index.ts'
 import { StoreError } from '../base/errors.ts'
 import { LoadGate } from './load-gate.ts'
@@ -61,10 +61,11 @@ export class ByteBudget {
   readonly #waiters = new Set<QueuedReservation>()
   /** Invariant: the sum of all reservations, which exceeds the limit by at most one large and one small reservation. */
   readonly #used = { small: 0, large: 0 }
-  #cancelCheck: CancelTimer | undefined
+  readonly #timer: IoTimer
 
   constructor(clock: Clock, bytesMax: number) {
     this.#clock = clock
+    this.#timer = new IoTimer(clock, () => this.#check())
     this.#bytesMax = bytesMax
     this.#gate = new LoadGate(clock)
   }
@@ -182,26 +183,19 @@ export class ByteBudget {
       if (!(isLarge && isLargeBlocked) && this.#fits(bytes)) settle(this.#grant(bytes, holder))
       else if (isLarge) isLargeBlocked = true
     }
-    if (this.#waiters.size > 0)
-      this.#cancelCheck ??= this.#clock.setTimer(CHECK_MS, () => {
-        this.#check()
-      })
-    else {
-      this.#cancelCheck?.()
-      this.#cancelCheck = undefined
-    }
+    if (this.#waiters.size > 0) this.#timer.fireBy(this.#clock.now() + CHECK_MS)
+    else this.#timer.cancel()
   }
 
   #check(): void {
-    this.#cancelCheck = undefined
     this.#disconnectStalled()
-    const now = this.#clock.now()
-    for (const { sinceMs, settle } of this.#waiters) if (now - sinceMs >= WAIT_MS_MAX) settle(overloaded())
+    for (const { sinceMs, settle } of this.#waiters)
+      if (this.#timer.elapsedMs(sinceMs) >= WAIT_MS_MAX) settle(overloaded())
     this.#admit()
   }
 
   #disconnectStalled(): void {
-    const now = this.#clock.now()
-    for (const holder of this.#holders.values()) if (now - holder.blockedSinceMs >= STALLED_MS) holder.disconnect()
+    for (const holder of this.#holders.values())
+      if (this.#timer.elapsedMs(holder.blockedSinceMs) >= STALLED_MS) holder.disconnect()
   }
 }

@@ -12,14 +12,16 @@
  * with an error. The call then gets one more timeout. In a "yes", `seq` is the time in milliseconds for which the
  * attempt's prepares have made no progress at the peer.
  *
+ * A peer's silence does not include the time in which this process was paused.
+ *
  * Owns the open calls to other nodes, and one timer for all of them.
  */
 import {
   type Address,
-  type CancelTimer,
   CHANNELS,
   type Environment,
   inMicrotask,
+  IoTimer,
   type LinkEvent,
   type LinkProgress,
   RENEWAL_STREAM
@@ -82,14 +84,14 @@ export class CallExchange {
   readonly #serving = new Map<Address, Map<number, string>>()
   #members: ReadonlySet<Address> = new Set()
   #lastNumber: number | undefined
-  /** Invariant: no open call is due before `#timerAt`. */
-  #timerAt = Infinity
-  #cancelTimer: CancelTimer | undefined
+  /** Invariant: no open call is due before it fires. */
+  readonly #timer: IoTimer
   #unlisten: (() => void) | undefined
   #isStopped = false
 
   constructor(components: CallExchangeComponents) {
     this.#components = components
+    this.#timer = new IoTimer(components.environment.clock, now => this.#review(now))
   }
 
   changeView(members: ReadonlySet<Address>): void {
@@ -133,7 +135,7 @@ export class CallExchange {
       }
     }
     this.#open.set(number, open)
-    if (dueAt < this.#timerAt) this.#setTimer(dueAt)
+    this.#timer.fireBy(dueAt)
     // Connect explicitly. While the transport backs off after a failed connection attempt, it drops messages.
     transport.connect(to)
     this.#sendCall(to, number, call, stream)
@@ -141,7 +143,8 @@ export class CallExchange {
 
   #idleMs(call: OpenCall): number {
     const now = this.#components.environment.clock.now()
-    return Math.max(call.idleMs, now - Math.max(call.aliveAt, this.#components.links.aliveAt(now, call.to)))
+    const aliveAt = Math.max(call.aliveAt, this.#components.links.aliveAt(now, call.to))
+    return Math.max(call.idleMs, this.#timer.elapsedMs(aliveAt))
   }
 
   #sendCall(to: Address, number: number, call: PartitionCall, stream: number): void {
@@ -215,7 +218,7 @@ export class CallExchange {
   stop(): void {
     this.#isStopped = true
     this.#unlisten?.()
-    this.#cancelTimer?.()
+    this.#timer.cancel()
     this.#open.clear()
   }
 
@@ -241,23 +244,13 @@ export class CallExchange {
     environment.transport.send(to, CHANNELS.client, block.build(responder.cluster), stream)
   }
 
-  #setTimer(at: number): void {
-    const { clock } = this.#components.environment
-    this.#cancelTimer?.()
-    this.#timerAt = at
-    this.#cancelTimer =
-      at === Infinity ? undefined : clock.setTimer(Math.max(0, at - clock.now()), () => this.#review())
-  }
-
-  #review(): void {
-    // A timer may fire a fraction of a millisecond early.
-    const now = Math.max(this.#timerAt, this.#components.environment.clock.now())
+  #review(now: number): void {
     const behindData = new Map<Address, number>()
     for (const [number, call] of this.#open) {
       if (call.dueAt > now + REVIEW_SLACK_MS) continue
       if (call.canProbe) this.#probeIfDue(now, number, call)
       if (call.canProbe && call.stream !== 0) behindData.set(call.to, call.partition)
-      call.dueAt = Math.min(now + REVIEW_MS, call.aliveAt + call.timeoutMs)
+      call.dueAt = Math.min(now + REVIEW_MS, call.aliveAt + call.timeoutMs + this.#timer.pausedMs(call.aliveAt))
     }
     // If the transport reports no progress, a probe that belongs to no call and overtakes the data is the sign of life.
     if (!this.#components.links.isReported)
@@ -265,15 +258,16 @@ export class CallExchange {
     this.#giveUp(({ dueAt }) => dueAt <= now, 'the leader does not respond')
     let next = Infinity
     for (const { dueAt } of this.#open.values()) next = Math.min(next, dueAt)
-    this.#setTimer(next)
+    this.#timer.fireBy(next)
   }
 
   #probeIfDue(now: number, number: number, call: OpenCall): void {
     const { to, partition, sentAt, probedAt } = call
     call.aliveAt = Math.max(call.aliveAt, this.#components.links.aliveAt(now, to))
-    if (now - call.aliveAt >= 2 * (REVIEW_MS - REVIEW_SLACK_MS)) this.#components.onQuiet?.(to)
+    const silentMs = this.#timer.elapsedMs(call.aliveAt)
+    if (silentMs >= 2 * (REVIEW_MS - REVIEW_SLACK_MS)) this.#components.onQuiet?.(to)
     // While the peer shows signs of life, the pauses double, so that the probes of many calls cannot fill a thin link.
-    if (now - call.aliveAt < REVIEW_MS && now - probedAt < probedAt - sentAt) return
+    if (silentMs < REVIEW_MS && now - probedAt < probedAt - sentAt) return
     call.probedAt = now
     this.#sendCall(to, number + 1, { partition, message: PROBE }, call.stream)
   }

@@ -23,6 +23,7 @@ import {
   type LinkEvent,
   type LinkProgress,
   RENEWAL_STREAM,
+  setIoTimeout,
   type Transport
 } from '../../membership/environment/index.ts'
 import { isSmall, ORDERED_STREAM } from '../protocol/bundles.ts'
@@ -149,15 +150,21 @@ export class Relay {
       if (ticket !== undefined) this.#sendAbout(number, { kind: 'cancel' })
       this.#giveUp(number, 'the leader does not respond to this node either', !mayTakeEffect)
     }
-    const isAlive = (now = clock.now()): boolean => now - links.aliveAt(now, to) < waitMs
-    const check = (): void => {
-      forwarded.cancel = clock.setTimer(waitMs / 2, () => (!forwarded.isStalled && isAlive() ? check() : timeOut()))
+    /** Waits for the second half of a timeout that began at `since`. That half is the first of the next timeout. */
+    const check = (since: number): void => {
+      const checkedAt = clock.now()
+      forwarded.cancel = setIoTimeout(clock, waitMs / 2, () => {
+        const isAlive = links.aliveAt(clock.now(), to) > since
+        if (!forwarded.isStalled && isAlive) check(checkedAt)
+        else timeOut()
+      })
       if (!links.isReported && forwarded.stream === number) this.#probe(forwarded)
       this.#sendAbout(number, { kind: 'check', waitMs: Math.ceil(waitMs / 3) })
     }
+    const startedAt = clock.now()
     forwarded.isStalled = false
     forwarded.cancel()
-    forwarded.cancel = clock.setTimer(waitMs / 2, check)
+    forwarded.cancel = setIoTimeout(clock, waitMs / 2, () => check(startedAt))
   }
 
   /** Looks for progress that the transport does not report: an empty check may overtake a large request. */

@@ -6,7 +6,7 @@
  *
  * Owns the requests, and one timer for all of them.
  */
-import type { CancelTimer, Clock } from '../../membership/environment/index.ts'
+import { type Clock, IoTimer } from '../../membership/environment/index.ts'
 import type { LeaderVerifier } from '../partitions/leader-verifier.ts'
 import type { ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
 
@@ -27,20 +27,21 @@ interface LocalCall {
   readonly then: Callback
   /** Undefined for a request that never times out. */
   readonly partition: number | undefined
-  /** Counts reviews since the last sign of leadership, not time, so that a blocked process does not give up early. */
-  reviews: number
+  /** When the call started, or its replica last showed that it leads. */
+  aliveAt: number
 }
 
 export class LocalCalls {
   readonly #components: LocalCallsComponents
   readonly #timeoutMs: number
   readonly #calls = new Map<Ticket, LocalCall>()
-  #cancelTimer: CancelTimer | undefined
+  readonly #timer: IoTimer
   #isStopped = false
 
   constructor(components: LocalCallsComponents, timeoutMs: number) {
     this.#components = components
     this.#timeoutMs = timeoutMs
+    this.#timer = new IoTimer(components.clock, now => this.#review(now))
   }
 
   get tickets(): Ticket[] {
@@ -49,8 +50,9 @@ export class LocalCalls {
 
   /** @param partition given for a two-phase call */
   add(ticket: Ticket, then: Callback, partition?: number): void {
-    this.#calls.set(ticket, { then, partition, reviews: 0 })
-    if (partition !== undefined) this.#scheduleReview()
+    const now = this.#components.clock.now()
+    this.#calls.set(ticket, { then, partition, aliveAt: now })
+    if (partition !== undefined) this.#scheduleReview(now)
   }
 
   /** Removes a call, and returns its callback. */
@@ -62,32 +64,32 @@ export class LocalCalls {
 
   stop(): void {
     this.#isStopped = true
-    this.#cancelTimer?.()
+    this.#timer.cancel()
   }
 
-  #scheduleReview(): void {
-    if (!this.#isStopped) this.#cancelTimer ??= this.#components.clock.setTimer(REVIEW_MS, () => this.#review())
+  #scheduleReview(now: number): void {
+    if (!this.#isStopped) this.#timer.fireBy(now + REVIEW_MS)
   }
 
-  #review(): void {
+  #review(now: number): void {
     const { clock, verifier, isReplicating, onStalled } = this.#components
-    this.#cancelTimer = undefined
-    const since = clock.now() - 2 * REVIEW_MS
     const unverified = new Map<number, LocalCall[]>()
     for (const [ticket, call] of this.#calls) {
-      const { partition } = call
+      const { partition, aliveAt } = call
       if (partition === undefined) continue
-      this.#scheduleReview()
-      if (isReplicating(partition, since)) call.reviews = 0
-      else if (++call.reviews * REVIEW_MS >= this.#timeoutMs) onStalled(ticket)
-      else if (call.reviews > 1) {
+      this.#scheduleReview(now)
+      const silentMs = this.#timer.elapsedMs(aliveAt)
+      if (isReplicating(partition, now - 2 * REVIEW_MS)) call.aliveAt = now
+      // The call ends at the review that is nearest to its timeout.
+      else if (silentMs + REVIEW_MS / 2 >= this.#timeoutMs) onStalled(ticket)
+      else if (silentMs > REVIEW_MS) {
         if (!unverified.has(partition)) unverified.set(partition, [])
         unverified.get(partition)!.push(call)
       }
     }
     if (unverified.size === 0) return
     verifier.verify([...unverified.keys()], confirmed => {
-      for (const partition of confirmed) for (const call of unverified.get(partition)!) call.reviews = 0
+      for (const partition of confirmed) for (const call of unverified.get(partition)!) call.aliveAt = clock.now()
     })
   }
 }

@@ -10,12 +10,12 @@
 import {
   type Address,
   type Clock,
+  ioTimeouts,
   type LinkEvent,
   type LinkProgress,
   type Remote,
   TimerSet
 } from '../../membership/environment/index.ts'
-import { setIoTimeout } from '../../membership/transport/index.ts'
 import type { LeaderVerifier } from '../partitions/leader-verifier.ts'
 import type { ClientRequest } from '../protocol/client-messages.ts'
 import type { Ticket } from '../replication/protocol/effects.ts'
@@ -66,7 +66,7 @@ export class RequestControl {
 
   constructor(components: RequestControlComponents) {
     this.#components = components
-    this.#timers = new TimerSet({ setTimer: (ms, callback) => setIoTimeout(components.clock, ms, callback) })
+    this.#timers = new TimerSet(ioTimeouts(components.clock))
   }
 
   check({ request, requests, waitMs }: ClientRequest & { readonly kind: 'check' }, remote: Remote): void {

@@ -10,7 +10,7 @@
  *
  * Owns: the verifications in progress, a timer for each, and at most one read per partition.
  */
-import type { CancelTimer, Clock } from '../../membership/environment/index.ts'
+import { type CancelTimer, type Clock, setIoTimeout } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { Replica } from '../replication/replica.ts'
 
@@ -71,7 +71,7 @@ export class LeaderVerifier {
       listener,
       peers,
       leaseNumbers: new Map(),
-      cancelTimer: clock.setTimer(PROBE_TIMEOUT_MS, () => {
+      cancelTimer: setIoTimeout(clock, PROBE_TIMEOUT_MS, () => {
         this.#endProbing(verification)
       })
     }
@@ -109,7 +109,7 @@ export class LeaderVerifier {
   #endProbing(verification: LeaderVerification): void {
     if (!this.#probing.delete(verification.request)) return
     verification.cancelTimer()
-    verification.cancelTimer = this.#components.clock.setTimer(READ_TIMEOUT_MS, () => {
+    verification.cancelTimer = setIoTimeout(this.#components.clock, READ_TIMEOUT_MS, () => {
       for (const partition of verification.pending) this.#reads.get(partition)?.delete(verification)
       this.#report(verification, [], [...verification.pending])
     })

@@ -6,9 +6,8 @@
  *
  * Owns the timers of the checks and trials in progress.
  */
-import { type Clock, TimerSet } from '../../membership/environment/index.ts'
+import { type Clock, ioTimeouts, TimerSet } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
-import { setIoTimeout } from '../../membership/transport/index.ts'
 
 /** A store is checked only after this much silence. Members that observe each other are never silent for longer. */
 const QUIET_MS = 900
@@ -79,7 +78,7 @@ export class Contacts {
 
   constructor(components: ContactsComponents) {
     this.#components = components
-    this.#timers = new TimerSet({ setTimer: (ms, callback) => setIoTimeout(components.clock, ms, callback) })
+    this.#timers = new TimerSet(ioTimeouts(components.clock))
   }
 
   changeView(self: StoreId, live: ReadonlyMap<StoreId, number>): void {

@@ -5,13 +5,7 @@
  * Owns the protocol's timer, the pending quorum confirmation, and the state store.
  */
 import { ForwardClock, type Moment, plainCount } from '../../membership/base/index.ts'
-import {
-  type Address,
-  type CancelTimer,
-  inMicrotask,
-  type Remote,
-  RENEWAL_STREAM
-} from '../../membership/environment/index.ts'
+import { type Address, inMicrotask, IoTimer, type Remote, RENEWAL_STREAM } from '../../membership/environment/index.ts'
 import type { Membership, ViewChange } from '../../membership/index.ts'
 import type { ConfigurationId, StoreId } from '../../membership/model/index.ts'
 import { optionChecks } from '../base/validation.ts'
@@ -87,8 +81,8 @@ export class OwnershipDriver {
   #isRunning = false
   /** Cancels the pending quorum confirmation. */
   readonly #stopped = new AbortController()
-  #cancelWake: CancelTimer = () => {}
-  #wakeMs = Infinity
+  /** After a pause, a lease that has been granted meanwhile is read before the tick finds the old one expired. */
+  readonly #timer: IoTimer
   /** Checks of the conditions that `start` and `close` are waiting for. */
   readonly #waits = new Set<() => void>()
   /** Lost states that have not been logged yet. Losses with the same reason share one log line. */
@@ -107,6 +101,7 @@ export class OwnershipDriver {
     this.#components = components
     this.#options = options
     this.#protocol = new OwnershipProtocol(leaseMs)
+    this.#timer = new IoTimer(components.port.clock, () => this.#apply({ kind: 'tick' }))
     this.#tags = MemberTags.of(components.membership)
     this.#announcement = {
       partitions,
@@ -227,7 +222,7 @@ export class OwnershipDriver {
       this.#tags.setLater(tag, undefined)
     }
     this.#isRunning = false
-    this.#cancelWake()
+    this.#timer.cancel()
     this.#stopped.abort()
     states?.close()
     membership.off('view-change', this.#onView)
@@ -309,17 +304,10 @@ export class OwnershipDriver {
     this.#checkWaits()
   }
 
-  /** Replaces the timer only if the next tick is due sooner. A tick that fires early is harmless. */
+  /** Moves the timer only if the next tick is due sooner. A tick that fires early is harmless. */
   #setTimer(): void {
-    const { nextAtMs } = this.#protocol
-    if (nextAtMs >= this.#wakeMs || !this.#isRunning) return
-    const { clock } = this.#components.port
-    this.#wakeMs = nextAtMs
-    this.#cancelWake()
-    this.#cancelWake = clock.setTimer(Math.max(WAKE_DELAY_MS_MIN, nextAtMs - clock.now()), () => {
-      this.#wakeMs = Infinity
-      this.#apply({ kind: 'tick' })
-    })
+    const soonestMs = this.#components.port.clock.now() + WAKE_DELAY_MS_MIN
+    if (this.#isRunning) this.#timer.fireBy(Math.max(soonestMs, this.#protocol.nextAtMs))
   }
 
   #runEffect(effect: OwnershipEffect): void {

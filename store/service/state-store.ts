@@ -9,7 +9,7 @@
  * Owns the requests in flight and their retry timers.
  */
 import { backoff, plainCount, Semaphore } from '../../membership/base/index.ts'
-import { type Clock, delay } from '../../membership/environment/index.ts'
+import { type Clock, delay, setIoTimeout } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { optionChecks } from '../base/validation.ts'
 import { BACKGROUND } from '../client/calls/call.ts'
@@ -206,7 +206,7 @@ export class StateStore {
     this.#cancelStallTimer()
     const stallMsMax = this.#stallMsMax
     if (stallMsMax === undefined || this.#pending === 0 || this.#closed.signal.aborted) return
-    this.#cancelStallTimer = this.#clock.setTimer(stallMsMax, () => {
+    this.#cancelStallTimer = setIoTimeout(this.#clock, stallMsMax, () => {
       this.#close(
         new StoreError('STORE_DEADLINE_EXCEEDED', `the store did not respond for ${stallMsMax} ms`, { definite: false })
       )

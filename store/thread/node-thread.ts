@@ -5,7 +5,7 @@
  */
 import { Worker } from 'node:worker_threads'
 import { messageOf, whenAborted } from '../../membership/base/index.ts'
-import { createRealClock, delay } from '../../membership/environment/index.ts'
+import { createRealClock, delay, ioTimeouts } from '../../membership/environment/index.ts'
 import { StoreError } from '../base/errors.ts'
 import { codeOf } from '../base/files.ts'
 import { recountInNewThreads } from '../storage/thread-pool.ts'
@@ -95,9 +95,7 @@ export class NodeThread {
   }
 
   async #terminateUnless(responded: AbortSignal): Promise<void> {
-    const clock = createRealClock()
-    // Counts ticks, not elapsed time, because the host may be blocked too.
-    for (let left = STUCK_SECONDS; left > 0 && !responded.aborted; left--) await delay(clock, 1000, responded)
+    await delay(ioTimeouts(createRealClock()), STUCK_SECONDS * 1000, responded)
     if (responded.aborted) return
     this.#cause ??= new Error(`it did not respond to close() for ${STUCK_SECONDS} s, and was terminated`)
     await this.#worker.terminate()

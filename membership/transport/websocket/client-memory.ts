@@ -14,7 +14,7 @@
  * Owns a timer while the inbound limit is exceeded.
  */
 import type { CancelTimer, Clock } from '../../environment/environment.ts'
-import { setIoTimeout } from './io-timeout.ts'
+import { setIoTimeout } from '../../environment/io-timeout.ts'
 
 /** A connection with no more incomplete data than this is never paused, so small requests always get through. */
 const SMALL_BYTES = 64 * 1024

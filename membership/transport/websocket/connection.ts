@@ -56,7 +56,7 @@ import {
   type MoveFrame,
   OtherVersionError
 } from './hello.ts'
-import { setIoTimeout } from './io-timeout.ts'
+import { setIoTimeout } from '../../environment/io-timeout.ts'
 
 /** The WebSocket close code for a protocol error (RFC 6455, §7.4.1). */
 const PROTOCOL_ERROR = 1002

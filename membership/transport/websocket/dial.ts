@@ -20,7 +20,7 @@ import { messageOf } from '../../base/callbacks.ts'
 import { CANNOT_DIAL, HTTP_REFUSAL } from './dial-failure.ts'
 import { type DialRole, ROLE_HEADER, TRANSPORT_PATH } from './upgrade-request.ts'
 import type { TransportTls } from '../tls/options.ts'
-import { setIoTimeout } from './io-timeout.ts'
+import { setIoTimeout } from '../../environment/io-timeout.ts'
 import { WEBSOCKET_LIMITS } from './limits.ts'
 
 /** Maximum number of characters that are read from the body of an HTTP refusal. */

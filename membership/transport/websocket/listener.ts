@@ -35,7 +35,7 @@ import { linger } from './linger.ts'
 import { type HttpRefusal, RequestGuard } from './request-guard.ts'
 import { SocketAdmission } from './socket-admission.ts'
 import { reloadTlsOnConnection, type TransportTls } from '../tls/options.ts'
-import { setIoTimeout } from './io-timeout.ts'
+import { setIoTimeout } from '../../environment/io-timeout.ts'
 import { WEBSOCKET_LIMITS } from './limits.ts'
 import { ROLE_HEADER, TRANSPORT_PATH } from './upgrade-request.ts'
 

@@ -44,7 +44,7 @@ import { linger } from './linger.ts'
 import { SendQueue } from '../framing/send-queue.ts'
 import { Migrations } from './migrations.ts'
 import { TrafficCounter } from './traffic.ts'
-import { setIoTimeout } from './io-timeout.ts'
+import { setIoTimeout } from '../../environment/io-timeout.ts'
 import type { WebSocketSettings } from './options.ts'
 
 /** Number of liveness sweeps per silence timeout. */

@@ -19,6 +19,7 @@ import {
   type Address,
   type LinkEvent,
   type LinkProgress,
+  type Pauses,
   type Random,
   RENEWAL_STREAM
 } from '../../../membership/environment/index.ts'
@@ -55,6 +56,7 @@ interface AttemptsComponents {
   readonly router: Router
   readonly health: NodeHealth
   readonly links: LinkProgress
+  readonly pauses: Pauses
   readonly distances: Distances
   /** Part of every operation id of this client (rule S9). */
   readonly clientId: string
@@ -392,6 +394,7 @@ export class Attempts {
       isInLoad: load !== undefined,
       unreachable,
       abandoned: false,
+      waitsSince: now,
       timeoutAt: now,
       progress: 'unchecked'
     }

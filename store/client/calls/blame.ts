@@ -4,6 +4,7 @@
  *
  * Owns a weak table for all clients of the process, so that the errors look the same to users.
  */
+import type { Pauses } from '../../../membership/environment/index.ts'
 import { originalOf } from '../../base/caller-stack.ts'
 import { ERROR_TRAITS } from '../../base/error-traits.ts'
 import type { StoreError, StoreErrorCode } from '../../base/errors.ts'
@@ -42,6 +43,7 @@ export const BLAME_BY_CODE: Readonly<Partial<Record<StoreErrorCode, Blame>>> = O
 
 interface DelayContext {
   readonly now: number
+  readonly pauses: Pauses
   readonly health: NodeHealth
   readonly inFlight: number
   readonly attemptTimeoutMs: number
@@ -51,7 +53,7 @@ interface DelayContext {
 
 /** The blame for a call that has not completed by now. Undefined if it has met no trouble. */
 export function blameForDelay(call: Call, context: DelayContext): Blame | undefined {
-  const { now, health, inFlight, attemptTimeoutMs, roundTripMs } = context
+  const { now, pauses, health, inFlight, attemptTimeoutMs, roundTripMs } = context
   const { payload, attempt } = call
   // The caller has chosen the address.
   if (payload.kind === 'admin') return undefined
@@ -67,9 +69,9 @@ export function blameForDelay(call: Call, context: DelayContext): Blame | undefi
   const elapsedMs = call.submittedAt === -Infinity ? 0 : Math.min(now, call.deadline) - call.submittedAt
   const waitedMs = elapsedMs - travelMs(payload.kind, roundTripMs)
   if (isUserCode || waitedMs < (isPlain ? SLOW_MS : STALLED_MS)) return undefined
-  // The response may be waiting in the socket of a process that was blocked.
-  if (!isPlain || now - call.deadline >= SLOW_MS) return 'either'
-  return waitedMs >= STALLED_MS || (attempt !== undefined && health.isUnreachable(attempt.to)) ? 'cluster' : 'either'
+  if (!isPlain) return 'either'
+  const isStalled = waitedMs - pauses.pausedMs(call.submittedAt) >= STALLED_MS
+  return isStalled || (attempt !== undefined && health.isUnreachable(attempt.to)) ? 'cluster' : 'either'
 }
 
 const records = new WeakMap<StoreError, { readonly blame: Blame; readonly cluster: number; readonly serial: number }>()

@@ -167,7 +167,9 @@ export interface Attempt {
    * `call.attemptsInDoubt`.
    */
   abandoned: boolean
-  /** When the attempt times out, unless a check extends it (progress-checks.ts). */
+  /** When `timeoutAt` was last set. */
+  waitsSince: number
+  /** When the attempt times out, unless a check or a pause extends it (progress-checks.ts). */
   timeoutAt: number
   progress: 'unchecked' | 'checking' | 'stalled'
 }

@@ -6,11 +6,11 @@
  * request, the timeout starts over. If it reports the request as stalled, or sends nothing at all, the attempt times
  * out when it would have without the check. A node that keeps responding to other requests has not reached the check
  * yet, so the attempt waits. It also waits while data moves on the connection, because the check or its response may
- * be queued behind that data.
+ * be queued behind that data. The time in which this process is paused does not count.
  *
  * Pure: time is an argument.
  */
-import type { Address, LinkProgress } from '../../../membership/environment/index.ts'
+import type { Address, LinkProgress, Pauses } from '../../../membership/environment/index.ts'
 import { ORDERED_STREAM } from '../../protocol/bundles.ts'
 import { type ClientRequest, WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import type { Attempt, Call, ProgressResponse } from './call.ts'
@@ -21,8 +21,6 @@ import type { Router } from '../routing/router.ts'
 const CHECK_STEP = 1 / 8
 /** The fraction of the timeout that a node has to verify its leadership. The rest of the second half is for transit. */
 const VERIFY_SHARE = 3 / 8
-/** A timer that is this late shows that this process was blocked, so responses may be waiting in its sockets. */
-const BLOCKED_MS = 250
 /** A node is silent while it decodes and logs a request. `attemptTimeoutMs` allows it 1 ms per this many bytes. */
 const BYTES_PER_SILENT_MS = 4096
 /** A transport may let other streams overtake a request above this size, which includes ITEM_BYTES per key or step. */
@@ -41,6 +39,7 @@ interface ProgressChecksComponents {
   readonly router: Router
   readonly health: NodeHealth
   readonly links: LinkProgress
+  readonly pauses: Pauses
   readonly nextRequest: () => number
   readonly attemptOf: (request: number) => Attempt | undefined
   readonly send: (to: Address, message: ClientRequest, stream: number) => void
@@ -67,6 +66,7 @@ export class ProgressChecks {
 
   /** Starts or restarts the timeout of an attempt. */
   start(now: number, attempt: Attempt): void {
+    attempt.waitsSince = now
     attempt.timeoutAt = now + this.timeoutMsOf(attempt.call)
     attempt.progress = 'unchecked'
     if (!isCheckable(attempt)) return this.#wake(attempt, attempt.timeoutAt)
@@ -77,26 +77,31 @@ export class ProgressChecks {
   /** Handles an attempt whose wake time has passed. Returns true if it has timed out. */
   hasTimedOut(now: number, attempt: Attempt): boolean {
     if (attempt.progress === 'stalled') return true
-    const { links } = this.#components
-    const idleAt = links.movedAt(now, attempt.to) + this.timeoutMsOf(attempt.call)
-    if (!isCheckable(attempt)) {
-      if (now >= idleAt) return true
-      this.#wake(attempt, idleAt)
-      return false
-    }
+    const { links, pauses } = this.#components
+    const afterPauses = (time: number): number => time + pauses.pausedMs(time)
+    const idleAt = afterPauses(links.movedAt(now, attempt.to)) + this.timeoutMsOf(attempt.call)
+    const timeoutAt = attempt.timeoutAt + pauses.pausedMs(attempt.waitsSince)
+    if (!isCheckable(attempt)) return this.#hasPassed(now, attempt, Math.max(timeoutAt, idleAt))
     const halfAt = now + this.#timeoutMs / 2
-    if (attempt.progress === 'unchecked' || now - attempt.call.wakeAt > BLOCKED_MS) {
-      attempt.timeoutAt = Math.max(attempt.timeoutAt, halfAt)
-    } else {
-      const silentAt =
-        Math.max(links.respondedAt(attempt.to) + this.#timeoutMs, idleAt) + this.#patienceMsOf(attempt.call)
+    if (attempt.progress === 'unchecked') attempt.timeoutAt = Math.max(timeoutAt, halfAt)
+    else {
+      if (!this.#hasPassed(now, attempt, timeoutAt)) return false
+      const respondedAt = afterPauses(links.respondedAt(attempt.to))
+      const silentAt = Math.max(respondedAt + this.#timeoutMs, idleAt) + this.#patienceMsOf(attempt.call)
       if (now >= silentAt) return true
       attempt.timeoutAt = Math.min(silentAt, halfAt)
     }
+    attempt.waitsSince = now
     attempt.progress = 'checking'
     this.#toCheck.push(attempt)
     this.#wake(attempt, attempt.timeoutAt)
     return false
+  }
+
+  /** If a time has not passed yet, schedules the attempt's wake for it. */
+  #hasPassed(now: number, attempt: Attempt, time: number): boolean {
+    if (now < time) this.#wake(attempt, time)
+    return now >= time
   }
 
   /**

@@ -11,6 +11,7 @@ import {
   type Clock,
   type HostLookup,
   inMicrotask,
+  IoTimer,
   LinkProgress,
   type Log,
   LogThrottle,
@@ -104,8 +105,8 @@ export class Runner {
   readonly #outbox = new Outbox((to, requests) => this.#send(to, requests))
   readonly #unlisten: () => void
   readonly #seeds: SeedFinder
-  #cancelTimer: CancelTimer | undefined
-  #timerAt = Infinity
+  /** It is only ever moved earlier. When it fires, the next wake time is looked up. */
+  readonly #timer: IoTimer
   readonly #refreshWaiters = new Set<RefreshWaiter>()
   readonly #lockoutListeners = new Set<LockoutListener>()
   readonly #timers: TimerSet
@@ -119,6 +120,7 @@ export class Runner {
     this.#transport = components.transport
     this.#clock = components.clock
     this.#timers = new TimerSet(components.clock)
+    this.#timer = new IoTimer(components.clock, () => this.#apply({ kind: 'wake' }))
     this.#log = components.log
     this.#lines = new LogThrottle(components)
     this.#warnOnce = createWarnOnce(components.log)
@@ -128,6 +130,7 @@ export class Runner {
       {
         random: components.random,
         links,
+        pauses: this.#timer,
         seenIndexes: components.seenIndexes ?? new Map<number, number>(),
         isTokenRenewable: hasRenewableToken(components.transport)
       },
@@ -419,7 +422,7 @@ export class Runner {
     this.#unlisten()
     this.#seeds.close()
     this.#timers.cancelAll()
-    this.#cancelTimer?.()
+    this.#timer.cancel()
     this.#giveUp(new StoreError('STORE_CLOSED', 'the client was closed'))
   }
 
@@ -478,7 +481,7 @@ export class Runner {
     // Any other input may settle a call in the outbox, whose caller may then reuse its bytes.
     if (input.kind === 'submit') this.#outbox.flushSoon()
     else this.#outbox.flush()
-    this.#arm()
+    if (!this.#closed) this.#timer.fireBy(this.#session.wakeAt)
     // Last, because these may submit further calls, whose requests must follow those above.
     for (const effect of effects) {
       if (effect.kind === 'settled') this.order.settled(effect.call)
@@ -536,18 +539,5 @@ export class Runner {
       waiter.reject(error)
     }
     this.#refreshWaiters.clear()
-  }
-
-  /** Sets the timer. It is only ever moved earlier; when it fires, the next wake time is looked up. */
-  #arm(): void {
-    const at = this.#session.wakeAt
-    if (at >= this.#timerAt || this.#closed) return
-    this.#cancelTimer?.()
-    this.#timerAt = at
-    this.#cancelTimer = this.#clock.setTimer(Math.max(0, at - this.#clock.now()), () => {
-      this.#timerAt = Infinity
-      this.#cancelTimer = undefined
-      this.#apply({ kind: 'wake' })
-    })
   }
 }

@@ -13,6 +13,7 @@ import {
   areStaticSeeds,
   type LinkEvent,
   type LinkProgress,
+  type Pauses,
   type Random
 } from '../../../membership/environment/index.ts'
 import type { OutgoingRequest } from '../../protocol/bundles.ts'
@@ -82,6 +83,7 @@ export class Session {
   delays = 0
   readonly #options: FilledSessionOptions
   readonly #links: LinkProgress
+  readonly #pauses: Pauses
   readonly #health: NodeHealth
   readonly #router: Router
   readonly #distances: Distances
@@ -108,14 +110,16 @@ export class Session {
     components: {
       readonly random: Random
       readonly links: LinkProgress
+      readonly pauses: Pauses
       readonly seenIndexes: Map<number, number>
       readonly isTokenRenewable?: boolean
     },
     options: FilledSessionOptions
   ) {
-    const { random, links, seenIndexes } = components
+    const { random, links, pauses, seenIndexes } = components
     this.#options = options
     this.#links = links
+    this.#pauses = pauses
     this.#health = new NodeHealth(links)
     this.#router = new Router(this.#health)
     this.#isTokenRenewable = components.isTokenRenewable ?? false
@@ -126,7 +130,8 @@ export class Session {
     })
     if (areStaticSeeds(options.seeds)) this.#router.seeds = options.seeds
     this.#limiter = new CallLimiter(options)
-    const shared = { random, links, router: this.#router, health: this.#health, nextRequest: () => ++this.#requests }
+    const nextRequest = (): number => ++this.#requests
+    const shared = { random, links, pauses, router: this.#router, health: this.#health, nextRequest }
     const send = (to: Address, message: ClientRequest, stream = message.request, load?: symbol): void => {
       this.#effects.push({ kind: 'send', to, message, stream, load })
     }
@@ -148,7 +153,7 @@ export class Session {
     })
     const distances = (this.#distances = new Distances(to => {
       // A check of no requests needs no permission, and does not count as an operation.
-      const request = shared.nextRequest()
+      const request = nextRequest()
       send(to, { kind: 'check', request, cluster: this.#router.cluster, requests: [], waitMs: 1 })
       return request
     }))
@@ -537,6 +542,7 @@ export class Session {
     const { attemptTimeoutMs } = this.#options
     return blameForDelay(call, {
       now,
+      pauses: this.#pauses,
       health: this.#health,
       inFlight: this.#limiter.inFlight,
       attemptTimeoutMs,

@@ -16,7 +16,7 @@
  * Pure: time is an argument, and randomness is injected.
  */
 import { backoff } from '../../../membership/base/index.ts'
-import type { Address, LinkProgress, Random } from '../../../membership/environment/index.ts'
+import type { Address, LinkProgress, Pauses, Random } from '../../../membership/environment/index.ts'
 import {
   CLIENT_PROTOCOL_VERSION,
   type ClientRequest,
@@ -56,6 +56,7 @@ interface ViewRequest {
 
 /** A view request that gets an immediate response. */
 interface Refresh extends ViewRequest {
+  readonly sentAt: number
   /** When the next node is tried: at `endsAt`, or earlier if this request is hedged. */
   readonly nextAt: number
   /** Once there is a view, the data on a connection may belong to calls, so a refresh does not wait for all of it. */
@@ -67,6 +68,7 @@ interface ViewUpdatesComponents {
   readonly router: Router
   readonly health: NodeHealth
   readonly links: LinkProgress
+  readonly pauses: Pauses
   /** Returns the next request number. */
   readonly nextRequest: () => number
 }
@@ -236,6 +238,7 @@ export class ViewUpdates {
       this.#refresh = {
         request: this.#send(to),
         to,
+        sentAt: now,
         endsAt,
         endsAtMax: this.#router.view === undefined ? Infinity : now + NEXT_VIEW_TIMEOUT_MS,
         nextAt: isHedged ? Math.min(endsAt, now + HEDGE_MS) : endsAt
@@ -248,9 +251,14 @@ export class ViewUpdates {
     return this.#components.links.movedAt(now, to) + this.#options.attemptTimeoutMs
   }
 
-  /** Gives a late refresh more time while its view may be arriving. Returns false if it has timed out. */
+  /**
+   * Gives a late refresh more time after a pause of this process, and while its view may be arriving. Returns false if
+   * it has timed out.
+   */
   #extend(now: number, refresh: Refresh): boolean {
-    refresh.endsAt = Math.max(refresh.endsAt, Math.min(this.#idleAt(now, refresh.to), refresh.endsAtMax))
+    const { to, sentAt, endsAt, endsAtMax } = refresh
+    const timeoutAt = sentAt + this.#options.attemptTimeoutMs + this.#components.pauses.pausedMs(sentAt)
+    refresh.endsAt = Math.max(endsAt, timeoutAt, Math.min(this.#idleAt(now, to), endsAtMax))
     return now < refresh.endsAt
   }
 

@@ -4,7 +4,7 @@
  *
  * Owns: the heartbeat timer, the response timeout, and the probe of a relayed stream.
  */
-import type { CancelTimer } from '../../../membership/environment/index.ts'
+import { type CancelTimer, setIoTimeout } from '../../../membership/environment/index.ts'
 import type { WatchBatch, WatchResponse, WatchUpdate, WorkerReport } from '../../protocol/watch-messages.ts'
 import type { WatchScope } from './cursor.ts'
 import type { LinkedStream, Route, WatchLinks } from './links.ts'
@@ -127,8 +127,9 @@ export class ClientStream implements LinkedStream {
   #awaitResponse(): void {
     const { clock } = this.#links.components
     const halfMs = this.#options.timeoutMs / 2
-    this.#cancelTimeout = clock.setTimer(halfMs, () => {
-      this.#cancelTimeout = clock.setTimer(halfMs, () => this.#onTimeout())
+    const since = clock.now()
+    this.#cancelTimeout = setIoTimeout(clock, halfMs, () => {
+      this.#cancelTimeout = setIoTimeout(clock, halfMs, () => this.#onTimeout(since))
       if (this.route.relay === undefined) this.#links.probe(this.route.node)
       else if (this.partitions.size > 0) this.#probeThroughRelay()
     })
@@ -148,11 +149,10 @@ export class ClientStream implements LinkedStream {
   }
 
   /** The response may be queued behind changes, which a new stream would have to carry again. */
-  #onTimeout(): void {
-    const { timeoutMs } = this.#options
+  #onTimeout(since: number): void {
     const { node, relay } = this.route
     const aliveAt = relay === undefined ? this.#links.aliveAt(node) : this.#relayProbeRespondedAt
-    if (this.#links.components.clock.now() - aliveAt < timeoutMs) {
+    if (aliveAt > since) {
       this.#awaitResponse()
       // Another heartbeat keeps the stream open at the node, and its number reveals a lost message.
       return this.#update({ heartbeat: true })

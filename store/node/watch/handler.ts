@@ -9,12 +9,12 @@
  */
 import {
   type Address,
-  type CancelTimer,
   CHANNELS,
   type Environment,
   type LinkEvent,
   LogThrottle,
-  type Remote
+  type Remote,
+  IoTimer
 } from '../../../membership/environment/index.ts'
 import { AccessGate, type AccessRefusal } from '../../access/gate.ts'
 import { StoreError } from '../../base/errors.ts'
@@ -91,13 +91,14 @@ export class WatchHandler {
   #lastRelayId = 0
   #bytes = 0
   #cluster: WatchedCluster | undefined
-  #cancelSweep: CancelTimer | undefined
+  readonly #sweepTimer: IoTimer
   #stopped = false
 
   constructor(components: WatchHandlerComponents, options: WatchHandlerOptions) {
     this.#components = components
     this.#lines = new LogThrottle(components.environment)
     this.#options = options
+    this.#sweepTimer = new IoTimer(components.environment.clock, () => this.#sweep())
     this.#gate = new AccessGate(components.environment)
     this.#dispatcher = new Dispatcher({
       ...components,
@@ -312,19 +313,17 @@ export class WatchHandler {
       this.#forward(target, { kind: 'watchClose', stream: id })
     }
     if (this.#connections.size > 0) return
-    this.#cancelSweep?.()
-    this.#cancelSweep = undefined
+    this.#sweepTimer.cancel()
   }
 
   #scheduleSweep(): void {
-    const { clock } = this.#components.environment
-    this.#cancelSweep ??= clock.setTimer(EXPIRY_GRACE_MS, () => {
-      this.#cancelSweep = undefined
-      const now = clock.now()
-      for (const open of this.#all())
-        if (now - open.heardAt > 2 * open.heartbeatMs + EXPIRY_GRACE_MS)
-          this.#reset(open, 'the client sent no heartbeats')
-      if (this.#connections.size > 0) this.#scheduleSweep()
-    })
+    this.#sweepTimer.fireBy(this.#components.environment.clock.now() + EXPIRY_GRACE_MS)
+  }
+
+  #sweep(): void {
+    for (const open of this.#all())
+      if (this.#sweepTimer.elapsedMs(open.heardAt) > 2 * open.heartbeatMs + EXPIRY_GRACE_MS)
+        this.#reset(open, 'the client sent no heartbeats')
+    if (this.#connections.size > 0) this.#scheduleSweep()
   }
 }

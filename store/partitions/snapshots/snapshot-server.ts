@@ -5,7 +5,7 @@
  * Owns: the holds, the pins with their timers, and the queues of their reads.
  */
 import { plainCount } from '../../../membership/base/index.ts'
-import { type CancelTimer, type Clock, type Random, TimerSet } from '../../../membership/environment/index.ts'
+import { type Clock, ioTimeouts, IoTimer, type Random, TimerSet } from '../../../membership/environment/index.ts'
 import { routingKey } from '../../../ring/index.ts'
 import type { StoreErrorCode } from '../../base/errors.ts'
 import type { BackupFilter } from '../../protocol/backup-page.ts'
@@ -66,7 +66,7 @@ export interface SnapshotServerComponents {
 interface OpenPin {
   readonly state: PinnedPartitions
   usedAt: number
-  cancelTimer: CancelTimer
+  readonly timer: IoTimer
 }
 
 export class SnapshotServer {
@@ -86,7 +86,7 @@ export class SnapshotServer {
   constructor(components: SnapshotServerComponents) {
     const { clock, runOnDisk, responseCount } = components
     this.#components = components
-    this.#confirmTimers = new TimerSet(clock)
+    this.#confirmTimers = new TimerSet(ioTimeouts(clock))
     this.#holds = new Holds(components)
     this.#keyReads = new ReadQueue({ clock, runOnDisk }, 4)
     this.#pageReads = new ReadQueue({ clock, runOnDisk }, 2)
@@ -189,8 +189,9 @@ export class SnapshotServer {
     const { clock, random, pins, sync, runOnDisk } = this.#components
     const id = random.id()
     const state = new PinnedPartitions(pins, clock.now(), held, reason => this.#close(id, reason))
-    const cancelTimer = clock.setTimer(SNAPSHOT_LIMITS.pinIdleMs, () => this.#expire(id))
-    this.#pins.set(id, { state, usedAt: clock.now(), cancelTimer })
+    const timer = new IoTimer(clock, () => this.#expire(id))
+    timer.fireBy(clock.now() + SNAPSHOT_LIMITS.pinIdleMs)
+    this.#pins.set(id, { state, usedAt: clock.now(), timer })
     const records = decidedRecords(held, decided)
     const mustSync = durable && held.some(({ leader }) => leader.members.stableIndex < leader.data.commit)
     const run = durable ? { run: (this.#run ??= random.id()) } : {}
@@ -268,9 +269,9 @@ export class SnapshotServer {
 
   #expire(id: string): void {
     const { clock } = this.#components
-    const pin = this.#pins.get(id)!
-    const leftMs = pin.usedAt + SNAPSHOT_LIMITS.pinIdleMs - clock.now()
-    if (leftMs > 0) pin.cancelTimer = clock.setTimer(Math.ceil(leftMs), () => this.#expire(id))
+    const { usedAt, timer } = this.#pins.get(id)!
+    const leftMs = SNAPSHOT_LIMITS.pinIdleMs - timer.elapsedMs(usedAt)
+    if (leftMs > 0) timer.fireBy(clock.now() + Math.ceil(leftMs))
     else this.#close(id, `its client did not renew it for ${SNAPSHOT_LIMITS.pinIdleMs / 1000} s`)
   }
 
@@ -278,7 +279,7 @@ export class SnapshotServer {
     const pin = this.#pins.get(id)
     if (pin === undefined) return
     this.#pins.delete(id)
-    pin.cancelTimer()
+    pin.timer.cancel()
     this.#components.pins.close(pin.state.pin)
     if (reason === undefined) return
     this.#reasons.set(id, reason)

@@ -70,16 +70,16 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
     name: 'distance: a call at a leader without a quorum never ends',
     rule: 'X10',
     file: 'store/node/local-calls.ts',
-    find: '++call.reviews * REVIEW_MS',
-    replace: '++call.reviews * 0',
+    find: 'silentMs + REVIEW_MS / 2',
+    replace: 'REVIEW_MS / 2',
     test: 'test/unit/store/node/local-calls.test.ts'
   },
   {
     name: 'distance: a watch drops a stream whose data is moving',
     rule: 'S24',
     file: 'store/client/watch/stream.ts',
-    find: 'aliveAt < timeoutMs',
-    replace: 'aliveAt < 0',
+    find: 'aliveAt > since',
+    replace: 'aliveAt > Infinity',
     test: 'test/sim/store/thin-links.test.ts'
   },
   {

@@ -18,6 +18,7 @@ import { OVERDUE_MUTANTS } from './overdue.ts'
 import { OVERLOAD_MUTANTS } from './overload.ts'
 import { PARTITION_COUNT_MUTANTS } from './partition-count.ts'
 import { PAST_WRITER_MUTANTS } from './past-writers.ts'
+import { PAUSE_MUTANTS } from './pauses.ts'
 import { QUEUE_MUTANTS } from './queues.ts'
 import { RECORD_MUTANTS } from './records.ts'
 import { RECOVERY_MUTANTS } from './recovery.ts'
@@ -52,6 +53,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...OVERLOAD_MUTANTS,
   ...PARTITION_COUNT_MUTANTS,
   ...PAST_WRITER_MUTANTS,
+  ...PAUSE_MUTANTS,
   ...QUEUE_MUTANTS,
   ...RECORD_MUTANTS,
   ...RECOVERY_MUTANTS,

@@ -79,7 +79,7 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
     name: 'slow link: a client takes a receiving node for silent',
     rule: 'overload',
     file: 'store/client/calls/progress-checks.ts',
-    find: 'links.movedAt(now, attempt.to) + this.timeoutMsOf(attempt.call)',
+    find: 'afterPauses(links.movedAt(now, attempt.to)) + this.timeoutMsOf(attempt.call)',
     replace: '-Infinity',
     test: 'test/sim/store/large-values.test.ts'
   },
@@ -111,7 +111,7 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
     name: 'slow link: a relay gives up while data is moving',
     rule: 'overload',
     file: 'store/node/client-relay.ts',
-    find: '!forwarded.isStalled && isAlive()',
+    find: '!forwarded.isStalled && isAlive',
     replace: 'false',
     test: 'test/sim/store/large-values.test.ts'
   }

@@ -71,8 +71,8 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     'B3',
     'a pin never expires',
     SERVER,
-    'if (leftMs > 0) pin.cancelTimer',
-    'if (leftMs <= 0) return; else if (leftMs > 0) pin.cancelTimer'
+    'if (leftMs > 0) timer.fireBy',
+    'if (leftMs <= 0) return; else if (leftMs > 0) timer.fireBy'
   ),
   mutant(
     'B3',

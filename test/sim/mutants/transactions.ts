@@ -411,8 +411,8 @@ const MUTANTS: readonly Mutant[] = [
     name: 'call blocks: only the earliest call times out',
     rule: 'X5',
     file: EXCHANGE,
-    find: 'this.#setTimer(next)',
-    replace: 'this.#setTimer(next + Infinity)',
+    find: 'this.#timer.fireBy(next)',
+    replace: 'this.#timer.fireBy(next + Infinity)',
     test: EXCHANGED
   },
   {

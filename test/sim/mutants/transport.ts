@@ -29,10 +29,10 @@ export const TRANSPORT_MUTANTS: readonly Mutant[] = [
   {
     name: 'an I/O timeout fires after its first step',
     rule: 'wire',
-    file: 'membership/transport/websocket/io-timeout.ts',
+    file: 'membership/environment/io-timeout.ts',
     find: 'if (--left === 0) onTimeout()',
     replace: 'if (--left < steps) onTimeout()',
-    test: 'test/unit/membership/transport/websocket/io-timeout.test.ts'
+    test: 'test/unit/membership/environment/io-timeout.test.ts'
   },
   {
     name: 'the handshake timeout does not grow for a busy peer',

@@ -29,6 +29,8 @@ export interface StoreClusterOptions extends SimulationOptions {
   /** Number of nodes that form the cluster. */
   readonly size: number
   readonly zones?: number
+  /** The levels that the nodes offer. @default those of this release */
+  readonly levels?: LevelRange | undefined
   readonly replication?: NodeOptions['replication']
   /** Every start of a node draws its `logEntriesMax` from these, as in an upgrade or a rollback. */
   readonly logLengths?: readonly number[] | undefined
@@ -95,7 +97,7 @@ export class StoreCluster {
   readonly nodes = new Map<number, StoreNode>()
   /** Pending and finished starts, by index. Under faults, a start may fail or never finish. */
   readonly starts = new Map<number, Promise<void>>()
-  /** By index, the levels that a node offers from its next start on. The default is the levels of this release. */
+  /** By index, the levels that a node offers from its next start on, instead of `options.levels`. */
   readonly levels = new Map<number, LevelRange>()
   /** Called with every replica message before it is sent. */
   onMessage: (index: number, message: GroupMessage) => void = () => {}
@@ -200,7 +202,7 @@ export class StoreCluster {
       ),
       bootId: host.bootId,
       commands: BANK_COMMANDS,
-      levels: this.levels.get(index) ?? LEVELS,
+      levels: this.levels.get(index) ?? this.options.levels ?? LEVELS,
       diskGauge
     }
     const node: StoreNode = new StoreNode(

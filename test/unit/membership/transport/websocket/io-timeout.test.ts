@@ -4,14 +4,8 @@
  *
  * Mutations caught: a timeout is a single timer; every connection attempt has the same timeout.
  */
-import { describe, expect, onTestFinished, test, vi } from 'vitest'
-import {
-  type CancelTimer,
-  CHANNELS,
-  type Clock,
-  type LinkEvent
-} from '../../../../../membership/environment/environment.ts'
-import { setIoTimeout } from '../../../../../membership/transport/websocket/io-timeout.ts'
+import { describe, expect, onTestFinished, test } from 'vitest'
+import { CHANNELS, type LinkEvent } from '../../../../../membership/environment/environment.ts'
 import { createWebSocketTransport } from '../../../../../membership/transport/websocket/transport.ts'
 import type { WebSocketTransportOptions } from '../../../../../membership/transport/websocket/options.ts'
 import { WAIT_TIMEOUT_MS } from '../../../../../store/testing/verify/eventually.ts'
@@ -37,62 +31,6 @@ function compute(ms: number): void {
   const end = performance.now() + ms
   while (performance.now() < end);
 }
-
-describe('setIoTimeout', () => {
-  /** A clock whose timers the test runs. */
-  function manualClock() {
-    let now = 0
-    const timers = new Map<() => void, number>()
-    const clock: Pick<Clock, 'setTimer'> = {
-      setTimer(delayMs, callback): CancelTimer {
-        const fire = (): void => {
-          callback()
-        }
-        timers.set(fire, now + delayMs)
-        return () => {
-          timers.delete(fire)
-        }
-      }
-    }
-    /** Simulates an event loop turn that starts at this time, and runs the timers that are due. */
-    const turn = (atMs: number): void => {
-      now = atMs
-      for (const [fire, dueMs] of [...timers]) if (dueMs <= now && timers.delete(fire)) fire()
-    }
-    return { clock: clock as Clock, timers, turn }
-  }
-
-  test('fires on time if the process is not busy', () => {
-    const { clock, turn } = manualClock()
-    let overAtMs: number | undefined
-    let now = 0
-    setIoTimeout(clock, 1000, () => {
-      overAtMs = now
-    })
-    for (; now < 2000; now += 5) turn(now)
-    expect(overAtMs).toBe(1000)
-  })
-
-  test('leaves several event loop turns for reading sockets, however long they take', () => {
-    const { clock, turn } = manualClock()
-    const over = vi.fn()
-    setIoTimeout(clock, 1000, over)
-    let turns = 0
-    while (over.mock.calls.length === 0) turn(++turns * 5000)
-    expect(turns).toBe(8)
-  })
-
-  test('never fires after it is cancelled', () => {
-    const { clock, timers, turn } = manualClock()
-    const over = vi.fn()
-    const cancel = setIoTimeout(clock, 1000, over)
-    turn(250)
-    cancel()
-    expect(timers.size).toBe(0)
-    for (let atMs = 500; atMs < 3000; atMs += 250) turn(atMs)
-    expect(over).not.toHaveBeenCalled()
-  })
-})
 
 describe('a busy process', () => {
   test('connects at the first attempt, although it was blocked for longer than the timeout', async () => {
