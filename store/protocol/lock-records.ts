@@ -59,6 +59,13 @@ export interface QueuedWaiter {
 export const waiterId = (group: string, number: number): string => `${group}.${number}`
 export const groupOf = (id: string): string => id.slice(0, id.indexOf('.'))
 
+const LOCK_KEY = /^coterie\.(?:lock|elect)\/\{[^{}]+\}$/
+const CLOSE_BRACE = 0x7d
+
+/** True for the key of a `LockRecord`. */
+export const isLockKey = (key: Uint8Array): boolean =>
+  key[key.length - 1] === CLOSE_BRACE && LOCK_KEY.test(Buffer.from(key).toString('latin1'))
+
 export const queueKey = (key: string): string => `${key}.queue`
 /** Deleting this key, which never has a value, wakes the waiter with that id. */
 export const wakeKey = (key: string, id: string): string => `${key}.wake/${id}`

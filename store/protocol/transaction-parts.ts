@@ -5,7 +5,7 @@
  * Pure.
  */
 import { partitionOf } from '../../ring/index.ts'
-import { isWrite, stepsBytes, type TransactionStep, WIRE_LIMITS } from './client-messages.ts'
+import { stepsBytes, type TransactionStep, WIRE_LIMITS } from './client-messages.ts'
 
 /** Maximum bytes of a participant's part, whose record must fit into one value. Only the largest part can exceed it. */
 export const PART_BYTES_MAX: number = WIRE_LIMITS.transactionBytesMax / 2
@@ -41,8 +41,10 @@ export interface TransactionPart {
 
 /**
  * Returns the parts, the home's first. The home is the partition with the most bytes, because its part is logged once
- * and the other parts twice. But if only one partition is written, that one is the home, because the client then waits
- * for no finish (rule X7). This is not worth logging a large part of checks, which a home does not log at all.
+ * and the other parts twice.
+ *
+ * A small write under a lock thus has its home at the lock. The written partition would be a faster home (rule X7), but
+ * if it failed, the lock could not pass to its next holder.
  */
 export function splitTransaction(steps: readonly TransactionStep[], partitions: number): TransactionPart[] {
   const parts = new Map<number, { partition: number; steps: TransactionStep[]; indexes: number[] }>()
@@ -53,14 +55,10 @@ export function splitTransaction(steps: readonly TransactionStep[], partitions: 
     part.steps.push(step)
     part.indexes.push(index)
   }
-  const bySize = [...parts.values()]
+  return [...parts.values()]
     .map(part => ({ part, bytes: stepsBytes(part.steps) }))
     .sort((a, b) => b.bytes - a.bytes)
     .map(({ part }) => part)
-  const [home, otherWriter] = bySize.filter(part => part.steps.some(isWrite))
-  if (home === undefined || home === bySize[0] || otherWriter !== undefined) return bySize
-  if (stepsBytes(bySize[0]!.steps) >= LARGE_TRANSACTION_BYTES) return bySize
-  return [home, ...bySize.filter(part => part !== home)]
 }
 
 /**

@@ -14,6 +14,7 @@ import { type Delivery, type DeliveryKind, PATHS, type Stage, STAGES } from '../
 import { guardedSignal, wasAborted } from '../../base/watchful-signal.ts'
 import type { Fence, FenceCheck } from '../writes/fence.ts'
 import type { CallOptions } from '../options.ts'
+import { isTransient } from '../outages.ts'
 import { readRecord } from '../records.ts'
 import type { Runner } from '../calls/runner.ts'
 import type { Companion } from '../transactions/retry-loop.ts'
@@ -67,6 +68,8 @@ export class RunningJob implements Fence {
   confirmed: Stage | 'ended' | undefined
   /** True once `job.transaction` has completed the job. */
   isCommitted = false
+  /** True if a `job.transaction` has failed in an outage, and may have left its lock on the job's record. */
+  mayBeLocked = false
   /** Why the worker no longer has the job, once the shard has said so. */
   lostBecause: keyof typeof LOSSES | undefined
   /** True once the job's shard has been seen with the seal of a removal. */
@@ -99,6 +102,11 @@ export class RunningJob implements Fence {
     this.isExtra = spare < 0
     this.#claim = claim
     this.losses = lost
+  }
+
+  /** The key of the job's record. */
+  get key(): Uint8Array {
+    return Buffer.from(this.#claim.prefix + PATHS.job(this.id))
   }
 
   /** True if the start of a handler waits until the shard has confirmed this job's longer lease or new stage. */
@@ -202,6 +210,7 @@ export class RunningJob implements Fence {
       this.#isOver = this.isCommitted = true
       return result
     } catch (error) {
+      this.mayBeLocked ||= isTransient(error) || (error instanceof StoreError && !error.definite)
       throw forCaller(error)
     }
   }
@@ -212,7 +221,7 @@ export class RunningJob implements Fence {
         'JOB_LOST',
         `the job '${this.id}' is over: call job.transaction once, before the handler returns`
       )
-    return { kind: 'check', key: Buffer.from(this.#claim.prefix + PATHS.job(this.id)), ifVersion: this.#claim.version }
+    return { kind: 'check', key: this.key, ifVersion: this.#claim.version }
   }
 
   async refresh(runner: Runner, { key }: FenceCheck, options: CallOptions): Promise<boolean> {

@@ -50,6 +50,8 @@ export class ShardLink {
   retryAt = 0
   failures = 0
   failingSince = Infinity
+  /** When the latest outcome began to wait for the lock of a transaction (rule Q14). */
+  lockedSince = -Infinity
   /** When the shard's latest turn began. */
   turnAt = -Infinity
   /** The number of waiting jobs, as far as the worker knows. */

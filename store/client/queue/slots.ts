@@ -25,6 +25,8 @@ interface SlotsComponents {
   readonly links: readonly ShardLink[]
   /** Runs the handler. Never rejects. */
   readonly run: (job: RunningJob, link: ShardLink) => Promise<Outcome>
+  /** Takes over a job whose handler has returned. */
+  readonly finish: (job: RunningJob, link: ShardLink, outcome: Outcome) => void
   /** Sends a renewal at once. */
   readonly renew: (link: ShardLink, leaseMs: number) => void
   readonly wake: () => void
@@ -182,7 +184,7 @@ export class Slots implements GateMember {
   }
 
   async #run(job: RunningJob, link: ShardLink, startedAt: number): Promise<void> {
-    const { clock, run } = this.#components
+    const { clock, run, finish } = this.#components
     this.#unstarted.delete(job)
     this.#running++
     this.gate.started(this, job, startedAt)
@@ -193,7 +195,7 @@ export class Slots implements GateMember {
     this.#lookahead.record(now - startedAt, now)
     if (outcome[2] === 'refused') this.#pause(now)
     else this.#pauses = 0
-    link.finish(job, outcome, now)
+    finish(job, link, outcome)
     this.gate.ended(job, now)
     this.wake()
   }

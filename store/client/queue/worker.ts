@@ -30,6 +30,7 @@ import { BACKGROUND, PURPOSE, WHILE_ARRIVING } from '../calls/call.ts'
 import type { CommandEntry } from '../commands.ts'
 import { isTransient, RETRY_MS, startLease } from '../outages.ts'
 import type { CoordinationComponents } from '../locks/coordination.ts'
+import { readRecord } from '../records.ts'
 import type { Runner } from '../calls/runner.ts'
 import { FaultFinder } from './fault-finder.ts'
 import { ShardReader } from './inspect.ts'
@@ -73,6 +74,8 @@ export class Worker {
   readonly #values: ValueReader
   /** Aborted when the worker stops claiming. */
   readonly #stopping = new AbortController()
+  /** Aborted when the worker has ended. */
+  readonly #ended = new AbortController()
   #failure: { readonly error: unknown } | undefined
   /** True if no further request can succeed. */
   #isCutOff = false
@@ -112,6 +115,7 @@ export class Worker {
         random,
         links: this.#links,
         run: (job, link) => this.#run(job, link),
+        finish: (job, link, outcome) => void this.#report(job, link, outcome),
         renew: (link, leaseMs) => this.#notify(link, { leaseMs }),
         wake: () => this.#schedule(),
         onExpired: () => this.#handler.warnOnce('lease', expired),
@@ -147,6 +151,7 @@ export class Worker {
     this.#start().catch((error: unknown) => this.#cutOff(error))
     this.#slots.gate.join(this.#slots)
     await finished
+    this.#ended.abort()
     this.#slots.gate.leave(this.#slots)
     this.#timer?.cancel()
     for (const cleanup of cleanups) cleanup()
@@ -229,7 +234,8 @@ export class Worker {
 
   /** An outcome that cannot be reported within a lease is given up. Its job is delivered again. */
   #isSettled(link: ShardLink, now: number): boolean {
-    return now - link.failingSince >= this.#leaseMs || (!link.isBusy && !link.hasReport)
+    const awaitsLock = link.held.size > 0 && now - link.lockedSince < this.#leaseMs
+    return now - link.failingSince >= this.#leaseMs || (!link.isBusy && !link.hasReport && !awaitsLock)
   }
 
   #serve(link: ShardLink, now: number): void {
@@ -366,6 +372,28 @@ export class Worker {
   #run(job: RunningJob, link: ShardLink): Promise<Outcome> {
     if (job.stage === STAGES.liable && job.confirmed !== STAGES.liable) this.#notify(link, { liable: job.token })
     return this.#handler.run(job)
+  }
+
+  /**
+   * Hands an outcome to the next round. A round that ends a locked job would wait for the lock, and renew no lease. So
+   * the worker holds such a job until it can read its record (rule Q14).
+   */
+  async #report(job: RunningJob, link: ShardLink, outcome: Outcome): Promise<void> {
+    const { clock, runner } = this.#components
+    const { signal } = this.#ended
+    if (job.mayBeLocked) link.lockedSince = clock.now()
+    while (job.mayBeLocked && !signal.aborted) {
+      try {
+        await readRecord(runner, job.key, { deadlineMs: this.#deadlineMs, signal, ...BACKGROUND })
+        job.mayBeLocked = false
+      } catch (error) {
+        // The round meets any lasting error itself.
+        job.mayBeLocked = isTransient(error)
+        await delay(clock, RETRY_MS, signal)
+      }
+    }
+    link.finish(job, outcome, clock.now())
+    this.#schedule()
   }
 
   #notify(link: ShardLink, notice: Omit<Notice, 'worker'>): void {

@@ -6,7 +6,7 @@
  * Owns nothing: the runner makes the calls.
  */
 import { StoreError } from '../../base/errors.ts'
-import { stepsBytes, type TransactionStep } from '../../protocol/client-messages.ts'
+import type { TransactionStep } from '../../protocol/client-messages.ts'
 import { splitTransaction } from '../../protocol/transaction-parts.ts'
 import type { EphemeralKeys } from '../writes/ephemeral-keys.ts'
 import type { Fence } from '../writes/fence.ts'
@@ -41,21 +41,14 @@ export async function commitGuarded(
     const steps = [...(session?.tied(given) ?? given), ...checks]
     const problem = sizeProblem(steps)
     if (problem !== undefined) throw new StoreError('TRANSACTION_TOO_LARGE', `the write is too large: ${problem}`)
-    const parts = splitTransaction(steps, runner.router.partitions)
     try {
+      const parts = splitTransaction(steps, runner.router.partitions)
       const logIndexes = await commit(runner, { steps, parts, ...order }, options())
       if (logIndexes !== undefined) session?.committed(given, logIndexes)
       return logIndexes
     } catch (error) {
-      if (!(error instanceof StoreError) || error.code !== 'CONDITION_FAILED') throw error
-      if (error.operation! < given.length) {
-        // A small write is checked before its locks only because that is faster. The loss of a lock still comes first.
-        const homeBytes = stepsBytes(parts[0]!.steps)
-        if (order.rank === undefined && parts.some(part => stepsBytes(part.steps) > homeBytes))
-          for (const [index, fence] of distinct.entries())
-            if (await fence.refresh(runner, checks[index]!, options())) fence.check(runner)
+      if (!(error instanceof StoreError) || error.code !== 'CONDITION_FAILED' || error.operation! < given.length)
         throw error
-      }
       const index = error.operation! - (steps.length - checks.length)
       const hasChanged = index >= 0 && (await fences[index]!.refresh(runner, checks[index]!, options()))
       if (!hasChanged && order.rank !== undefined)

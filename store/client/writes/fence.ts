@@ -1,7 +1,7 @@
 /**
  * A fence is a check of an internal record that is added to a commit, so that the writes take effect only while their
  * author still holds a lock, a job or a session. The check is an ordinary step of the transaction. It therefore
- * involves no clock, and the record cannot change between the check and the commit (rule X2).
+ * involves no clock, and the record cannot change hands between the check and the commit (rules X2 and F2).
  */
 import type { TransactionStep } from '../../protocol/client-messages.ts'
 import type { CallOptions } from '../options.ts'

@@ -18,6 +18,7 @@
 import type { EffectQueue, ReplicaResponse, Ticket } from '../protocol/effects.ts'
 import { compareBallots, type EntryBody, operationName } from '../../log/entries.ts'
 import type { Operation } from '../../protocol/client-messages.ts'
+import { isLockKey } from '../../protocol/lock-records.ts'
 import type { CommandReadRequest, ExecutedCommand, TransactionRequest, ReplicaWriteRequest } from '../state/host.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
@@ -38,6 +39,10 @@ const isPlain = (request: OperationRequest): boolean =>
 const isUnconditional = (operation: Operation): boolean =>
   operation.ifVersion === undefined && (operation.kind === 'del' || operation.keepTtl === undefined)
 
+/** Returns the write of a lock's record, if the request renews a lock. It changes the version, but not the holder. */
+const lockRenewalOf = ({ isRenewal, operations }: ReplicaWriteRequest): Operation | undefined =>
+  isRenewal === true ? operations.find(({ key }) => isLockKey(key)) : undefined
+
 interface CommitWaiter {
   readonly seq: number
   readonly request: OperationRequest
@@ -52,7 +57,7 @@ export interface WritesComponents {
   readonly conditions: Conditions
   readonly expiry: Expiry
   readonly commandReads: CommandReads
-  readonly transactions: Pick<Transactions, 'begin' | 'respond'>
+  readonly transactions: Pick<Transactions, 'begin' | 'respond' | 'lockRenewed'>
 }
 
 export class Writes implements LeaderModule {
@@ -194,11 +199,13 @@ export class Writes implements LeaderModule {
 
   /**
    * Holds a write back while a transaction locks a key that it writes or finds overdue, or writes a key that its
-   * command read.
+   * command read. The renewal of a lock only counts as a read of its record, so fences do not hold it back (rule F2).
    */
   #waitsForLocks(request: ReplicaWriteRequest, overdue: readonly Operation[]): boolean {
     const { reads = [], ranges = [] } = request.command ?? {}
-    const access = Access.of([...request.operations, ...overdue, ...ranges]).read(reads.map(({ key }) => key))
+    const renewal = lockRenewalOf(request)
+    const writes = request.operations.filter(operation => operation !== renewal)
+    const access = Access.of([...writes, ...overdue, ...ranges]).read(reads.map(({ key }) => key))
     if (!this.#locks.blocks(access)) return false
     this.#reading.add(request)
     this.#locks.wait(plainClaim(access), timeout => {
@@ -233,10 +240,11 @@ export class Writes implements LeaderModule {
       (this.#conditions.failed(reads) ?? changedSinceRead(this.#term.data.log, ranges)) === undefined
     ) {
       if (!this.#admit(ticket, operations)) return
-      this.respondOnCommit(
-        this.#conditions.append({ kind: 'write', id, ...this.#expiry.changes(operations), outcome }).seq,
-        request
-      )
+      const { seq } = this.#conditions.append({ kind: 'write', id, ...this.#expiry.changes(operations), outcome })
+      const renewal = lockRenewalOf(request)
+      const before = renewal && reads.find(({ key }) => Buffer.compare(key, renewal.key) === 0)
+      if (before !== undefined) this.#transactions.lockRenewed(before.key, before.ifVersion, seq)
+      this.respondOnCommit(seq, request)
       return
     }
     this.#out.respond(ticket, definiteError(this.#term, 'CONDITION_FAILED', 'a key that the command read has changed'))

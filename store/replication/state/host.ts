@@ -27,7 +27,10 @@ export interface ExecutedCommand {
   readonly outcome: Uint8Array
 }
 
-/** A client's request. The response carries the same `ticket`. With `isRenewal`, it is exempt from `waitingMax`. */
+/**
+ * A client's request. The response carries the same `ticket`. With `isRenewal`, it is exempt from `waitingMax`, and
+ * leaves the holder of any lock unchanged (rule F2).
+ */
 export type Request =
   /** If `command` is set, the operations come from that command and have no conditions of their own. */
   | {

@@ -34,6 +34,7 @@ const LEADER = 'store/replication/leader'
 
 const SIMULATED = 'test/sim/store/queues.test.ts'
 const RACES = 'test/sim/store/queue-races.test.ts'
+const UNRELATED = 'test/sim/store/unrelated-failure.test.ts'
 const MANY = 'test/sim/store/many-workers.test.ts'
 const QUEUES = 'test/unit/store/client/queue/queue.test.ts'
 const ATTEMPTS = 'test/unit/store/client/queue/attempts.test.ts'
@@ -222,6 +223,15 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   jobs('Q13', 'an old error excuses a job', BLAME, '&& record.serial > after', '', FAULTS),
   jobs('Q13', 'a doubt excuses a job without limit', VERDICTS, '&& refusals < LATE_MAX', '', FAULTS),
   jobs('Q13', 'a doubt pauses the worker', SLOTS, "outcome[2] === 'refused'", 'outcome[2] !== undefined', FAULTS),
+  jobs('Q14', 'a round ends a locked job', RUNNING, 'this.mayBeLocked ||=', 'this.mayBeLocked &&=', UNRELATED),
+  jobs(
+    'Q14',
+    'a locked job keeps a worker from stopping',
+    WORKER,
+    '&& now - link.lockedSince < this.#leaseMs',
+    '',
+    UNRELATED
+  ),
 
   jobs('ahead', 'a last attempt is claimed ahead', DELIVERIES, 'index >= limit && isDelicate', 'false', LOOKAHEAD),
   jobs('ahead', 'jobs wait behind a slow handler', SLOTS, 'now >= this.#stalledAt', 'now < 0', LOOKAHEAD),

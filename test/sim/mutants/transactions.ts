@@ -22,6 +22,7 @@ const STAGED = 'test/unit/store/replication/leader/transactions/transactions.tes
 const EXCHANGED = 'test/unit/store/node/call-exchange.test.ts'
 const BLOCKS = 'test/sim/store/call-blocks.test.ts'
 const TRIPS = 'test/sim/store/transaction-trips.test.ts'
+const UNRELATED = 'test/sim/store/unrelated-failure.test.ts'
 const SCANS = 'test/unit/store/partitions/scan-server.test.ts'
 
 const MUTANTS: readonly Mutant[] = [
@@ -273,12 +274,49 @@ const MUTANTS: readonly Mutant[] = [
     replace: 'locks.release(prepared)'
   },
   {
-    name: 'checks: the lock of a small put is its home',
-    rule: 'X7',
+    name: 'fences: the written partition is the home of a small put',
+    rule: 'F2',
     file: 'store/protocol/transaction-parts.ts',
-    find: 'return [home, ...bySize.filter(part => part !== home)]',
-    replace: 'return bySize',
-    test: TRIPS
+    find: 'bytes: stepsBytes(part.steps) }',
+    replace: "bytes: stepsBytes(part.steps.filter(({ kind }) => kind !== 'check')) }",
+    test: UNRELATED
+  },
+  {
+    name: 'fences: a renewal waits for a prepared check',
+    rule: 'F2',
+    file: `${LEADER}/writes.ts`,
+    find: 'operation !== renewal',
+    replace: 'operation !== undefined',
+    test: UNRELATED
+  },
+  {
+    name: 'fences: a release passes a prepared check',
+    rule: 'F1',
+    file: `${LEADER}/writes.ts`,
+    find: 'isRenewal === true ? operations.find',
+    replace: 'isRenewal !== undefined ? operations.find'
+  },
+  {
+    name: "fences: a worker's round passes a prepared check",
+    rule: 'X2',
+    file: `${LEADER}/writes.ts`,
+    find: 'isLockKey(key)',
+    replace: 'key.length > 0'
+  },
+  {
+    name: "fences: a renewal fails the home's check",
+    rule: 'F2',
+    file: COORDINATOR,
+    find: 'steps[index] = { ...step, ifVersion: after }',
+    replace: 'steps[index] = step',
+    test: UNRELATED
+  },
+  {
+    name: "fences: the next holder's renewal revives the home's check",
+    rule: 'F1',
+    file: COORDINATOR,
+    find: '&& step.ifVersion === before',
+    replace: ''
   },
   {
     name: 'turns: the home ends a reservation when it logs the decision',

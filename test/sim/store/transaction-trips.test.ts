@@ -73,23 +73,28 @@ test.each([3, 5])('contenders for two keys commit once per 6.5 round trips, in t
   })
 )
 
-const FENCED_WRITES: Record<string, (db: Client, key: string, lock: Lock) => Promise<unknown>> = {
-  'a small put': (db, key, lock) => db.put(key, 'x', { lock }),
-  'a large put': (db, key, lock) => db.put(key, 'x'.repeat(10_000), { lock }),
-  'a delete': (db, key, lock) => db.del(key, { lock }),
-  'a batch': (db, key, lock) => db.batch().put(`{${key}}a`, 'x').del(`{${key}}b`).write({ lock }),
-  'a transaction': (db, key, lock) => db.transaction(tx => tx.put(key, 'x'), { lock })
+const FENCED_WRITES: Record<string, (db: Client, key: string, value: string, lock: Lock) => Promise<unknown>> = {
+  'a put': (db, key, value, lock) => db.put(key, value, { lock }),
+  'a delete': (db, key, value, lock) => db.del(`{${key}}${value}`, { lock }),
+  'a batch': (db, key, value, lock) => db.batch().put(`{${key}}a`, value).del(`{${key}}b`).write({ lock }),
+  'a transaction': (db, key, value, lock) => db.transaction(tx => tx.put(key, value), { lock })
 }
+/** Makes the written partition the home, because it is longer than the lock's key. */
+const PADDING = 'x'.repeat(100)
 
-test.each([3, 5])('a write to one partition under a lock takes 4 round trips, and the release 2: %i nodes', nodes =>
+test.each([3, 5])('a write under a lock takes 4 round trips, a tiny one 6, and the release 2: %i nodes', nodes =>
   inCluster(nodes, async ({ db, trips }) => {
     for (const key of APART_FROM_LOCK) {
       const lock = await db.lock(LOCK, { ttlMs: 600_000 })
       // Opens the connection between the two leaders.
       const version = await db.putEntry(key, 'first', { lock })
       expect(await db.getEntry(key)).toMatchObject({ value: 'first', version })
-      for (const [name, write] of Object.entries(FENCED_WRITES))
-        expect(await trips(() => write(db, key, lock)), `${name} of ${key}`).toBeLessThanOrEqual(4)
+      for (const [value, limit] of [
+        ['x', 6],
+        [PADDING, 4]
+      ] as const)
+        for (const [name, write] of Object.entries(FENCED_WRITES))
+          expect(await trips(() => write(db, key, value, lock)), `${name} of ${key}`).toBeLessThanOrEqual(limit)
       expect(await trips(() => lock.release())).toBeLessThanOrEqual(2)
     }
   })
@@ -104,7 +109,7 @@ test('a write under a lock is in the past for every reader, whether it has one p
     for (const name of names) world.disk(name).slowness = 80_000
     for (const [index, key] of APART_FROM_LOCK.entries()) {
       const keys = index % 2 === 0 ? [key] : [key, APART_FROM_LOCK[0]!]
-      const value = `value ${index}`
+      const value = `${PADDING}${index}`
       const versions = await db.batchEntries(
         keys.map(written => ({ type: 'put', key: written, value })),
         { lock }
@@ -130,16 +135,17 @@ test.each(seedsToRun(3))('puts under a lock keep their versions through power fa
     async ({ world, db, names }) => {
       for (const name of names) {
         const lock = await db.lock(LOCK, { ttlMs: 600_000 })
+        const value = PADDING + name
         const writes = APART_FROM_LOCK.map(async key => {
           // The crash meets each put at another step, or just after its response.
           await world.sleep(12 * HOP_MS * world.random())
-          return await db.putEntry(key, name, { lock })
+          return await db.putEntry(key, value, { lock })
         })
         await world.sleep(12 * HOP_MS)
         world.crash(name, { power: true })
         const versions = await Promise.all(writes)
         await lock.release()
-        expect(await db.getEntries(APART_FROM_LOCK)).toMatchObject(versions.map(version => ({ value: name, version })))
+        expect(await db.getEntries(APART_FROM_LOCK)).toMatchObject(versions.map(version => ({ value, version })))
         await world.startNode(name)
         await db.waitFor('balanced')
       }

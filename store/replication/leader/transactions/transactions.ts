@@ -117,6 +117,11 @@ export class Transactions implements LeaderModule {
     this.#decisions.respond(request, seq)
   }
 
+  /** Called when a renewal has changed the version of a lock's record. */
+  lockRenewed(key: Uint8Array, before: number, after: number): void {
+    this.#coordinator.lockRenewed(key, before, after)
+  }
+
   reserve(request: ReserveRequest): void {
     this.#context.reservations.request(request)
   }

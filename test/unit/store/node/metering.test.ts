@@ -40,10 +40,12 @@ test('a batch that has only checks is a read', async () => {
 test('a partition that a transaction only checks has no write, even as its home', async () => {
   const checked = 'a'.repeat(100)
   const home = partitionOf(Buffer.from(checked), 8)
-  // If only one partition were written, it would be the home.
-  const keys = [...'bcdefg'].filter(name => partitionOf(Buffer.from(name), 8) !== home)
+  const key = [...'bcdefg'].find(name => partitionOf(Buffer.from(name), 8) !== home)!
   await db.batch(
-    [{ type: 'check', key: checked, ifAbsent: true }, ...keys.map(key => ({ type: 'del', key }) as const)],
+    [
+      { type: 'check', key: checked, ifAbsent: true },
+      { type: 'del', key }
+    ],
     { atomic: true }
   )
   const { totals, hottest } = cluster.nodes[0]!.status().operations

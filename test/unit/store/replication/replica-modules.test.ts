@@ -182,7 +182,11 @@ describe('the writes of a leader', () => {
       conditions,
       expiry,
       commandReads: new CommandReads(term, out, conditions, expiry),
-      transactions: { begin: expect.unreachable as never, respond: expect.unreachable as never }
+      transactions: {
+        begin: expect.unreachable as never,
+        respond: expect.unreachable as never,
+        lockRenewed: expect.unreachable as never
+      }
     })
     const request = { kind: 'write', id: { client: 'c', number: 1, base: 0 }, operations: [put('x', '1')] } as const
     writes.request({ ...request, ticket: 1 })

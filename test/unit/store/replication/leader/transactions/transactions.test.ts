@@ -511,6 +511,78 @@ describe('participants that only check (X7, X12)', () => {
   })
 })
 
+describe('renewals of locks (F2)', () => {
+  /** Its partition is the third. */
+  const LOCK = 'coterie.lock/{name}'
+  const FENCED = [put('a', 'new'), check(LOCK, OLD)]
+
+  function held(): Partitions {
+    const world = formed()
+    world.all[2].write('A', LOCK, 'holder')
+    world.settle()
+    return world
+  }
+
+  /** Sends the write of a command that has read `key` at its latest version. @returns the response */
+  function rewrite(world: Partitions, isRenewal: boolean, key = LOCK, ifVersion = OLD): string {
+    const net = world.all[2]
+    const command = {
+      ballot: net.replica(leaderOf(net)).leader!.ballot,
+      reads: [{ key: bytes(key), ifVersion }],
+      outcome: bytes('')
+    }
+    const operations = [put(key, 'rewritten')]
+    const ticket = world.request(net, { kind: 'write', id: world.newId(net), operations, command, isRenewal })
+    world.settle()
+    return net.answer(ticket).split(' ')[0]!
+  }
+
+  test.each([false, true])(
+    'a renewal passes a prepared check, which still stops a release; failover: %s',
+    failsOver => {
+      const [world, ticket] = prepared(FENCED, held())
+      if (failsOver) world.failOver(world.all[2])
+      expect(rewrite(world, true)).toBe('ran')
+      expect(rewrite(world, false, LOCK, world.all[2].replica(leaderOf(world.all[2])).data!.commit)).toBe('waits')
+      release(world, 100)
+      expect(world.home.answer(ticket)).toBe('committed')
+    }
+  )
+
+  test('a renewal of another kind waits for a check', () => {
+    const [world] = prepared([put('a', 'new'), check('c', 0)])
+    expect(rewrite(world, true, 'c', 0)).toBe('waits')
+  })
+
+  test("a renewal waits for a transaction that writes the lock's record", () => {
+    const [world] = prepared([put('a', 'new'), put(LOCK, 'restored')], held())
+    expect(rewrite(world, true)).toBe('waits')
+  })
+
+  test.each([
+    [true, 'committed'],
+    [false, 'CONDITION_FAILED']
+  ])("the home's check survives only a renewal; renewal: %s", (isRenewal, outcome) => {
+    const world = held()
+    world.hold('prepare')
+    const ticket = world.commit(FENCED, { home: world.all[2] })
+    world.settle()
+    expect(rewrite(world, isRenewal)).toBe('ran')
+    release(world, 100)
+    expect(world.all[2].answer(ticket)).toBe(outcome)
+  })
+
+  test("the renewal of the next holder does not revive the home's check", () => {
+    const world = held()
+    world.hold('prepare')
+    const ticket = world.commit(FENCED, { home: world.all[2] })
+    world.settle()
+    expect([rewrite(world, false), rewrite(world, true, LOCK, OLD + 1)]).toEqual(['ran', 'ran'])
+    release(world, 100)
+    expect([world.all[2].answer(ticket), world.get(world.home, 'a')]).toEqual(['CONDITION_FAILED', 'value old'])
+  })
+})
+
 describe('turns (X10)', () => {
   const FIRST = { startedAt: 1, rank: 0 }
 
