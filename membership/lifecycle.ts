@@ -2,11 +2,12 @@
  * Decides how a process becomes a member: by bootstrapping a cluster (alone or by vote), by joining one, or by
  * returning to the cluster in its storage. After a removal, the process rejoins under a new member ID.
  *
- * Owns: this process's member record, the seed refresh timer, and the rejoin timer.
+ * Owns: this process's member record, and the timers for seed lookups, searches and rejoining.
  */
 import type { DetectorFactory } from './detection/detector.ts'
 import type { BroadcasterFactory } from './dissemination/broadcaster.ts'
 import { backoff, jitter } from './base/backoff.ts'
+import { delay } from './environment/delay.ts'
 import type { Address, CancelTimer, Environment } from './environment/environment.ts'
 import { MembershipError } from './base/errors.ts'
 import { areStaticSeeds, SeedList } from './environment/seeds.ts'
@@ -76,6 +77,8 @@ export class Lifecycle<State> {
   #metadata: Metadata
   #cancelSeeds: CancelTimer = () => {}
   #cancelRejoin: CancelTimer = () => {}
+  /** Ends the searches of an isolated member. */
+  #isolation: AbortController | undefined
 
   constructor(components: LifecycleComponents<State>, options: ResolvedOptions, host: LifecycleHost<State>) {
     this.#components = components
@@ -184,7 +187,24 @@ export class Lifecycle<State> {
     })
   }
 
+  statusChanged(status: MembershipStatus): void {
+    this.#isolation?.abort()
+    this.#isolation = status === 'isolated' ? new AbortController() : undefined
+    if (this.#isolation !== undefined) void this.#search(this.#isolation.signal)
+  }
+
+  /** Keeps looking for a cluster that has continued without this member (rule M12). A brief isolation costs nothing. */
+  async #search(signal: AbortSignal): Promise<void> {
+    const { runner, environment } = this.#components
+    while (!signal.aborted) {
+      await delay(environment.clock, this.#options.quietTimeoutMs / 2, signal)
+      const seeds = signal.aborted ? [] : await this.#seeds()
+      if (!signal.aborted) runner.apply({ kind: 'search', seeds })
+    }
+  }
+
   stop(): void {
+    this.#isolation?.abort()
     this.#cancelSeeds()
     this.#cancelRejoin()
   }
@@ -235,7 +255,7 @@ export class Lifecycle<State> {
       if (!this.#seedProblems.includes(problem))
         this.#components.environment.log.warn(
           { seeds: addresses.length },
-          `${problem}; retrying while this process joins`
+          `${problem}; retrying while this process looks for its cluster`
         )
     }
     this.#seedProblems = problems

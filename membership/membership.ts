@@ -526,6 +526,7 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
     const before = this.#status
     if (before === status) return
     this.#status = status
+    this.#lifecycle.statusChanged(status)
     this.#emit('status', status)
     if (status === 'isolated') this.#isolated()
     else if (before === 'isolated') this.#emit('isolated', false)

@@ -37,6 +37,8 @@ export type MachineInput =
   | { readonly kind: 'recover'; readonly configuration: Configuration; readonly state: unknown }
   /** Replaces the seeds. */
   | { readonly kind: 'seeds'; readonly seeds: readonly Address[]; readonly groups?: readonly SeedGroup[] }
+  /** Ask the absent voters and these seeds for a later configuration. */
+  | { readonly kind: 'search'; readonly seeds: readonly Address[] }
   /** A validated message. */
   | { readonly kind: 'message'; readonly peer: Peer; readonly message: MembershipMessage }
   | { readonly kind: 'link'; readonly event: LinkEvent }
@@ -170,6 +172,9 @@ export class MembershipMachine<State> {
       }
       case 'seeds':
         this.#pending?.seeds(input.seeds, input.groups)
+        break
+      case 'search':
+        this.#member?.search(input.seeds)
         break
       case 'message':
         if (this.#member === undefined) this.#pending?.message(now, input.peer, input.message)

@@ -207,6 +207,11 @@ export class ActiveMember<State> {
     if (this.#isStaying) this.#confirmation.request(now, token)
   }
 
+  /** Looks for a later configuration beyond the members (rule M12). */
+  search(seeds: readonly Address[]): void {
+    if (this.#isStaying) this.#catchUp.search(seeds)
+  }
+
   /** Performs the work that is due. Call after every input. */
   advance(now: number): void {
     this.#now = now

@@ -264,7 +264,7 @@ export interface MembershipOptions extends Optional<MembershipTuning> {
   /**
    * Where to look for the cluster. A seed may be a member or another joining process. Each entry is `host:port`,
    * `dns:host:port` for all addresses of a name, or `file:path` for a file with one address per line. You can also pass
-   * a function that returns such a list. Names, files and functions are re-read while joining.
+   * a function that returns such a list. Names, files and functions are re-read while joining or isolated.
    *
    * A process that already belongs to a cluster refuses to start if all of its seeds belong to other clusters.
    * @default []

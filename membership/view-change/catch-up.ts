@@ -3,7 +3,8 @@
  *
  * The member first asks the peer that revealed the later epoch, then others too, with backoff. Only after several
  * failed requests does it accept a configuration snapshot, which skips the epochs in between. A member that has not
- * been probed for a while also asks, since it may have been removed while it was cut off.
+ * been probed for a while also asks, since it may have been removed while it was cut off. The members that it knows may
+ * all be gone by then, so an isolated member also asks the absent voters and its seeds.
  *
  * Pure: time is an argument.
  */
@@ -19,6 +20,8 @@ import type { View } from '../model/view.ts'
 const FAILED_REQUESTS_MAX = 3
 /** The maximum delay between requests, as a multiple of `fetchTimeoutMs`. */
 const BACKOFF_FACTOR_MAX = 16
+/** The number of seeds that one search asks. The next search continues with the others. */
+const SEEDS_PER_SEARCH = 8
 
 export class CatchUp {
   readonly #tuning: MembershipTuning
@@ -31,6 +34,7 @@ export class CatchUp {
   /** The other members, in an order specific to this member. Computed lazily, since it is rarely needed. */
   #others: Address[] | undefined
   #cursor = 0
+  #seedCursor = 0
   /** The number of requests in this configuration, and how many of them timed out or returned no decisions. */
   #requests = 0
   #failedRequests = 0
@@ -78,6 +82,16 @@ export class CatchUp {
   /** Records a probe, which shows that its sender still regards this process as a member. */
   probed(now: number): void {
     this.#probedAtMs = now
+  }
+
+  /** Asks the absent voters and some seeds whether the cluster has continued without this member. */
+  search(seeds: readonly Address[]): void {
+    const { configuration, self } = this.#view
+    const addresses = new Set(configuration.absent?.map(({ address }) => address))
+    const sorted = seeds.toSorted()
+    for (let left = Math.min(SEEDS_PER_SEARCH, sorted.length); left > 0; left--)
+      addresses.add(sorted[this.#seedCursor++ % sorted.length]!)
+    for (const address of addresses) if (address !== self.address) this.#ask(address, false)
   }
 
   advance(now: number): void {

@@ -1,13 +1,10 @@
-/**
- * Sequences of outages among three nodes, at the end of which exactly two nodes are up (rule M19).
- *
- * Pure.
- */
+/** Sequences of outages among three nodes, at the end of which exactly two nodes are up (rule M19). */
 import type { SeededRandom } from '../../../membership/environment/seeded-random.ts'
+import type { Simulation } from '../../../store/testing/world/simulation.ts'
 
 const NODES = [0, 1, 2]
 
-/** `return` restarts or resumes a node. Every other action takes it down. */
+/** `return` restarts, resumes or reconnects a node. Every other action takes it down. */
 export interface Step<Fault extends string> {
   readonly node: number
   readonly action: Fault | 'return'
@@ -63,3 +60,15 @@ export function randomSequence<Fault extends string>(
 
 /** A time between two steps that may interrupt a detection, a decision or a restart. */
 export const randomGapMs = (random: SeededRandom): number => random.between(0, random.pick([30, 600, 3000, 14_000]))
+
+/** Takes a running node off the network. Depending on the seed, its messages are lost or its connections stall. */
+export function cutOff({ network: { faults } }: Simulation, address: string, seed: number): void {
+  const fault = seed % 2 === 0 ? { blocked: true } : { cut: true }
+  faults.setEgress(address, fault)
+  faults.setIngress(address, fault)
+}
+
+export function reconnect({ network: { faults } }: Simulation, address: string): void {
+  faults.setEgress(address, {})
+  faults.setIngress(address, {})
+}

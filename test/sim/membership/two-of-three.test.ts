@@ -6,9 +6,17 @@ import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import { seedsToRun } from '../../effort.ts'
 import { addressOf, MembershipCluster, type Process } from './harness.ts'
-import { allSequences, describeSteps, randomGapMs, randomSequence, type Step } from './outage-sequences.ts'
+import {
+  allSequences,
+  cutOff,
+  describeSteps,
+  reconnect,
+  randomGapMs,
+  randomSequence,
+  type Step
+} from './outage-sequences.ts'
 
-const FAULTS = ['kill', 'pause', 'power'] as const
+const FAULTS = ['kill', 'pause', 'power', 'cut off'] as const
 type Fault = (typeof FAULTS)[number]
 
 /** Leaves a few of the promised 30 s for the elections of the store. */
@@ -27,8 +35,8 @@ async function formed(seed: number, size = 3, voters = size): Promise<Membership
   return cluster
 }
 
-const start = (cluster: MembershipCluster, address: string): Process =>
-  cluster.start(address, { joinTimeoutMs: 3_600_000 }, true)
+const start = (cluster: MembershipCluster, address: string, seeds = [A, B]): Process =>
+  cluster.start(address, { joinTimeoutMs: 3_600_000, seeds }, true)
 
 async function crashInTurn(cluster: MembershipCluster, addresses: readonly string[]): Promise<void> {
   for (const address of addresses) {
@@ -43,18 +51,21 @@ const absentAt = (cluster: MembershipCluster, address: string): string[] | undef
 async function run(seed: number, steps: readonly Step<Fault>[], gapMs: () => number): Promise<void> {
   const cluster = await formed(seed)
   const { simulation } = cluster
-  const paused = new Set<string>()
+  const down = new Map<string, Fault>()
   for (const [index, { node, action }] of steps.entries()) {
     if (index > 0) await simulation.runFor(gapMs())
     const address = addressOf(node)
     if (action === 'pause') simulation.host(address).pause()
+    else if (action === 'cut off') cutOff(simulation, address, seed)
     else if (action !== 'return') cluster.crash(address, action === 'power')
-    else if (paused.has(address)) simulation.host(address).resume()
-    else start(cluster, address)
-    if (action === 'pause') paused.add(address)
-    else paused.delete(address)
+    else if (down.get(address) === 'pause') simulation.host(address).resume()
+    else if (down.get(address) === 'cut off') reconnect(simulation, address)
+    // If it is its own seed, only the configuration on its disk leads a process to the others.
+    else start(cluster, address, seed % 3 === 0 ? undefined : [address])
+    if (action === 'return') down.delete(address)
+    else down.set(address, action)
   }
-  const up = cluster.live.filter(({ address }) => !paused.has(address)).map(({ membership }) => membership)
+  const up = cluster.live.filter(({ address }) => !down.has(address)).map(({ membership }) => membership)
   const areMembers = (): boolean =>
     up.every(one => one.status === 'member' && one.configuration.epoch === cluster.epoch)
   await simulation.run({ untilMs: simulation.nowMs + MEMBERS_WITHIN_MS, until: areMembers, everyMs: 100 })

@@ -7,6 +7,22 @@ const STORE = 'test/sim/store/two-of-three.test.ts'
 
 export const ABSENT_VOTER_MUTANTS: readonly Mutant[] = [
   {
+    name: 'an isolated member does not ask the absent voters',
+    rule: 'M12',
+    file: 'membership/view-change/catch-up.ts',
+    find: 'configuration.absent?.map(',
+    replace: 'configuration.absent?.slice(2).map(',
+    test: MEMBERSHIP
+  },
+  {
+    name: 'an isolated member asks only its first seeds',
+    rule: 'M12',
+    file: 'membership/view-change/catch-up.ts',
+    find: 'this.#seedCursor++ % sorted.length',
+    replace: '(left + 0 * this.#seedCursor) % sorted.length',
+    test: 'test/sim/membership/search.test.ts'
+  },
+  {
     name: 'a failed third voter loses its vote',
     rule: 'M19',
     file: 'membership/model/absent-voters.ts',

@@ -10,11 +10,19 @@ import type { NodeStatus } from '../../../store/admin/status.ts'
 import { StoreError } from '../../../store/base/errors.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { seedsToRun } from '../../effort.ts'
-import { allSequences, describeSteps, randomGapMs, randomSequence, type Step } from '../membership/outage-sequences.ts'
+import {
+  allSequences,
+  cutOff,
+  describeSteps,
+  reconnect,
+  randomGapMs,
+  randomSequence,
+  type Step
+} from '../membership/outage-sequences.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 import { Disaster } from './disaster.ts'
 
-const FAULTS = ['stop', 'kill', 'pause', 'power'] as const
+const FAULTS = ['stop', 'kill', 'pause', 'power', 'cut off'] as const
 type Fault = (typeof FAULTS)[number]
 
 const SERVED_WITHIN_MS = 30_000
@@ -25,7 +33,8 @@ const KEYS = Array.from({ length: 8 }, (_, index) => `key ${index}`)
 class Trio {
   readonly cluster: StoreCluster
   readonly #client: Client
-  readonly #paused = new Set<number>()
+  /** The latest fault of each node. */
+  readonly #faults = new Map<number, Fault>()
   /** The round of each key's latest acknowledged write. */
   readonly #acknowledged = new Map<string, number>()
   #round = 0
@@ -63,11 +72,12 @@ class Trio {
     if (action === 'stop') await cluster.simulation.settle(cluster.nodes.get(node)!.close())
     if (action === 'stop' || action === 'kill') cluster.crash(node, false, { losesUnsynced: false })
     else if (action === 'power') cluster.crash(node, true)
-    else if (action === 'pause') {
-      this.#paused.add(node)
-      host.pause()
-    } else if (this.#paused.delete(node)) host.resume()
+    else if (action === 'pause') host.pause()
+    else if (action === 'cut off') cutOff(cluster.simulation, host.name, cluster.options.seed)
+    else if (this.#faults.get(node) === 'pause') host.resume()
+    else if (this.#faults.get(node) === 'cut off') reconnect(cluster.simulation, host.name)
     else cluster.start(node, { seeds: [] })
+    if (action !== 'return') this.#faults.set(node, action)
   }
 
   async #write(key: string, round: number, deadlineMs: number): Promise<void> {
