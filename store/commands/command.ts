@@ -123,10 +123,19 @@ export interface CommandStore {
   readonly signal: AbortSignal
 }
 
+/** The workers that the leader of a queue's shard can wake. */
+export interface ShardWorkers {
+  readonly count: number
+  /** Says that a worker did not get the job at this position, and must be woken when the shard is past it. */
+  withheld(position: number): void
+}
+
 /** What the built-in commands get in addition. */
 export interface BuiltInStore extends CommandStore {
   readonly tag: Uint8Array
   readonly wallNow: () => number
+  /** Set for the command of a queue's shard that has workers, from level 4. */
+  readonly workers?: ShardWorkers | undefined
   /** The remaining TTL of a key when it was read, or 0 if it had none. The command must have read the key. */
   readonly ttlOf: (key: string) => number
   /**

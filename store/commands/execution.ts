@@ -26,6 +26,7 @@ interface ExecutionComponents {
   readonly run: CommandRun
   readonly clock: Clock
   readonly commitNow: BuiltInStore['commitNow']
+  readonly workers: BuiltInStore['workers']
   /** Reports an error that occurred too late to fail the command. */
   readonly report: (error: unknown) => void
   /** Warns about the result. */
@@ -94,7 +95,7 @@ export class Execution {
   }
 
   start(command: RegisteredCommand, input: Uint8Array, tag: Uint8Array): void {
-    const { run, clock, commitNow, warn } = this.#components
+    const { run, clock, commitNow, workers, warn } = this.#components
     const { timeoutMs, isUserCode, hasWatchdog } = this.#options
     const store: CommandStore = {
       get: ((key, options) => this.#read(() => run.get(key, options))) as CommandRun['get'],
@@ -117,7 +118,8 @@ export class Execution {
         tag,
         wallNow: () => clock.wallNow(),
         ttlOf: key => run.ttlOf(key),
-        commitNow
+        commitNow,
+        workers
       }
       Object.assign(store, more)
     }

@@ -34,7 +34,7 @@ import type { PageSpec } from '../protocol/scan-messages.ts'
 import type { ExecutedCommand, Request } from '../replication/state/host.ts'
 import { createWarnOnce, type WarnOnce } from '../base/warnings.ts'
 import { type ClientOrder, STILL_BEHIND } from './client-order.ts'
-import type { Command, Commands } from './command.ts'
+import type { Command, Commands, ShardWorkers } from './command.ts'
 import { uncontained } from './containment.ts'
 import { Execution, type Outcome } from './execution.ts'
 import { decodedBytesOf, InputBudget } from './input-budget.ts'
@@ -58,6 +58,7 @@ interface CommandRunnerComponents {
   /** Responds to a client. */
   readonly respond: (ticket: Ticket, response: ReplicaResponse) => void
   readonly epoch: () => number
+  readonly workersOf?: (partition: number, tag: Uint8Array) => ShardWorkers | undefined
 }
 
 interface CommandRunnerOptions {
@@ -357,6 +358,7 @@ export class CommandRunner {
         run,
         clock: this.#components.clock,
         commitNow,
+        workers: job.command === QUEUE_COMMAND ? this.#components.workersOf?.(job.scope.partition, job.tag) : undefined,
         report,
         warn: isUserCode ? this.#warnerOf(job.command) : undefined
       },

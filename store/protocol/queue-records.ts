@@ -209,6 +209,11 @@ export interface JobRecord extends JobSettings {
   readonly history?: JobHistory
   /** If the latest delivery was lost: the fields of the running job, for continuing it. Level 3. */
   readonly lapse?: readonly [delivery: string, item: string, attempt: number]
+  /**
+   * The workers that have failed or postponed the job, latest first, and the shard time from which it waits for others.
+   * This is a hint, which releases up to 0.6.0 ignore.
+   */
+  readonly tried?: { readonly by: readonly string[]; readonly dueAt: number }
 }
 
 export const holderOf = (running: JobRecord): [worker: string, token: string] =>
@@ -293,6 +298,8 @@ export interface WorkRound {
   readonly ahead: number
   /** Asks for small values however many jobs the claim has. This is a hint, which releases up to 0.4.0 ignore. */
   readonly wantsValues?: true
+  /** Set if the worker has failed many jobs in a row. This is a hint, which releases up to 0.6.0 ignore. */
+  readonly isFailing?: true
 }
 
 /** Unlike a round, it can be sent at any time, and the worker does not rely on its arrival. Level 3. */

@@ -46,6 +46,8 @@ const WorkerReport = wire.object({
   slots: wire.natural(),
   /** Set if its claims leave jobs behind, so that it may not have a free slot for long. */
   hasBacklog: wire.flag,
+  /** Set if its latest job failed or was postponed. This is a hint, which 0.6.0 ignores. */
+  hasFailed: wire.flag,
   /** The shards for which it was woken, and in which it has claimed what it could. */
   acted: wire.list(shard, SHARDS)
 })

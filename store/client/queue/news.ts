@@ -83,8 +83,8 @@ export class QueueNews {
   }
 
   /** Call it after the worker has sent all the claims that it can. */
-  report(freeSlots: number): void {
-    if (this.#feed !== undefined) this.#wakes?.report(this.#feed.streams, freeSlots)
+  report(freeSlots: number, hasFailed: boolean): void {
+    if (this.#feed !== undefined) this.#wakes?.report(this.#feed.streams, freeSlots, hasFailed)
   }
 
   /** The time at which the worker should act on news that arrives now. */

@@ -150,7 +150,13 @@ export class ShardLink {
   }
 
   /** @param hasStages true if the cluster has level 3 */
-  nextRound(worker: string, leaseMs: number, { limit, ahead }: ClaimLimits, hasStages: boolean): Round {
+  nextRound(
+    worker: string,
+    leaseMs: number,
+    { limit, ahead }: ClaimLimits,
+    hasStages: boolean,
+    isFailing = false
+  ): Round {
     const inbox = limit + ahead > 0 ? [...this.inbox].slice(0, QUEUE_LIMITS.batchMax) : []
     for (const id of inbox) this.inbox.delete(id)
     const [jobs, wasHandingBack, finishedAt] = [[...this.held.values()], this.mustHandBack, this.#finishedAt]
@@ -168,6 +174,7 @@ export class ShardLink {
       limit,
       ahead,
       wantsValues: true,
+      ...(isFailing && { isFailing }),
       ...(hasStages && { stages: jobs.map(({ stage }) => stage) })
     }
     const reported = [

@@ -18,6 +18,8 @@ const STALL_MS = 3 * LOOKAHEAD_MS
 const TURN_MS_MAX = 50
 /** While the cluster fails the calls of its handlers, a worker pauses between them. */
 const PAUSE_MS = Object.freeze({ first: 50, max: 2000 })
+/** A worker that has failed this many different jobs in a row is more likely at fault than the jobs (rule Q15). */
+const FAILING_JOBS = 8
 
 interface SlotsComponents {
   readonly clock: Clock
@@ -50,6 +52,8 @@ export class Slots implements GateMember {
   readonly #lookahead: Lookahead
   /** In the order of their claims. */
   readonly #unstarted = new Map<RunningJob, ShardLink>()
+  /** The IDs of the jobs that have failed in a row, up to `FAILING_JOBS`. */
+  readonly #failed = new Set<string>()
   #running = 0
   #scheduledStarts = 0
   /** The time of the first start since the last step. */
@@ -70,6 +74,15 @@ export class Slots implements GateMember {
 
   get used(): number {
     return this.claiming + this.#unstarted.size + this.#running
+  }
+
+  /** True if the latest job has failed or was postponed. */
+  get hasFailed(): boolean {
+    return this.#failed.size > 0
+  }
+
+  get isFailing(): boolean {
+    return this.#failed.size >= FAILING_JOBS
   }
 
   #closedUntil(now: number): number {
@@ -195,9 +208,16 @@ export class Slots implements GateMember {
     this.#lookahead.record(now - startedAt, now)
     if (outcome[2] === 'refused') this.#pause(now)
     else this.#pauses = 0
+    this.#countFailure(job, outcome)
     finish(job, link, outcome)
     this.gate.ended(job, now)
     this.wake()
+  }
+
+  /** Only ordinary failures add up. The others say nothing about the worker. */
+  #countFailure({ id }: RunningJob, [, error, manner]: Outcome): void {
+    if (this.#failed.size > 0 && (error === null || manner !== undefined)) this.#failed.clear()
+    if (error !== null && this.#failed.size < FAILING_JOBS) this.#failed.add(id)
   }
 
   #pause(now: number): void {

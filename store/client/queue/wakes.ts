@@ -1,6 +1,7 @@
 /**
  * The worker's side of wakes (rule Q7). It applies them to the links, and tells each node what that needs to choose a
- * worker: whether this one has free slots or a backlog, and whether it has acted on a wake.
+ * worker: whether this one has free slots or a backlog, whether its latest job has failed, and whether it has acted on
+ * a wake.
  *
  * A worker that becomes busy does not say so. Most nodes would not have chosen it before it is idle again.
  *
@@ -20,6 +21,7 @@ export interface PlacedLink {
 interface Reported {
   slots: number
   hasBacklog: boolean
+  hasFailed: boolean
   /** By shard, the versions of the wakes that have no report yet. */
   readonly wakes: Map<number, number>
 }
@@ -64,7 +66,7 @@ export class WorkerWakes implements WakeListener {
   }
 
   /** Call it after the worker has sent all the claims that it can. */
-  report(streams: Iterable<ClientStream>, slots: number): void {
+  report(streams: Iterable<ClientStream>, slots: number, hasFailed: boolean): void {
     for (const stream of streams) {
       const reported = this.#reportedTo(stream)
       const acted: number[] = []
@@ -75,10 +77,12 @@ export class WorkerWakes implements WakeListener {
       // Reporting every slot that becomes free would cost a message per job and node.
       const hasMoreSlots = slots >= Math.max(1, 2 * reported.slots)
       const hasNewBacklog = this.hasBacklog && !reported.hasBacklog && reported.slots === 0
-      if (acted.length === 0 && !hasMoreSlots && !hasNewBacklog) continue
+      const hasNewRank = hasFailed !== reported.hasFailed && slots > 0
+      if (acted.length === 0 && !hasMoreSlots && !hasNewBacklog && !hasNewRank) continue
       reported.slots = slots
       reported.hasBacklog ||= this.hasBacklog
-      stream.report({ slots, acted, ...(reported.hasBacklog && { hasBacklog: true }) })
+      reported.hasFailed = hasFailed
+      stream.report({ slots, acted, ...(reported.hasBacklog && { hasBacklog: true }), ...(hasFailed && { hasFailed }) })
     }
     this.hasBacklog = false
   }
@@ -86,7 +90,7 @@ export class WorkerWakes implements WakeListener {
   #reportedTo(stream: ClientStream): Reported {
     let reported = this.#reported.get(stream)
     if (reported === undefined)
-      this.#reported.set(stream, (reported = { slots: 0, hasBacklog: false, wakes: new Map() }))
+      this.#reported.set(stream, (reported = { slots: 0, hasBacklog: false, hasFailed: false, wakes: new Map() }))
     return reported
   }
 }

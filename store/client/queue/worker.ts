@@ -228,7 +228,7 @@ export class Worker {
     const rank = ({ turnAt }: ShardLink): number => (now - turnAt < TURN_MS ? -Number.MAX_VALUE : Math.max(turnAt, -1))
     const links = this.#links.filter(link => !link.isBusy && now >= link.retryAt)
     for (const link of links.sort((a, b) => rank(a) - rank(b))) this.#serve(link, now)
-    this.#news.report(this.#slots.wanted(now).limit)
+    this.#news.report(this.#slots.wanted(now).limit, this.#slots.hasFailed)
     this.#setTimer(now)
   }
 
@@ -319,7 +319,7 @@ export class Worker {
     const { clock } = this.#components
     return this.#request(link, 'isBusy', async () => {
       const expectsJobs = limit > 0 && link.waiting + link.inbox.size > 0
-      const round = link.nextRound(this.#id, this.#leaseMs, limits, this.#hasStages())
+      const round = link.nextRound(this.#id, this.#leaseMs, limits, this.#hasStages(), this.#slots.isFailing)
       const [sentAt, leftMs] = [clock.now(), startLease(clock, round.input.work.leaseMs)]
       this.#slots.claiming += limit
       const { value, version } = await this.#send(link, round.input)

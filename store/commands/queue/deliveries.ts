@@ -19,6 +19,7 @@ import {
   type WorkRound
 } from '../../protocol/queue-records.ts'
 import { acquit, end } from './endings.ts'
+import { passOn, withheldMs } from './retries.ts'
 import type { Shard } from './shard.ts'
 
 /** The worker reads the values of a claim before it can renew its lease. */
@@ -29,8 +30,11 @@ const INLINE = Object.freeze({ jobs: 4, bytes: 2048 })
 /** The same size in total, for `wantsValues`. It fits into a result beside `claimMax` of the longest IDs. */
 const INLINE_BYTES_MAX = INLINE.jobs * INLINE.bytes
 
+/** It has a `due` if the shard is not due for this worker, although jobs are waiting. */
+type Claim = Pick<QueueResult, 'deliveries'> & Partial<Pick<QueueResult, 'due'>>
+
 /** Applies one round of a worker. */
-export async function work(shard: Shard, input: WorkRound): Promise<Pick<QueueResult, 'deliveries' | 'lost'>> {
+export async function work(shard: Shard, input: WorkRound): Promise<Claim & Pick<QueueResult, 'lost'>> {
   const { worker, round, leaseMs, stages } = input
   const [record, lapsed] = (await shard.read([PATHS.worker(worker), PATHS.lapsed(worker)])) as [
     WorkerRecord?,
@@ -49,10 +53,11 @@ export async function work(shard: Shard, input: WorkRound): Promise<Pick<QueueRe
   }
   await end(shard, worker, [...before], (job, [token]) => {
     const [, error, manner] = outcomes.get(token) ?? []
-    return error === undefined ? handedBack(job) : error && failed(job, error, manner)
+    if (error === undefined) return handedBack(job)
+    return error && passOn(shard, failed(job, error, manner), worker, typeof manner === 'number')
   })
 
-  const deliveries = await claim(shard, input, jobs)
+  const claimed = await claim(shard, input, jobs)
   if (Object.keys(jobs).length > 0) {
     // The worker may still rely on an earlier, longer lease.
     const until = Math.max(shard.after(leaseMs), record?.until ?? 0)
@@ -63,7 +68,7 @@ export async function work(shard: Shard, input: WorkRound): Promise<Pick<QueueRe
     shard.del(record.item)
     shard.del(PATHS.worker(worker))
   }
-  return { deliveries, lost }
+  return { ...claimed, lost }
 }
 
 export async function notice(shard: Shard, { worker, liable, leaseMs }: Notice): Promise<void> {
@@ -82,15 +87,18 @@ function atStage(held: HeldJob, stage: Stage | undefined): HeldJob {
 }
 
 /** Delivers the first waiting jobs, and adds them to `jobs`. */
-async function claim(shard: Shard, input: WorkRound, jobs: Record<string, HeldJob>): Promise<Delivery[]> {
+async function claim(shard: Shard, input: WorkRound, jobs: Record<string, HeldJob>): Promise<Claim> {
   const { worker, round, limit, ahead, held, stages } = input
   const items = await shard.firstWaiting(
     Math.min(limit + ahead, QUEUE_LIMITS.claimMax, QUEUE_LIMITS.batchMax - held.length)
   )
   const waiting = await shard.jobs(items.map(([id]) => id))
+  const waitMs = waiting.length > 0 ? withheldMs(shard, waiting[0]!, input) : 0
+  if (waitMs > 0) return { deliveries: [], due: shard.withhold(waitMs) }
   const first = waiting.map((job, index) => asRunning(job!, `${worker}/${round}-${index}`))
   let [bytes, isDelicate] = [0, false]
   const excess = first.findIndex((job, index) => {
+    if (withheldMs(shard, job, input) > 0) return true
     isDelicate ||= spareAttempts(job) <= 0 || (job.history?.lost ?? 0) > 0
     const meetsAlone = index > 0 && (kindOf(job) === 'alone' || kindOf(first[0]!) === 'alone')
     return (bytes += job.bytes) > CLAIM_BYTES_MAX || (index >= limit && isDelicate) || meetsAlone
@@ -101,7 +109,7 @@ async function claim(shard: Shard, input: WorkRound, jobs: Record<string, HeldJo
       ? claimed.reduce((sum, job) => sum + job.bytes, 0) <= INLINE_BYTES_MAX
       : claimed.length <= INLINE.jobs && claimed.every(job => job.bytes <= INLINE.bytes)
   const values = isSmall ? await shard.values(claimed.map((_, index) => items[index]![0])) : []
-  return claimed.map((job, index): Delivery => {
+  const deliveries = claimed.map((job, index): Delivery => {
     const [[id, since], token, kind] = [items[index]!, `${round}-${index}`, kindOf(job)]
     shard.shift(waiting[index]!)
     shard.head.running++
@@ -112,6 +120,7 @@ async function claim(shard: Shard, input: WorkRound, jobs: Record<string, HeldJo
     const { history } = job
     return history === undefined ? delivery : [...delivery, [history.lost, history.overruns, spareAttempts(job)]]
   })
+  return { deliveries }
 }
 
 function asRunning({ lapse: _, ...job }: JobRecord, delivery: string): JobRecord {

@@ -45,12 +45,13 @@ async function apply(shard: Shard, input: QueueInput): Promise<AddResult> {
   const existing = input.add === undefined ? [] : await add(shard, input.add)
   const done = existing.map(state => state === null)
   if (input.change !== undefined) done.push(await change(shard, input.change))
-  const { deliveries = [], lost = [] } = input.work === undefined ? {} : await work(shard, input.work)
+  const { deliveries = [], lost = [], due } = input.work === undefined ? {} : await work(shard, input.work)
+  const saved = await shard.save()
   return {
     done,
     deliveries,
     lost,
-    due: await shard.save(),
+    due: due ?? saved,
     ...(existing.some(state => state !== null) && { existing })
   }
 }
@@ -110,7 +111,7 @@ async function change(shard: Shard, { act, id }: NonNullable<QueueInput['change'
   if (job === undefined || job.state === 'running' || (job.state === 'dead') === (act === 'cancel')) return false
   shard.unlist(job)
   if (act === 'retry') {
-    const { error: _error, history: _history, lapse: _lapse, ...settings } = job
+    const { error: _error, history: _history, lapse: _lapse, tried: _tried, ...settings } = job
     shard.schedule(id, { ...settings, attempt: 0 }, 0)
   } else shard.deleteJob(id)
   return true

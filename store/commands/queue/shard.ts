@@ -22,7 +22,7 @@ import {
 } from '../../protocol/queue-records.ts'
 import { type ReportedState, reportedState } from '../../protocol/queue-duplicates.ts'
 import { SEAL_PATH, unsealWrites } from '../../protocol/queue-removal.ts'
-import type { BuiltInStore } from '../command.ts'
+import type { BuiltInStore, ShardWorkers } from '../command.ts'
 
 const JSON_VALUE = Object.freeze({ valueEncoding: 'json' } as const)
 
@@ -38,6 +38,7 @@ export class Shard {
   readonly head: Head
   readonly now: number
   readonly wallNow: number
+  readonly workers: ShardWorkers | undefined
   readonly #store: BuiltInStore
   readonly #prefix: string
   readonly #found: Found
@@ -66,6 +67,7 @@ export class Shard {
     this.head = head
     this.now = now
     this.wallNow = Math.floor(store.wallNow())
+    this.workers = store.workers
   }
 
   read<Value>(paths: readonly string[]): Promise<(Value | undefined)[]> {
@@ -170,6 +172,12 @@ export class Shard {
   shift(job: JobRecord): void {
     this.unlist(job)
     this.head.first = numberIn(job.item!) + 1
+  }
+
+  /** Refuses a worker the first waiting job for this long. @returns how the shard appears to that worker */
+  withhold(ms: number): Due {
+    this.workers!.withheld(this.head.first)
+    return { inMs: this.after(ms) - this.now, waiting: 0 }
   }
 
   // Time

@@ -7,6 +7,7 @@
 import { Semaphore } from '../../../membership/base/index.ts'
 import { LogThrottle } from '../../../membership/environment/index.ts'
 import { partitionOf } from '../../../ring/index.ts'
+import type { ShardWorkers } from '../../commands/command.ts'
 import type { CommandScope } from '../../commands/run.ts'
 import { PATHS, shardPrefix, SHARDS } from '../../protocol/queue-records.ts'
 import type { KeyChange } from '../../protocol/packed-changes.ts'
@@ -45,6 +46,11 @@ export class Dispatcher {
 
   follows(partition: number): boolean {
     return this.#shards.has(partition)
+  }
+
+  /** @param tag the prefix of a shard */
+  workersOf(partition: number, tag: Uint8Array): ShardWorkers | undefined {
+    return this.#shards.get(partition)?.get(Buffer.from(tag).toString())?.wakes
   }
 
   /** Adds a worker to its queue's shards in a partition. The node must have been verified as the leader. */

@@ -12,6 +12,7 @@ import { prefixEnd } from '../../protocol/key-range.ts'
 import {
   type Due,
   dueOf,
+  type Head,
   inboxId,
   PATHS,
   QUEUE_COMMAND,
@@ -80,7 +81,9 @@ export class FollowedShard {
     const id = inboxId(path)
     if (path === PATHS.head) {
       this.#versions.head = version
-      this.wakes.waiting = parseDue(value).waiting
+      const { waiting, first } = parseDue(value)
+      this.wakes.waiting = waiting
+      this.wakes.movedTo(first)
     } else if (path === PATHS.due) {
       this.#versions.due = version
       this.wakes.setDue(now, parseDue(value).inMs, version)
@@ -191,20 +194,23 @@ function* inBatches(ids: string[]): Generator<string[]> {
   while (ids.length > 0) yield ids.splice(0, QUEUE_LIMITS.batchMax)
 }
 
-/** Reads a head or a record `due`. */
-function parseDue(value: Uint8Array | null): Due {
-  if (value === null) return { inMs: null, waiting: 0 }
+/** The fields of a head and of a record `due`. Those that a record lacks are 0. */
+type ShardState = Due & Pick<Head, 'first'>
+
+function parseDue(value: Uint8Array | null): ShardState {
+  if (value === null) return checkedDue({ inMs: null })
   try {
-    return checkedDue(JSON.parse(Buffer.from(value).toString()) as Due)
+    return checkedDue(JSON.parse(Buffer.from(value).toString()) as ShardState)
   } catch {
     return checkedDue({})
   }
 }
 
 /** Clients can write any records. An invalid one makes the shard due, so that a worker claims and gets the error. */
-const checkedDue = ({ inMs, waiting }: Partial<Due>): Due => ({
+const checkedDue = ({ inMs, waiting, first }: Partial<ShardState>): ShardState => ({
   inMs: inMs === null ? null : naturalOrZero(inMs),
-  waiting: naturalOrZero(waiting)
+  waiting: naturalOrZero(waiting),
+  first: naturalOrZero(first)
 })
 
 const naturalOrZero = (value: number | undefined): number => (Number.isSafeInteger(value) ? Math.max(0, value!) : 0)

@@ -30,6 +30,7 @@ import {
 } from '../../protocol/watch-messages.ts'
 import { LOG_ENTRIES } from '../../log/log.ts'
 import { isNewsPrefix, queueOfKey } from '../../protocol/queue-records.ts'
+import type { ShardWorkers } from '../../commands/command.ts'
 import type { OwnRequests } from '../own-requests.ts'
 import { Dispatcher, StreamWorker } from './dispatcher.ts'
 import { Publisher, type PublisherComponents, Subscriber } from './publisher.ts'
@@ -118,6 +119,10 @@ export class WatchHandler {
   /** The number of open streams. */
   get streams(): number {
     return this.#all().length
+  }
+
+  workersOf(partition: number, tag: Uint8Array): ShardWorkers | undefined {
+    return this.#dispatcher.workersOf(partition, tag)
   }
 
   changeView(cluster: WatchedCluster): void {

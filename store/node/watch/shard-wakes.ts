@@ -9,6 +9,7 @@
  * Pure.
  */
 import type { Random } from '../../../membership/environment/index.ts'
+import type { ShardWorkers } from '../../commands/command.ts'
 import type { Wake, WorkerReport } from '../../protocol/watch-messages.ts'
 
 /** A claim has this long to commit before more workers are woken. */
@@ -23,6 +24,7 @@ export class KnownWorker {
   /** The free slots that the worker has reported, less those that wakes have used since. */
   slots = 0
   hasBacklog = false
+  hasFailed = false
   /** When it last reported free slots, if its latest wake was `prompt`. */
   freedAt = -Infinity
   /** When the worker was first woken after its last report. */
@@ -41,15 +43,16 @@ export class KnownWorker {
     return this.slots > 0 ? 'idle' : this.hasBacklog ? 'backlog' : 'busy'
   }
 
-  reported(now: number, { slots, hasBacklog }: WorkerReport): void {
+  reported(now: number, { slots, hasBacklog, hasFailed }: WorkerReport): void {
     if (slots > 0) this.freedAt = this.latestWake === 'prompt' ? now : -Infinity
     this.slots = slots
     this.hasBacklog = hasBacklog === true
+    this.hasFailed = hasFailed === true
     this.silentSince = Infinity
   }
 }
 
-export class ShardWakes {
+export class ShardWakes implements ShardWorkers {
   readonly workers = new Set<KnownWorker>()
   /** The number of waiting jobs. Delayed jobs and expired leases count only after a command has seen them. */
   waiting = 0
@@ -57,8 +60,14 @@ export class ShardWakes {
   readonly #random: Pick<Random, 'next'>
   /** The workers that were told that the shard is due. Invariant: a subset of `workers`, and empty unless it is due. */
   readonly #woken = new Set<KnownWorker>()
+  /** Those of them that can be woken again once they are idle. */
+  readonly #toRemind = new Set<KnownWorker>()
   /** The jobs that the workers of the current step are expected to claim, until they have reported. */
   readonly #expected = new Map<KnownWorker, number>()
+  /** The position of the first waiting job. */
+  #first = 0
+  /** The latest position at which a worker was refused a job (rule Q15), until the shard is past it. */
+  #withheldAt = -Infinity
   #dueAt = Infinity
   /** Undefined unless the shard is due. */
   #step: { readonly number: number; readonly endsAt: number } | undefined
@@ -66,6 +75,10 @@ export class ShardWakes {
   constructor(shard: number, random: Pick<Random, 'next'>) {
     this.#shard = shard
     this.#random = random
+  }
+
+  get count(): number {
+    return this.workers.size
   }
 
   /** When `advance` is needed even if nothing else happens. */
@@ -81,9 +94,19 @@ export class ShardWakes {
     this.#dueAt = now + (inMs ?? Infinity)
     if (inMs === 0) return
     for (const worker of this.#woken) worker.send({ shard: this.#shard, version })
-    this.#woken.clear()
-    this.#expected.clear()
+    for (const set of [this.#woken, this.#toRemind, this.#expected]) set.clear()
     this.#step = undefined
+  }
+
+  withheld(position: number): void {
+    this.#withheldAt = position
+  }
+
+  /** Records the position of the first waiting job. A worker that was refused one job may get the next. */
+  movedTo(first: number): void {
+    if (first !== this.#first && this.#withheldAt >= 0) this.#remind()
+    if (first > this.#withheldAt) this.#withheldAt = -Infinity
+    this.#first = first
   }
 
   /** The worker has claimed what it could. */
@@ -92,13 +115,15 @@ export class ShardWakes {
   }
 
   remove(worker: KnownWorker): void {
-    for (const set of [this.workers, this.#woken, this.#expected]) set.delete(worker)
+    for (const set of [this.workers, this.#woken, this.#toRemind, this.#expected]) set.delete(worker)
   }
 
   /** Wakes the workers that are needed now. @param version the commit index */
   advance(now: number, version: number): void {
     if (now < this.#dueAt) return
     const step = this.#stepAt(now)
+    for (const worker of this.#toRemind)
+      if (worker.stateAt(now) === 'idle') for (const set of [this.#woken, this.#toRemind]) set.delete(worker)
     if (this.#woken.size === this.workers.size) return
     const jobs = Math.max(1, this.waiting)
     const slots = jobs * (SLOTS_PER_JOB[step] ?? Infinity)
@@ -107,8 +132,10 @@ export class ShardWakes {
     if (wanted <= 0) return
     const asleep = [...this.workers].filter(worker => !this.#woken.has(worker))
     const idle = asleep.filter(worker => worker.stateAt(now) === 'idle')
-    while (wanted > 0 && idle.length > 0) {
-      const worker = this.#takeLatest(idle)
+    const [sound, failed] = [idle.filter(worker => !worker.hasFailed), idle.filter(worker => worker.hasFailed)]
+    while (wanted > 0 && sound.length + failed.length > 0) {
+      // A broken worker is always the latest to be free.
+      const worker = sound.length > 0 ? this.#takeLatest(sound) : this.#takeAny(failed)
       const expected = Math.min(worker.slots, wanted, jobs)
       wanted -= expected
       worker.slots -= expected
@@ -134,9 +161,12 @@ export class ShardWakes {
       worker.freedAt = -Infinity
     }
     this.#expected.clear()
-    if (number % REMINDER_STEPS === 0)
-      for (const worker of this.#woken) if (worker.stateAt(now) === 'idle') this.#woken.delete(worker)
+    if (number % REMINDER_STEPS === 0) this.#remind()
     return number
+  }
+
+  #remind(): void {
+    for (const worker of this.#woken) this.#toRemind.add(worker)
   }
 
   #takeAny(workers: KnownWorker[]): KnownWorker {

@@ -17,6 +17,7 @@ const BLAME = 'store/client/calls/blame.ts'
 const TRAITS = 'store/base/error-traits.ts'
 const JOB_ERRORS = 'store/client/queue/job-errors.ts'
 const HELD_LOCK = 'store/client/locks/held-lock.ts'
+const RETRIES = 'store/commands/queue/retries.ts'
 const SHARD = 'store/commands/queue/shard.ts'
 const COMMAND = 'store/commands/queue/queue.ts'
 const WORKER = 'store/client/queue/worker.ts'
@@ -36,6 +37,7 @@ const SIMULATED = 'test/sim/store/queues.test.ts'
 const RACES = 'test/sim/store/queue-races.test.ts'
 const UNRELATED = 'test/sim/store/unrelated-failure.test.ts'
 const MANY = 'test/sim/store/many-workers.test.ts'
+const BROKEN = 'test/sim/store/broken-workers.test.ts'
 const QUEUES = 'test/unit/store/client/queue/queue.test.ts'
 const ATTEMPTS = 'test/unit/store/client/queue/attempts.test.ts'
 const FAULTS = 'test/unit/store/client/queue/faults.test.ts'
@@ -184,6 +186,26 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     REMOVAL
   ),
   jobs('Q12', 'a removal deletes a newer name', 'store/client/queue/removal.ts', 'key, ifVersion }', 'key }', REMOVAL),
+  jobs(
+    'Q15',
+    'a broken worker gets its retries back',
+    RETRIES,
+    '!triedBy(shard, job).includes(worker)',
+    'true',
+    BROKEN
+  ),
+  jobs('Q15', 'a retry is withheld from all workers', RETRIES, '(workers?.count ?? 0) - 1', 'WORKERS_MAX', BROKEN),
+  jobs('Q15', 'a failing worker buries a burst', RETRIES, 'isFailing === true', 'false', BROKEN),
+  jobs(
+    'Q15',
+    'each postponement waits for a busy worker',
+    RETRIES,
+    'isResting ? before.dueAt : dueAt',
+    'dueAt',
+    BROKEN
+  ),
+  jobs('Q15', 'a broken worker is woken first', WAKES, 'hasFailed === true', 'false', BROKEN),
+  jobs('Q15', 'a refused worker sleeps through the next job', WAKES, 'this.#withheldAt >= 0', 'false', BROKEN),
   jobs('Q13', 'the code of an error excuses a job', FINDER, "'either' : 'caller'", "'either' : 'cluster'", SIMULATED),
   jobs(
     'Q13',
