@@ -20,7 +20,10 @@ export interface FaultTolerance {
    * one.
    */
   readonly machine?: boolean
-  /** Whether any one zone can fail. A node without a zone is its own zone. Absent unless there are several zones. */
+  /**
+   * Whether any one zone can fail. A node without a zone is its own zone. Absent if no node has a zone, or if all nodes
+   * share both one zone and one machine.
+   */
   readonly zone?: boolean
   /** The same in words, such as `any 1 node can fail, but not a whole machine`. */
   readonly summary: string
@@ -89,16 +92,15 @@ export function faultTolerance(
   const { voters, partitions } = groupsOf(layout, works)
   const groups = [voters, ...partitions, ...current]
   const spare = groups.reduce((least, group) => Math.min(least, spareOf(group)), Infinity)
-  const survives = (kind: DomainKind): boolean | undefined => {
-    const domains = domainsOf(layout, kind)
-    return domains && spare > 0 && groups.every(group => fatalDomains(group, domains).length === 0)
-  }
-  const [nodes, machine, zone] = [Math.max(0, spare), survives('machine'), survives('zone')]
+  const survives = (domains: Domains | undefined): boolean | undefined =>
+    domains && spare > 0 && groups.every(group => fatalDomains(group, domains).length === 0)
+  const domains = domainsOf(layout)
+  const [nodes, machine, zone] = [Math.max(0, spare), survives(domains.machine), survives(domains.zone)]
   return {
     nodes,
     ...(machine === undefined ? {} : { machine }),
     ...(zone === undefined ? {} : { zone }),
-    summary: describe(nodes, { machine, zone })
+    summary: describe(nodes, { machine, zone }, countOf(domains.zone) === 1)
   }
 }
 
@@ -109,9 +111,11 @@ export function faultTolerance(
 export function layoutWarning(layout: Layout): LayoutWarning | undefined {
   const { voters, partitions } = groupsOf(layout, () => true)
   if (partitions.some(({ complete }) => complete.length < layout.placement.replicas)) return undefined
-  // A zone usually contains whole machines, so its remedy is also theirs.
-  for (const kind of ['zone', 'machine'] as const) {
-    const domains = domainsOf(layout, kind)
+  const all = domainsOf(layout)
+  // A zone usually contains whole machines, so its remedy is also theirs. A single zone keeps no replicas apart.
+  const kinds: DomainKind[] = countOf(all.zone) === 1 ? ['machine', 'zone'] : ['zone', 'machine']
+  for (const kind of kinds) {
+    const domains = all[kind]
     if (domains === undefined) continue
     const fatalToVoters = fatalDomains(voters, domains)
     const losses = new Map(fatalToVoters.map(name => [name, 0]))
@@ -125,7 +129,7 @@ export function layoutWarning(layout: Layout): LayoutWarning | undefined {
     ]
     return {
       message: `The cluster cannot survive the loss of one ${kind}: without ${name}, ${victims.join(' and ')} would have no majority`,
-      next: remedy(kind, new Set(domains.values()).size, layout.placement.replicas, lost > 0)
+      next: remedy(kind, countOf(domains), layout.placement.replicas, lost > 0)
     }
   }
   return undefined
@@ -168,18 +172,22 @@ function groupsOf(
   }
 }
 
-/** Undefined unless the cluster spans several domains of this kind. */
-function domainsOf({ addresses, placement }: Layout, kind: DomainKind): Domains | undefined {
+/**
+ * Leaves out a kind that tells nothing about the cluster. A single zone does tell something if the hosts differ: they
+ * may be containers, and the zone their machine.
+ */
+function domainsOf({ addresses, placement }: Layout): Readonly<Record<DomainKind, Domains | undefined>> {
   const members = Object.entries(addresses) as [StoreId, string][]
-  if (kind === 'zone' && members.every(([store]) => placement.zoneOf(store) === '')) return undefined
-  const domains = new Map(
-    members.map(([store, address]) => [
-      store,
-      kind === 'machine' ? machineOf(address) : placement.zoneOf(store) || `the node ${address}`
-    ])
-  )
-  return new Set(domains.values()).size > 1 ? domains : undefined
+  const machine = new Map(members.map(([store, address]) => [store, machineOf(address)]))
+  const zone = new Map(members.map(([store, address]) => [store, placement.zoneOf(store) || `the node ${address}`]))
+  const [hasMachines, hasZone] = [countOf(machine) > 1, members.some(([store]) => placement.zoneOf(store) !== '')]
+  return {
+    machine: hasMachines ? machine : undefined,
+    zone: hasZone && (hasMachines || countOf(zone) > 1) ? zone : undefined
+  }
 }
+
+const countOf = (domains: Domains | undefined): number => new Set(domains?.values()).size
 
 /** The number of stores that a group can lose. Negative if it has no majority. */
 const spareOf = ({ members, complete }: Group): number => complete.length - majorityOf(members.length)
@@ -198,14 +206,21 @@ function fatalDomains(group: Group, domains: Domains): string[] {
   return fatal
 }
 
-function describe(nodes: number, survives: Readonly<Record<DomainKind, boolean | undefined>>): string {
+function describe(
+  nodes: number,
+  survives: Readonly<Record<DomainKind, boolean | undefined>>,
+  isOneZone: boolean
+): string {
   if (nodes === 0) return 'none; it is not safe to lose a node'
   const kinds = (verdict: boolean): DomainKind[] =>
     (['machine', 'zone'] as const).filter(kind => survives[kind] === verdict)
-  const [safe, unsafe] = [kinds(true).join(' or '), kinds(false).join(' or ')]
+  // The zone that cannot fail may be the machine of several containers.
+  const safe = survives.zone === false ? '' : kinds(true).join(' or ')
+  const unsafe = kinds(false).join(' or ')
+  const shared = survives.machine === undefined ? 'machine' : isOneZone ? 'zone' : ''
   return (
     `any ${count(nodes, 'node')}${safe && `, or any one ${safe},`} can fail${unsafe && `, but not a whole ${unsafe}`}` +
-    (survives.machine === undefined ? '; all nodes share one machine' : '')
+    (shared && `; all nodes share one ${shared}`)
   )
 }
 
@@ -213,7 +228,9 @@ function describe(nodes: number, survives: Readonly<Record<DomainKind, boolean |
 function remedy(kind: DomainKind, domains: number, replicas: number, losesPartitions: boolean): string {
   const zonePerMachine = 'start each node with --zone set to the name of its machine or rack'
   const steps: string[] = []
-  if (domains < SPREAD_MIN)
+  if (domains === 1)
+    steps.push('spread the nodes over three zones, or omit --zone if each node has a machine of its own')
+  else if (domains < SPREAD_MIN)
     steps.push(
       kind === 'zone'
         ? 'add nodes in a third zone with --zone, until no zone has half of the voters'

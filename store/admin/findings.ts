@@ -92,7 +92,7 @@ export interface Finding {
     | 'upgrade'
     /** Replicas of a partition share a zone. */
     | 'zones'
-    /** The cluster spans several machines or zones, but cannot survive the loss of one. Always a note. */
+    /** The cluster spans several hosts or zones, but cannot survive the loss of one machine or zone. Always a note. */
     | 'failure-domain'
     /** There are fewer than two partitions per node. Always a note. */
     | 'few-partitions'

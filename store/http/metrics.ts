@@ -101,7 +101,7 @@ const FAMILIES: readonly Family[] = [
   {
     name: 'coterie_fault_tolerance_domain',
     type: 'gauge',
-    help: '1 if any one machine or zone can fail now, otherwise 0. Absent unless the cluster spans several. Aggregate nodes with min.',
+    help: '1 if any one machine or zone can fail now, otherwise 0. Absent for machines if there is only one, and for zones if none is set or all nodes share one zone and one machine. Aggregate nodes with min.',
     read: (_status, { faultTolerance }) =>
       (['machine', 'zone'] as const).flatMap(domain => {
         const survives = faultTolerance?.[domain]

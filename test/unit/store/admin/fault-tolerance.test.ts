@@ -58,9 +58,12 @@ function model(
     )
   const subsets = nodes.reduce<Node[][]>((sets, node) => sets.flatMap(set => [set, [...set, node]]), [[]])
   const fewestFatal = Math.min(...subsets.filter(set => !survives(set)).map(({ length }) => length))
+  const isOneMachine = nodes.every(({ host }) => host === nodes[0]!.host)
   const survivesAny = (nameOf: (node: Node) => string): boolean | undefined => {
     const names = [...new Set(nodes.map(nameOf))]
-    return names.length < 2 ? undefined : names.every(name => survives(nodes.filter(node => nameOf(node) === name)))
+    return names.length < 2 && isOneMachine
+      ? undefined
+      : names.every(name => survives(nodes.filter(node => nameOf(node) === name)))
   }
   return {
     nodes: Math.max(0, fewestFatal - 1),
@@ -104,11 +107,13 @@ test.each(seedsToRun(3))('agrees with the model in random clusters, and warns ex
       .map(({ members, complete }) => ({ members, complete: complete.slice(below(100) === 0 ? 1 : 0) }))
     const { summary, ...found } = faultTolerance(layout, current, store => working.some(node => node.storeId === store))
     expect(found, `round ${round}`).toEqual(model(nodes, [...needed.map(among(working)), ...current]))
+    if (found.zone === false) expect(summary, `round ${round}`).not.toContain('any one')
     outcomes.add(summary)
 
     const { machine, zone } = model(nodes, needed.map(among(nodes)))
     const isComplete = seatsOf(layout.placement).every(seats => among(nodes)(seats).complete.length === replicas)
-    const fatal = zone === false ? 'zone' : machine === false ? 'machine' : undefined
+    const isOneZone = nodes.every(node => node.zone === nodes[0]!.zone)
+    const fatal = machine === false && (zone !== false || isOneZone) ? 'machine' : zone === false ? 'zone' : undefined
     const warning = layoutWarning(layout)
     expect(warning && /loss of one (\w+):/.exec(warning.message)![1], `round ${round}`).toBe(
       isComplete ? fatal : undefined
@@ -124,12 +129,14 @@ test.each([
   ['a b* c*', 3, 'none; it is not safe to lose a node'],
   ['a a a', 3, 'any 1 node can fail; all nodes share one machine'],
   ['a b c', 3, 'any 1 node, or any one machine, can fail'],
-  ['a/x b/x c/x', 3, 'any 1 node, or any one machine, can fail'],
+  ['a/x a/x a/x', 3, 'any 1 node can fail; all nodes share one machine'],
+  ['a/x b/x c/x', 3, 'any 1 node can fail, but not a whole zone; all nodes share one zone'],
+  ['a/x b/x c/y', 3, 'any 1 node can fail, but not a whole zone'],
   ['a b c d e', 5, 'any 2 nodes, or any one machine, can fail'],
   ['a b c d* e*', 5, 'any 1 node, or any one machine, can fail'],
   ['a a b b c c', 3, 'any 1 node can fail, but not a whole machine'],
   ['a/a a/a b/b b/b c/c c/c', 3, 'any 1 node, or any one machine or zone, can fail'],
-  ['a/x b/x c/y d/y', 3, 'any 1 node, or any one machine, can fail, but not a whole zone']
+  ['a/x b/x c/y d/y', 3, 'any 1 node can fail, but not a whole zone']
 ])('describes the nodes %s with %i replicas', (nodes, replicas, summary) => {
   expect(faultTolerance(cluster(nodes, replicas)).summary).toBe(summary)
 })
@@ -144,6 +151,8 @@ describe('the warning', () => {
       /zone: without \w, \d+ of 16 partitions and the voters/,
       /third zone with --zone, until no zone has half of the voters$/
     ],
+    ['a/x b/x c/x', 3, /zone: without x, 16 of 16 partitions and the voters/, /^spread the nodes over three zones/],
+    ['a/x a/x b/x b/x c/x c/x', 3, /machine: without \w, /, /^start each node with --zone/],
     ['a/x b/x c/y d/z', 3, /zone: without x, the voters would have no majority$/, /no zone has half of the voters$/],
     ['a/x b/y c/z', 1, /zone: without \w, 6 of 16 partitions/, /^run coterie replicas 3$/],
     ['a/x b/x c/x d/y e/z', 5, /zone: without x, 16 of 16 partitions/, /^add nodes in other zones with --zone/]
