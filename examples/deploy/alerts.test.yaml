@@ -64,6 +64,46 @@ tests:
         exp_samples:
           - { value: 1, labels: '{alertname="CoterieNodeIsolated", severity="critical", instance="a:7000"}' }
 
+  - name: a pod stays away, so that no other can fail
+    interval: 1m
+    input_series:
+      - series: coterie_replication_factor{job="coterie", instance="a:7000"}
+        values: 3x50
+      - series: coterie_fault_tolerance_nodes{job="coterie", instance="a:7000"}
+        values: 1x9 0x40
+      - series: coterie_fault_tolerance_nodes{job="coterie", instance="b:7000"}
+        values: 1x50
+      - series: coterie_fault_tolerance_domain{job="coterie", instance="a:7000", domain="zone"}
+        values: 1x9 0x40
+      - series: coterie_replication_factor{job="coterie-single", instance="c:7000"}
+        values: 1x50
+      - series: coterie_fault_tolerance_nodes{job="coterie-single", instance="c:7000"}
+        values: 0x50
+    promql_expr_test:
+      - { eval_time: 24m, expr: *firing }
+      - eval_time: 25m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieNoFaultTolerance", severity="warning"}' }
+
+  - name: two pods of three share a machine after a drain
+    interval: 1m
+    input_series:
+      - series: coterie_replication_factor{job="coterie", instance="a:7000"}
+        values: 3x50
+      - series: coterie_fault_tolerance_nodes{job="coterie", instance="a:7000"}
+        values: 1x7 0x1 1x40
+      - series: coterie_fault_tolerance_domain{job="coterie", instance="a:7000", domain="machine"}
+        values: 1x7 0x1 1x40
+      - series: coterie_fault_tolerance_domain{job="coterie", instance="a:7000", domain="zone"}
+        values: 1x7 0x42
+    promql_expr_test:
+      - { eval_time: 24m, expr: *firing }
+      - eval_time: 25m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieFailureDomainAtRisk", severity="warning"}' }
+
   - name: partitions lose their quorum
     interval: 1m
     input_series:

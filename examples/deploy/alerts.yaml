@@ -54,6 +54,24 @@ groups:
         annotations:
           summary: 'A node has left {{ $labels.job }}, and has neither returned nor been replaced.'
           description: Restart it with its data directory, or start a new node.
+      - alert: CoterieNoFaultTolerance
+        # With fewer than three replicas, this is how the cluster was meant to run.
+        expr: min by (job) (coterie_fault_tolerance_nodes) == 0 and max by (job) (coterie_replication_factor) >= 3
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.job }} cannot survive the loss of a node.'
+          description: Run coterie status, and do not stop a node. In Kubernetes, look for Pending pods.
+      - alert: CoterieFailureDomainAtRisk
+        # A cluster that cannot lose a node cannot lose a machine either, which needs no second alert.
+        expr: >-
+          min by (job, domain) (coterie_fault_tolerance_domain) == 0
+          unless on (job) coterie_fault_tolerance_nodes == 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.job }} cannot survive the loss of one {{ $labels.domain }}.'
+          description: Run coterie status, which names it. In Kubernetes, a zone is a machine, so move a pod to another one.
       - alert: CoterieMembershipUnstable
         expr: max by (job) (increase(coterie_membership_removals_total[30m])) > 2.5
         labels: { severity: warning }

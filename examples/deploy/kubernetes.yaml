@@ -61,9 +61,11 @@ spec:
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
-      # Two pods share a machine only if every machine has one. To survive the loss of a machine, you need at least three.
+      # Spreads the pods evenly over at least three machines. A pod that would break the spread stays Pending, as it does
+      # while one of three machines is drained. To run on fewer machines, remove minDomains.
       topologySpreadConstraints:
         - maxSkew: 1
+          minDomains: 3
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
           nodeTaintsPolicy: Honor

@@ -50,7 +50,12 @@ const matches = (text: string, pattern: RegExp): string[][] => [...text.matchAll
 
 beforeAll(async () => {
   const options = { directory: join(folder, 'data'), found: true, partitions: 4, replicas: 1 }
-  const node = await startNode(options, { log: silentLog })
+  const node = await startNode({ ...options, zone: 'a' }, { log: silentLog })
+  // Only a cluster with several zones or machines has a metric for them.
+  const other = await startNode(
+    { directory: join(folder, 'other'), seeds: [node.address], zone: 'b' },
+    { log: silentLog }
+  )
   const db = await node.connect()
   await db.queue('emails').add('job')
   await db.close()
@@ -60,7 +65,7 @@ beforeAll(async () => {
     async () => (text = await (await fetch(`http://${node.address}/metrics`)).text()).includes('queue="emails"'),
     WAIT_TIMEOUT_MS
   )
-  await node.close()
+  await Promise.all([node.close(), other.close()])
   for (const [name, labels = ''] of matches(text, /^(\w+)(?:\{(.*)\})? /gm))
     series.set(name!, [...(series.get(name!) ?? []), Object.fromEntries(matches(labels, /(\w+)="([^"]*)"/g))])
 })
@@ -88,12 +93,13 @@ function unknownNames({ expr, template }: Query): string[] {
         if (!all.some(known => known[label!] === value)) unknown.push(`${name!}{${label!}="${value}"}`)
   }
   const groups = matches(expr, grouping).map(([names]) => names!.split(', '))
+  const kept = matches(expr, /\bby \(([^)]*)\)/g).map(([names]) => names!.split(', '))
   const shown = matches(template, /\{\{ ?(?:\$labels\.)?(\w+) ?\}\}/g).flat()
   return [
     ...unknown,
     ...[...groups.flat(), ...shown].filter(label => !labels.has(label)),
     // An aggregation drops the labels that it does not group by.
-    ...shown.filter(label => groups.some(group => !group.includes(label)))
+    ...shown.filter(label => kept.some(group => !group.includes(label)))
   ]
 }
 
