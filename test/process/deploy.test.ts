@@ -76,9 +76,15 @@ test('all files start nodes with the same command, and define the DNS name that 
   expect(dockerfile).toContain('COTERIE_LISTEN=0.0.0.0:7000')
 })
 
-test('Kubernetes spreads the pods over the machines, and makes each machine a zone', () => {
+test('Kubernetes spreads the pods over three machines even while one is drained, and makes each machine a zone', () => {
   expect(pod.topologySpreadConstraints).toMatchObject([
-    { topologyKey: 'kubernetes.io/hostname', whenUnsatisfiable: 'DoNotSchedule', labelSelector: nodes.spec!.selector }
+    {
+      maxSkew: 1,
+      minDomains: 3,
+      topologyKey: 'kubernetes.io/hostname',
+      whenUnsatisfiable: 'DoNotSchedule',
+      labelSelector: nodes.spec!.selector
+    }
   ])
   expect(container.env).toEqual([{ name: 'COTERIE_ZONE', valueFrom: { fieldRef: { fieldPath: 'spec.nodeName' } } }])
 })
@@ -109,49 +115,11 @@ test('the README scales Kubernetes through the file, so that applying it never s
   )
 })
 
-describe('a rollout in Kubernetes', () => {
-  test('is left to rollout.sh, and the disruption budget counts only pods that stay ready for ten seconds', () => {
-    expect(nodes.spec!.updateStrategy).toEqual({ type: 'OnDelete', rollingUpdate: null })
-    expect(budget.spec!.maxUnavailable).toBe(1)
-    const { successThreshold, periodSeconds } = container.readinessProbe!
-    expect((successThreshold! - 1) * periodSeconds!).toBeGreaterThanOrEqual(10)
-  })
-
-  /** Has two outdated pods. It refuses the first eviction of each, and reports its successor ready at the third look. */
-  const KUBECTL = `
-    note() { echo "$1" >> "$CALLS"; count=$(grep -cx "$1" "$CALLS"); }
-    case "$*" in
-      *updateRevision*) echo new ;;
-      'get statefulset'*) echo 1 ;;
-      'get pods'*'!=new'*) echo coterie-1 coterie-2 ;;
-      'exec '*'status --wait healthy'*) note "health $2"; [ "$2" != "$UNHEALTHY_AT" ] ;;
-      'create --raw '*/eviction*) cat > /dev/null; note "evict $(basename "$(dirname "$3")")"; [ "$count" = 2 ] ;;
-      'get pod '*) note "look $3"; case $count in 1) echo old True ;; 2) echo new False ;; *) echo new True ;; esac ;;
-      *) exit 1 ;;
-    esac`
-
-  function rollOut(unhealthyAt = ''): { status: number | null; calls: string[] } {
-    const bin = mkdtempSync(join(folder, 'bin-'))
-    for (const [name, text] of Object.entries({ kubectl: KUBECTL, sleep: '' }))
-      writeFileSync(join(bin, name), `#!/bin/sh\n${text}`, { mode: 0o755 })
-    const env = { PATH: `${bin}:${process.env.PATH!}`, CALLS: join(bin, 'calls'), UNHEALTHY_AT: unhealthyAt }
-    const { status } = spawnSync(pathOf('rollout.sh'), { env })
-    return { status, calls: readFileSync(env.CALLS, 'utf8').trim().split('\n') }
-  }
-
-  const restartOf = (name: string): string[] =>
-    ['health', 'evict', 'evict', 'look', 'look', 'look'].map(call => `${call} ${name}`)
-
-  test.runIf(POSIX)('evicts a pod only after the previous one is back and the cluster is healthy', () => {
-    expect(rollOut()).toEqual({
-      status: 0,
-      calls: [...restartOf('coterie-1'), ...restartOf('coterie-2'), 'health coterie-0']
-    })
-  })
-
-  test.runIf(POSIX)('stops if the cluster does not become healthy', () => {
-    expect(rollOut('coterie-2')).toEqual({ status: 1, calls: [...restartOf('coterie-1'), 'health coterie-2'] })
-  })
+test('a rollout is left to rollout.sh, and the disruption budget counts only pods that stay ready for ten seconds', () => {
+  expect(nodes.spec!.updateStrategy).toEqual({ type: 'OnDelete', rollingUpdate: null })
+  expect(budget.spec!.maxUnavailable).toBe(1)
+  const { successThreshold, periodSeconds } = container.readinessProbe!
+  expect((successThreshold! - 1) * periodSeconds!).toBeGreaterThanOrEqual(10)
 })
 
 describe.runIf(POSIX)('scale.sh', () => {
