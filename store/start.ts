@@ -39,6 +39,7 @@ import { parseListenAddress } from './protocol/address.ts'
 import { CLIENT_HEAP_BYTES_MAX } from './protocol/wire-limits.ts'
 import { type AgreedState, createAgreedStateFold } from './protocol/agreed-state.ts'
 import { saveDisplacedKeys } from './storage/directory/displaced-keys.ts'
+import { writeScratchFile } from './storage/directory/disk-tests.ts'
 import { guardLevelDirectory, guardPluginDirectory } from './storage/directory/engine-guard.ts'
 import { levelStorage } from './storage/leveldb/level-storage.ts'
 import { readBootId, syncLevelLogs, syncPluginLogs } from './storage/directory/power-loss.ts'
@@ -187,6 +188,7 @@ function systemStorageHooks(usesLevel: boolean, hasTransportPlugin: boolean, log
     bootId: readBootId(),
     saveDisplacedKeys,
     lockDirectory: lockIfUsed,
+    writeScratch: writeScratchFile,
     // The lock is a socket. Other processes cannot open an in-memory database, so a node that uses neither the network
     // nor the disk does without it.
     lockStore: async (database, path) =>

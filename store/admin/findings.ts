@@ -16,7 +16,7 @@ import {
 } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { recoveryOf } from '../protocol/disk-reserve.ts'
-import { SLOW_CAUSES } from '../protocol/slow-status.ts'
+import { describeHungDisk, SLOW_CAUSES } from '../protocol/slow-status.ts'
 import type { PartitionState } from './partition-states.ts'
 import type {
   KnownCluster,
@@ -255,7 +255,7 @@ export function fullDisks(statuses: readonly StatusReport[]): Finding[] {
 export function slowNodes(statuses: readonly StatusReport[]): Finding[] {
   return statuses.flatMap(({ node, status: { slow, hungDisk } }): Finding[] => {
     if (hungDisk !== undefined) {
-      const message = `The disk of ${node} hangs: a ${hungDisk.operation} has not returned for ${duration(hungDisk.forMs)}`
+      const message = `The disk of ${node} ${describeHungDisk(hungDisk)}`
       return [problem('slow', [node], message, `${SLOW_CAUSES.disk.advice}; do not stop another node meanwhile`)]
     }
     if (slow === undefined) return []

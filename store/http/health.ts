@@ -9,8 +9,9 @@ import type { Placement } from '../../ring/index.ts'
 import { StoreError } from '../base/errors.ts'
 import type { PartitionState } from '../admin/partition-states.ts'
 import type { NodeStatus } from '../admin/status.ts'
-import { count, duration } from '../../membership/base/index.ts'
+import { count } from '../../membership/base/index.ts'
 import { RESTORE_ADVICE } from '../protocol/restore-state.ts'
+import { describeHungDisk } from '../protocol/slow-status.ts'
 
 /** A node is not ready once its disk has hung for this long. A shorter stall should not take it out of service. */
 const HUNG_DISK_MS = 10_000
@@ -38,7 +39,7 @@ export function readiness(status: NodeStatus): ProbeResult {
   if (hungDisk !== undefined && hungDisk.forMs >= HUNG_DISK_MS) {
     return {
       ok: false,
-      reason: `The disk hangs: a ${hungDisk.operation} has not returned for ${duration(hungDisk.forMs)}. Do not restart another node.`
+      reason: `The disk ${describeHungDisk(hungDisk)}. Do not restart another node.`
     }
   }
   if (membership === 'isolated') return { ok: false, reason: 'The node cannot reach a majority of the voters.' }
@@ -108,7 +109,7 @@ export class ReadinessProbe {
 
   /**
    * @param partitionStates queries all members for the state of the partitions
-   * @param checkDisk starts a write if the disk is idle, so that a later probe notices if it hangs
+   * @param checkDisk tests the disk if it is idle, so that a later probe notices if it hangs
    */
   constructor(partitionStates: () => Promise<readonly PartitionState[]>, checkDisk: () => void = () => {}) {
     this.#partitionStates = partitionStates

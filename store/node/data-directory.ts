@@ -18,6 +18,7 @@ import type { LevelRange } from '../protocol/levels.ts'
 import type { StorageEngine } from '../storage/engine.ts'
 import type { DirectoryLock } from '../storage/directory/directory-lock.ts'
 import { DirectoryWatch } from '../storage/directory/directory-watch.ts'
+import { type DiskTests, writeScratchKey } from '../storage/directory/disk-tests.ts'
 import { IdentityRecord } from '../storage/directory/identity.ts'
 import {
   BINARY,
@@ -73,6 +74,7 @@ export interface DataDirectory {
   readonly marks: WriteMarks
   /** Undefined if the data is not on a disk that can be measured. */
   readonly gauge: DiskGauge | undefined
+  readonly diskTests: DiskTests
   /** `home` and `watch` are undefined if the storage has no directory. */
   readonly home: Home | undefined
   readonly watch: DirectoryWatch | undefined
@@ -168,6 +170,7 @@ export async function openDataDirectory(
     const watch = (resources.watch = resources.lock && new DirectoryWatch({ clock, log, lock: resources.lock, failed }))
     await read(async () => await hooks.saveDisplacedKeys?.(directory, database, store, log))
     if (watch !== undefined) await read(async () => watch.start())
+    const writeScratch = lockDirectory !== undefined && resources.lock === undefined ? undefined : hooks.writeScratch
     return {
       database,
       engine: store.engine,
@@ -180,6 +183,11 @@ export async function openDataDirectory(
       rebalanceStats: await read(() => readRebalanceStats(database)),
       marks: await read(() => readMarks(database, store)),
       gauge: await onFiles(diskGauge?.(directory, openedAtMs)),
+      diskTests: {
+        read: () => store.engine.reader.test(),
+        writeFile: writeScratch && (sync => writeScratch(locate(), sync)),
+        writeEngine: store.identity.segments === 'database' ? sync => writeScratchKey(database, clock, sync) : undefined
+      },
       keyBytesMax: traits === undefined ? WIRE_LIMITS.keyBytesMax : traits.keyBytesMax,
       home: copyCheck.home,
       watch,

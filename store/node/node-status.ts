@@ -35,7 +35,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
   const stats = directory?.rebalanceStats ?? new RebalanceStats()
   const announcement = running?.announcement.status
   const burst = running?.placement.bursts.status(stats)
-  const hungDisk = host?.slow.sampler.hungDisk
+  const hungDisk = host?.hungDisk
   return {
     storeId,
     address,

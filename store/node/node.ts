@@ -159,7 +159,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   }
 
   /**
-   * Starts a write if the disk is idle, so that the status shows if it hangs.
+   * Tests the disk if it is idle, so that the status shows if it hangs.
    * @internal
    */
   checkDisk(): void {

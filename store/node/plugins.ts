@@ -170,6 +170,13 @@ export interface StorageHooks {
    * @default disk space is not measured, and the disk never counts as nearly full
    */
   readonly diskGauge?: (directory: string, openedAtMs: number) => Promise<DiskGauge | undefined>
+  /**
+   * Tests the disk of a directory with a write that bypasses the storage. It is not used if `lockDirectory` has found
+   * no directory.
+   * @default only the storage is tested
+   * @internal
+   */
+  readonly writeScratch?: ((directory: string, sync: boolean) => Promise<void>) | undefined
 }
 
 /** The first argument of the `StoreNode` constructor: everything that the node depends on. */
@@ -203,6 +210,7 @@ const COMPONENT_NAMES: readonly (keyof NodeComponents)[] = Object.freeze([
   'lockDirectory',
   'lockStore',
   'diskGauge',
+  'writeScratch',
   'segmentFiles',
   'commands',
   'standIn',
@@ -290,7 +298,8 @@ export function checkComponents(components: NodeComponents): NodeComponents {
     lockStore,
     diskGauge,
     lockDirectory: components.lockDirectory,
-    saveDisplacedKeys: components.saveDisplacedKeys
+    saveDisplacedKeys: components.saveDisplacedKeys,
+    writeScratch: components.writeScratch
   }
   for (const [name, hook] of Object.entries(hooks)) if (hook !== undefined) callable(hook, name, 'gets the directory')
   return { environment, bootId, segmentFiles, levels: components.levels, ...hooks, ...plugins } as NodeComponents

@@ -138,6 +138,7 @@ export class RunningNode {
         durability: options.durability,
         unwrittenBytesMax: options.bytesInFlightMax,
         gauge: directory.gauge,
+        diskTests: directory.diskTests,
         stats: directory.rebalanceStats,
         marks: directory.marks,
         respond: (ticket, _partition, response) => {

@@ -29,6 +29,7 @@
 import { type CancelTimer, type Clock, inMicrotask } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { DeadlineQueue } from '../../membership/base/index.ts'
+import { isListedKey } from '../protocol/internal-keys.ts'
 import { upTo } from '../protocol/key-range.ts'
 import { NOT_COVERED, type PageResult, type ScanSpec } from '../protocol/scan-messages.ts'
 import type { Leader } from '../replication/leader/leader.ts'
@@ -37,6 +38,7 @@ import type { ReplicaResponse, Ticket } from '../replication/protocol/effects.ts
 import type { Replica } from '../replication/replica.ts'
 import type { Leases } from '../replication/state/leases.ts'
 import { definiteError } from '../replication/state/rejections.ts'
+import { isDamage } from '../storage/checksum.ts'
 import type { PageSource } from '../storage/reads/page-reader.ts'
 
 /** Maximum number of pages being read. It leaves one of libuv's four threads free for gets and for the log. */
@@ -354,10 +356,18 @@ export class ScanServer {
       leaders[partition]!.expiry.remainingMs(expires, now)
     const result = this.#components.readPage(spec, { partitions, dataIds, unapplied, overdueTimes, remainingMs })
     this.#removeFences(scan)
-    const { overdue, ...contents } = await result
+    const page = await result.catch((error: unknown) => this.#onReadError(scan, error))
+    if (page === undefined) return
+    const { overdue, ...contents } = page
     const next = contents.next ?? scan.end
     if (overdue === undefined) this.#respond(scan, { kind: 'page', page: { logIndexes, ...contents, next } })
     else if (!this.#stopped) this.#removeOverdue(scan, overdue, next)
+  }
+
+  /** Metrics and the dashboard scan the records of queues, so such a scan stops the node only for damage (rule S30). */
+  #onReadError(scan: Scan, error: unknown): undefined {
+    if (!isListedKey(scan.spec.from) || isDamage(error)) throw error
+    return void this.#refuse(scan, 'NOT_READY', 'the node cannot read from its disk')
   }
 
   /** Takes a scan out of the queue until the overdue values before `next` are gone. */

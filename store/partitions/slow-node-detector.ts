@@ -211,7 +211,7 @@ export class SlowNodeDetector implements SlowStores {
     this.#components.send(to, this.#comparison.report(now, sampler.idleWriteMs(now)))
     // The next response should not make an unused disk look fast.
     sampler.test(now, 'read', WINDOW_MS)
-    sampler.checkDisk(now, HISTORY_MS)
+    sampler.testIdleDisk(now)
   }
 
   #addPeer(now: number, store: StoreId, state: SlowPeer['state'], forMs: number): void {

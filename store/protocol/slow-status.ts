@@ -3,6 +3,7 @@
  *
  * Pure.
  */
+import { duration } from '../../membership/base/index.ts'
 
 /** For each cause, what the node has observed and what an operator should do. */
 export const SLOW_CAUSES = Object.freeze({
@@ -36,9 +37,20 @@ export interface SlowStatus {
   readonly probationLeftMs: number
 }
 
-/** A disk operation that has not returned for at least 5 seconds. */
+/** The disk is reported as hung once an operation has made no progress for this long. */
+export const HUNG_MS = 5000
+
+/** A disk operation that has made no progress for at least 5 seconds. */
 export interface HungDisk {
   readonly operation: 'read' | 'write'
-  /** How long it has taken so far, in milliseconds. */
+  /** How long it has taken so far, in milliseconds, not counting the time that large writes explain. */
   readonly forMs: number
+  /** Set if the operation is a test of an idle disk that keeps failing. The node's log has the error. */
+  readonly isFailing?: true
 }
+
+/** Completes a sentence that starts with "The disk". */
+export const describeHungDisk = ({ operation, forMs, isFailing }: HungDisk): string =>
+  isFailing === true
+    ? `fails: a ${operation} has not succeeded for ${duration(forMs)}`
+    : `hangs: a ${operation} has not returned for ${duration(forMs)}`

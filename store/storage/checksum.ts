@@ -40,6 +40,10 @@ export function isCorruption(error: unknown): boolean {
   return false
 }
 
+/** True if the error reports damaged data, whether the store or its engine has found it. */
+export const isDamage = (error: unknown): boolean =>
+  (error instanceof StoreError && error.code === 'STORE_DIRECTORY_DAMAGED') || isCorruption(error)
+
 /** Computes the checksum of data in a segment. */
 export const checksumOf = (bytes: Uint8Array, seed = 0): number => checksumOfRange(bytes, 0, bytes.length, seed)
 

@@ -213,6 +213,7 @@ export class TestWorld {
     const unused = TRANSPORT_OPTIONS.filter(option => options[option] !== undefined && options[option] !== false)
     this.#warnUnused([...unused, ...(tls === undefined ? [] : ['tls'])], log)
     const { directory = DIRECTORY } = options
+    const writeScratch = storage === undefined ? host.writeScratch.bind(host) : undefined
     const probe = new ReadinessProbe(
       async () => {
         const client = new OwnClient({
@@ -225,13 +226,16 @@ export class TestWorld {
       () => node.checkDisk()
     )
     const node: CoterieNode = Object.assign(
-      new StoreNode({ environment, bootId: host.bootId, fold: agreedState, ...components } as NodeComponents, {
-        ...(others.length === 0 ? { found: true, partitions: 16 } : { seeds: others }),
-        ...options,
-        ...Object.fromEntries(unused.map(option => [option, undefined])),
-        directory,
-        listen: addressOf(name)
-      }),
+      new StoreNode(
+        { environment, bootId: host.bootId, writeScratch, fold: agreedState, ...components } as NodeComponents,
+        {
+          ...(others.length === 0 ? { found: true, partitions: 16 } : { seeds: others }),
+          ...options,
+          ...Object.fromEntries(unused.map(option => [option, undefined])),
+          directory,
+          listen: addressOf(name)
+        }
+      ),
       {
         connect: this.connect.bind(this),
         readiness: () => probe.check(node.status()),

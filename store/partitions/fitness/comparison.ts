@@ -150,7 +150,7 @@ export class Comparison {
     const byChanceMs = Math.min(ratio * medianOf(reports, 'usualStalledMs'), BY_CHANCE_MS_MAX)
     // The peers report their current delay, which may have just dropped on all nodes.
     const delayMs = Math.min(steady?.delayMs ?? Infinity, meter.delayMs)
-    const isDelayed = steady !== undefined && delayMs >= ratio * peersDelayMs && !this.#isBusy(reports)
+    const isDelayed = steady !== undefined && delayMs >= ratio * Math.max(1, peersDelayMs) && !this.#isBusy(reports)
     const isStalled = stallRatio >= ratio && ownRepeatedMs(stalls, reports) >= repeatedMs + byChanceMs
     const found: Pick<SteadyDelay, 'cause'> | undefined = isDelayed ? steady : isStalled ? stalls : undefined
     this.#endedAt = now

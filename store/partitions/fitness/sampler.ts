@@ -2,7 +2,7 @@
  * Samples how long a leader's work would wait on this node, and feeds the delay meter.
  *
  * A healthy node only watches its timers and the work that it does anyway, once every two seconds. After a sign of
- * trouble it samples ten times as often, and tests the suspect part: it reads a key, writes an empty record, or probes
+ * trouble it samples ten times as often, and tests the suspect part: it reads a key, writes a byte, or probes
  * a few peers. A node that no longer leads keeps testing, so it does not look healthy merely because it has less to do.
  *
  * Owns its timer, and at most one test read and one test write.
@@ -10,7 +10,7 @@
 import { type CancelTimer, type Clock, latenessBeyondResolution } from '../../../membership/environment/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { Contacts } from '../../peers/contacts.ts'
-import type { HungDisk } from '../../protocol/slow-status.ts'
+import { HUNG_MS, type HungDisk } from '../../protocol/slow-status.ts'
 import { type DelayCause, type DelayMeter, HISTORY_MS, type Stall, WINDOW_MS } from './delay-meter.ts'
 
 /** Mean milliseconds between samples: normally, and after a sign of trouble. */
@@ -24,8 +24,6 @@ const DISK_TOLERANCE_MS = 100
 const STALL_MS = Object.freeze({ pauses: 500, disk: 500, network: 150 })
 /** No load explains a stall of this length. */
 const LONG_STALL_MS = 1000
-/** The disk is reported as hung once an operation has taken this long. */
-const HUNG_MS = 5000
 /**
  * Multiples of the golden ratio spread the samples evenly. Fixed intervals could always miss the pauses of a periodic
  * CPU quota.
@@ -38,9 +36,11 @@ export interface SampledDisk {
   readingSince(): number
   /** Identifies the oldest read of a few keys that has left its queue. */
   oldestKeyRead(): object | undefined
+  /** True while large writes explain why an operation has not returned. */
+  isProgressing(): boolean
   /** Reads one key, ahead of any queued reads. */
   testRead(done: () => void): void
-  /** Writes a record without effect. */
+  /** Starts a write without effect. It counts like a write to the log. */
   testWrite(): void
 }
 
@@ -102,6 +102,7 @@ export class Sampler {
   #observePending(waitMs: number): Record<HungDisk['operation'], number> {
     const { disk } = this.#components
     const { write, testRead, keyRead } = this.#pending
+    if (disk.isProgressing()) for (const pending of [write, testRead, keyRead]) pending.observe(undefined)
     return {
       write: write.observe(disk.writingSince(), waitMs),
       read: Math.max(testRead.observe(this.#testReadSince, waitMs), keyRead.observe(disk.oldestKeyRead(), waitMs))
@@ -146,9 +147,9 @@ export class Sampler {
     this.#watch(now, forMs)
   }
 
-  /** Writes unless the disk has done so within `idleMs`. An idle node would not notice that its disk hangs. */
-  checkDisk(now: number, idleMs = HUNG_MS): void {
-    if (now - this.#writtenAt >= idleMs) this.#testWrite()
+  /** Writes unless the disk has done so in the last minute, so that `idleWriteMs` is current. */
+  testIdleDisk(now: number): void {
+    if (now - this.#writtenAt >= HISTORY_MS) this.#testWrite()
   }
 
   /** Called when a member has been removed, which explains the probes that it has missed. */

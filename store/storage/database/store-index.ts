@@ -26,6 +26,7 @@ import { retryTransient } from '../disk-errors.ts'
 import { FrameBacklog } from './frame-backlog.ts'
 import { type FrameVisitor, isLastFrame, visitFrame } from '../wal/frames.ts'
 import { indexChanges } from './key-index.ts'
+import type { LargeWrites } from '../large-writes.ts'
 import { batchKey, BINARY, checkpointKey, encodeBatch, encodeRecord } from './layout.ts'
 import { LogIndex } from './log-index.ts'
 import { type AppliedEntries, changesIn, changesOf, type LoggedBody, pointerInto } from '../wal/logged-entries.ts'
@@ -70,6 +71,7 @@ export interface StoreIndexComponents {
   readonly batches: BatchChain
   readonly segments: SegmentTable
   readonly compactor: Compactor
+  readonly largeWrites: LargeWrites
   /** See `SegmentStore`. */
   readonly valueBytesMin: number
   /** Makes every applied frame durable. */
@@ -434,7 +436,7 @@ export class StoreIndex {
 
   /** @param earlierReads settles when the stable reads that must not see this batch have ended */
   async #write({ batch, indexEdits }: UpdateBuilder, earlierReads: Promise<unknown>): Promise<void> {
-    const { database, clock, batches, compactor } = this.#components
+    const { database, clock, batches, compactor, largeWrites } = this.#components
     for (const [key, record] of await indexChanges(indexEdits, keys => this.#read(keys))) {
       batch.add(key, record)
       if (record === null) compactor.deletedFromIndex(clock.now(), key)
@@ -447,7 +449,7 @@ export class StoreIndex {
     for (const old of expired) batch.add(batchKey(old), null)
     await this.#components.beforeWrite(batch, keys => this.#read(keys))
     await earlierReads
-    await writeBatch(database, clock, batch, true)
+    await largeWrites.run(batch.contentBytes, () => writeBatch(database, clock, batch, true))
   }
 
   /** Resolves when no update is in progress. Failures are reported to the caller of the update. */

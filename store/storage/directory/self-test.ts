@@ -31,7 +31,8 @@ const READS_MAX = 100
 
 const METHODS = Object.freeze(['open', 'close', 'get', 'getMany', 'put', 'batch', 'iterator', 'keys', 'clear'] as const)
 
-const probeKey = (...bytes: readonly number[]): Buffer => Buffer.concat([PROBES.gte, Buffer.from(bytes)])
+/** Returns a key for tests, which no record has. */
+export const probeKey = (...bytes: readonly number[]): Buffer => Buffer.concat([PROBES.gte, Buffer.from(bytes)])
 const isSame = (a: Uint8Array | undefined, b: Uint8Array): boolean =>
   a instanceof Uint8Array && Buffer.compare(a, b) === 0
 

@@ -5,6 +5,9 @@
  * Each write becomes one or more chunks, keyed by their end offset. Values are always copied into the data records,
  * because following a pointer would mean reading a whole chunk.
  *
+ * A large write is divided into batches, so that a slow engine shows its progress. They are all started at once, because
+ * a distant engine would otherwise take a round trip for each. A crash may keep any of them, which tears the write.
+ *
  * A record at offset 0 marks that the segment exists. A database has no sync call, so a sync rewrites that marker in a
  * synced batch. The marker counts these writes, because an engine may skip a batch that changes nothing, as SQLite
  * does. Its value has no other meaning.
@@ -14,6 +17,7 @@ import { read48, write48 } from '../../log/big-endian.ts'
 import { type DatabaseChange, deleteRange, type KeyBounds, writeBatch, writeError } from '../database/batches.ts'
 import { retryTransient } from '../disk-errors.ts'
 import { BINARY, chunkKey, endOfChunk, ranges, segmentOf } from '../database/layout.ts'
+import type { WriteProgress } from '../large-writes.ts'
 import type { SegmentAppender, SegmentStore } from './segment-store.ts'
 import type { PoolRequest } from '../pool-monitor.ts'
 
@@ -34,6 +38,21 @@ const chunksAfter = (segment: number, offset: number): KeyBounds => ({
   gt: chunkKey(segment, offset),
   lt: chunkKey(segment + 1, 0)
 })
+
+/** Settles only when no part is in flight. */
+async function writeInParts(
+  chunks: DatabaseChange[],
+  { partBytes, written }: WriteProgress,
+  write: (part: DatabaseChange[]) => Promise<void>
+): Promise<void> {
+  const writes: Promise<void>[] = []
+  while (chunks.length > 0) {
+    const part = chunks.splice(0, Math.ceil(partBytes / CHUNK_BYTES_MAX))
+    writes.push(write(part).then(() => written(part.reduce((sum, [, chunk]) => sum + chunk!.length, 0))))
+  }
+  await Promise.allSettled(writes)
+  await Promise.all(writes)
+}
 
 export class DatabaseSegments implements SegmentStore {
   readonly valueBytesMin: number = Infinity
@@ -69,14 +88,15 @@ export class DatabaseSegments implements SegmentStore {
     await deleteRange(database, clock, chunksAfter(segment, size))
     await syncAll()
     return {
-      write: (offset, bytes, sync) => {
+      write: (offset, bytes, sync, progress) => {
         const chunks: DatabaseChange[] = []
         for (let at = 0; at < bytes.length; at += CHUNK_BYTES_MAX) {
           // Copy, because the caller reuses its buffer and an in-memory engine keeps a reference.
           const chunk = new Uint8Array(bytes.subarray(at, at + CHUNK_BYTES_MAX))
           chunks.push([chunkKey(segment, offset + at + chunk.length), chunk])
         }
-        return logWrite(() => writeBatch(database, clock, chunks, sync))
+        const write = (part: DatabaseChange[]): Promise<void> => writeBatch(database, clock, part, sync)
+        return logWrite(() => (progress === undefined ? write(chunks) : writeInParts(chunks, progress, write)))
       },
       sync: syncAll,
       close: () => Promise.resolve()

@@ -7,13 +7,15 @@
  *
  * Pure.
  */
+import type { WriteProgress } from '../large-writes.ts'
 
 export interface SegmentAppender {
   /**
    * Appends at `offset`, which must be the end of the segment. With `sync`, the new bytes are durable on return, but
    * earlier bytes may not be.
+   * @param progress given for a large write. An appender may ignore it.
    */
-  write(offset: number, bytes: Uint8Array, sync: boolean): Promise<void>
+  write(offset: number, bytes: Uint8Array, sync: boolean, progress?: WriteProgress): Promise<void>
   /** Makes every completed write durable. */
   sync(): Promise<void>
   close(): Promise<void>

@@ -247,11 +247,7 @@ export class Journal {
   /** Makes the next commit end the active segment. */
   endSegment(): void {
     this.#endsSegment = true
-    this.touch()
-  }
-
-  /** Makes the next commit write a frame, by adding a change without effect: batch numbers start at 1. */
-  touch(): void {
+    // A change without effect makes the commit write a frame. Batch numbers start at 1.
     this.remove(batchKey(0))
   }
 

@@ -17,6 +17,7 @@
 import type { Clock } from '../../../membership/environment/index.ts'
 import { damaged } from '../checksum.ts'
 import { retryTransient } from '../disk-errors.ts'
+import type { LargeWrites } from '../large-writes.ts'
 import { type FrameBuilder, frameAt, isLastFrame, syncedBefore, wasSynced } from './frames.ts'
 import type { AppliedEntries } from './logged-entries.ts'
 import { isLogSegment, type SegmentAppender, segmentName, type SegmentStore } from '../segments/segment-store.ts'
@@ -29,6 +30,7 @@ export interface WalPosition {
 export interface WalComponents {
   readonly segments: SegmentStore
   readonly clock: Clock
+  readonly largeWrites: LargeWrites
   /** Derived from the store ID. It seeds the frame checksums. */
   readonly salt: number
   /** Receives every appended frame once it is written. The frame is valid only during the call. */
@@ -137,13 +139,15 @@ export class Wal {
    * @param isLast ends the segment, which implies `sync`
    */
   async append(builder: FrameBuilder, sync: boolean, isLast: boolean): Promise<void> {
-    const { segments, clock, salt, written } = this.#components
+    const { segments, clock, largeWrites, salt, written } = this.#components
     const [position, appender] = [this.#end, this.#appender]
     const next = isLast ? await retryTransient(clock, () => segments.append(position.segment + 1, 0)) : undefined
     const frame = builder.finish({ salt, ...position }, this.#synced, isLast)
     const [isSynced, hadUnsynced] = [sync || isLast, this.hasUnsynced]
     try {
-      await appender.write(position.offset, frame, isSynced && !hadUnsynced)
+      await largeWrites.run(frame.length, progress =>
+        appender.write(position.offset, frame, isSynced && !hadUnsynced, progress)
+      )
       if (isSynced && hadUnsynced) await this.#sync(true)
       // Close before publishing the frame. Awaiting afterwards would let the collector act on the frame before the
       // caller has told the engine which entries are applied.

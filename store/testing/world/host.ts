@@ -255,6 +255,11 @@ export class SimulatedHost {
       scheduler.schedule(0, process, () => event.run?.()).isTimer = event.isTimer
   }
 
+  /** Has the running process write to a directory's disk without changing its database. */
+  writeScratch(directory: string, sync: boolean): Promise<void> {
+    return this.disk(directory).write(this.#process!, [], sync)
+  }
+
   /** Returns the disk for a directory, creating it on first use. */
   disk(directory: string): Disk {
     let disk = this.#disks.get(directory)

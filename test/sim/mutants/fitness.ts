@@ -9,6 +9,8 @@ const liveness = at('S26', 'test/sim/store/liveness.test.ts')
 const fitness = at('S27', 'test/sim/store/fitness.test.ts')
 const detector = at('S27', 'test/unit/store/partitions/slow-node-detector.test.ts')
 const contacts = at('S27', 'test/unit/store/peers/contacts.test.ts')
+const observers = at('S30', 'test/sim/store/observed-disks.test.ts')
+const largeWrites = at('health', 'test/sim/store/observed-disks.test.ts')
 const failover = at('S28', 'test/sim/store/failover.test.ts')
 
 export const FITNESS_MUTANTS: readonly Mutant[] = [
@@ -143,5 +145,72 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
     failover('store/peers/contacts'),
     'isSilent && hasWitness',
     'isSilent'
+  ),
+  mutant(
+    'observers: a check writes to the log',
+    observers('store/partitions/host'),
+    'this.#diskTester.check()',
+    'this.#components.engine.journal.endSegment(); this.#writer.persist(0, [], () => {}); this.#schedule()'
+  ),
+  mutant(
+    'observers: a check counts against fitness',
+    observers('store/partitions/host'),
+    'this.#diskTester.check()',
+    'this.#diskTester.check(); this.slow.sampler.testIdleDisk(Infinity)'
+  ),
+  mutant(
+    'observers: a failed scan of queues stops the node',
+    observers('store/partitions/scan-server'),
+    '!isListedKey(scan.spec.from) || isDamage(error)',
+    'error !== undefined'
+  ),
+  mutant(
+    'observers: each check writes to the engine',
+    observers('store/partitions/disk-tester'),
+    '2 * this.#enginePauseMs',
+    'HUNG_MS'
+  ),
+  mutant(
+    'observers: a check does not read',
+    observers('store/partitions/disk-tester'),
+    "of ['write', 'read'] as const",
+    "of ['write'] as HungDisk['operation'][]"
+  ),
+  mutant(
+    'observers: a lost check counts forever',
+    observers('store/partitions/disk-tester'),
+    'this.#writtenAt < startedAt &&',
+    ''
+  ),
+  mutant(
+    'observers: no check follows a lost one',
+    observers('store/partitions/disk-tester'),
+    '&& this.#isWanted(this.#check)',
+    ''
+  ),
+  mutant('large writes: they are hangs', largeWrites('store/storage/large-writes'), 'TOLERANCE = 1.5', 'TOLERANCE = 0'),
+  mutant(
+    'large writes: they hide a hang',
+    largeWrites('store/storage/large-writes'),
+    'Math.max(BYTES_PER_MS.min, this.#period.bytes / tookMs)',
+    'BYTES_PER_MS.min'
+  ),
+  mutant(
+    'large writes: a checkpoint is a hang',
+    largeWrites('store/storage/database/store-index'),
+    'largeWrites.run(batch.contentBytes,',
+    'largeWrites.run(0,'
+  ),
+  mutant(
+    'large writes: the log shows no progress',
+    largeWrites('store/storage/segments/database-segments'),
+    'Math.ceil(partBytes / CHUNK_BYTES_MAX)',
+    'Infinity'
+  ),
+  mutant(
+    'large writes: equal nodes are slow once they are done',
+    largeWrites('store/partitions/fitness/comparison'),
+    'Math.max(1, peersDelayMs)',
+    'peersDelayMs'
   )
 ]

@@ -676,7 +676,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'health: a store is slow although its peers are as late',
     rule: 'health',
     file: 'store/partitions/fitness/comparison.ts',
-    find: ' && delayMs >= ratio * peersDelayMs',
+    find: ' && delayMs >= ratio * Math.max(1, peersDelayMs)',
     replace: '',
     test: 'test/unit/store/partitions/slow-node-detector.test.ts'
   },

@@ -250,8 +250,12 @@ describe('a node whose disk hangs', () => {
     await run.runFor(12_000)
     const usual = run.leading(0)
     run.disk(0).syncSlowness = HUNG
-    run.node(0).checkDisk()
+    const put = run.client.put('key', 'value').then(
+      () => 'written',
+      () => 'failed'
+    )
     await run.runFor(20_000)
+    expect(await run.cluster.simulation.settle(put)).toBe('failed')
     expect([run.leading(0), run.node(0).status().slow?.cause]).toEqual([usual, 'disk'])
     expect(await run.slowestMs(key => run.client.get(key))).toBeLessThan(100)
     expect(healthOf(run)).toMatchObject({ state: 'unavailable', partitions: { unavailable: 8 } })

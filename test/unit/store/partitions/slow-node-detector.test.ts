@@ -80,6 +80,7 @@ class Stores {
             readingSince: () => Infinity,
             oldestKeyRead: () => undefined,
             testRead: done => done(),
+            isProgressing: () => false,
             testWrite() {}
           },
           send: (to, message) => {

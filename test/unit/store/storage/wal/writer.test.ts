@@ -10,6 +10,7 @@ import { NO_BALLOT } from '../../../../../store/log/entries.ts'
 import { packItems } from '../../../../../store/log/item-block.ts'
 import { DatabaseSegments } from '../../../../../store/storage/segments/database-segments.ts'
 import { visitFrame } from '../../../../../store/storage/wal/frames.ts'
+import { LargeWrites } from '../../../../../store/storage/large-writes.ts'
 import { Journal } from '../../../../../store/storage/wal/journal.ts'
 import type { SegmentAppender, SegmentStore } from '../../../../../store/storage/segments/segment-store.ts'
 import { Wal } from '../../../../../store/storage/wal/wal.ts'
@@ -62,7 +63,7 @@ async function writing(
     append: () => Promise.resolve(appender)
   } as unknown as SegmentStore
   const wal = await Wal.recover(
-    { segments, clock: STILL, salt: 1, written() {} },
+    { segments, clock: STILL, largeWrites: new LargeWrites(STILL), salt: 1, written() {} },
     { segment: 1, offset: 0 },
     new Map([[1, 0]]),
     () => Promise.resolve()
