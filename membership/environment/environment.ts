@@ -190,6 +190,8 @@ export interface Transport {
   sinceProgressMs?(peer: Address): number
   /** Opens a connection to an address if there is none. A link event reports the result. */
   connect(to: Address): void
+  /** @internal What holds up the pending attempt to connect to an address, if that is known. As `LinkEvent.reason`. */
+  dialObstacle?(to: Address): string | undefined
   /** @internal Says that these peers are about to connect, so messages between stores may briefly wait for that. */
   expect?(from: readonly Address[]): void
   /**

@@ -26,6 +26,7 @@ export {
   type StorageFactory,
   type Transport
 } from './environment.ts'
+export { sharedLookup } from './host-lookups.ts'
 export { ioTimeouts, IoTimer, type Pauses, setIoTimeout } from './io-timeout.ts'
 export { readRecord } from './read-record.ts'
 export { SeededRandom } from './seeded-random.ts'

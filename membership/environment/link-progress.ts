@@ -32,6 +32,11 @@ export class LinkProgress {
     return this.#transport.sinceProgressMs !== undefined
   }
 
+  /** See `Transport.dialObstacle`. */
+  dialObstacle(peer: Address): string | undefined {
+    return this.#transport.dialObstacle?.(peer)
+  }
+
   /** Records a response, even a late one. It shows that the peer is running, but no more. */
   responded(now: number, peer: Address): void {
     const times = this.#respondedAt.set(peer, now)

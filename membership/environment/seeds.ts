@@ -13,12 +13,12 @@
  *
  * Owns the pending lookups.
  */
-import { lookup as lookupByCallback } from 'node:dns'
 import { readFile } from 'node:fs/promises'
 import { formatAddress, isAddress, parseAddress, type SeedGroup } from './address.ts'
 import { describeValue } from '../base/validation.ts'
 import { bindContext } from './async-context.ts'
 import type { Address, Clock, HostLookup } from './environment.ts'
+import { systemLookup } from './host-lookups.ts'
 import { unlessAborted } from './unless-aborted.ts'
 import { splitLines, decodeText } from '../base/text-file.ts'
 import { messageOf } from '../base/callbacks.ts'
@@ -68,15 +68,6 @@ export function seedsProblem(seeds: unknown, max: number): string | undefined {
 /** True if the seeds are all plain addresses, which never change. */
 export const areStaticSeeds = (seeds: Seeds): seeds is readonly Address[] =>
   typeof seeds !== 'function' && seeds.every(isAddress)
-
-/** Resolves a host with the operating system's resolver, including its hosts file and search domains. */
-export const systemLookup: HostLookup = host =>
-  new Promise((resolve, reject) => {
-    lookupByCallback(host, { all: true, verbatim: true }, (error, found) => {
-      if (error === null) resolve(found.map(({ address }) => address))
-      else reject(error)
-    })
-  })
 
 /** The result of resolving the seeds. */
 export interface ResolvedSeeds {

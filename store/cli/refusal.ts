@@ -6,7 +6,7 @@
  */
 import { connect } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
-import { parseAddress } from '../../membership/environment/index.ts'
+import { parseAddress, sharedLookup } from '../../membership/environment/index.ts'
 import { StoreError } from '../base/errors.ts'
 
 /** A running node usually responds within this time, and is then not probed. */
@@ -17,7 +17,7 @@ const GRACE_MS = 1000
 /** Resolves to true if the host actively refuses a TCP connection. */
 function refuses(address: string, signal: AbortSignal): Promise<boolean> {
   return new Promise(resolve => {
-    const socket = connect({ ...parseAddress(address), signal }, () => {
+    const socket = connect({ ...parseAddress(address), lookup: sharedLookup, signal }, () => {
       socket.destroy()
       resolve(false)
     })

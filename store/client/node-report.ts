@@ -7,7 +7,7 @@ import { type IncomingMessage, request as requestHttp, type RequestOptions } fro
 import { request as requestHttps } from 'node:https'
 import { json } from 'node:stream/consumers'
 import { JointSignal } from '../../membership/base/index.ts'
-import { parseAddress } from '../../membership/environment/index.ts'
+import { parseAddress, sharedLookup } from '../../membership/environment/index.ts'
 import { readTokenText, type TlsSource, type TokenSource } from '../../membership/transport/client.ts'
 import type { Health } from '../admin/cluster-health.ts'
 import { STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
@@ -38,7 +38,7 @@ export async function fetchReportOfNode(
   const token = tls === undefined ? credentials.monitorToken : credentials.token
   if (token === undefined && credentials.token !== undefined) return undefined
   const headers = token === undefined ? {} : { authorization: `Bearer ${await readTokenText(token)}` }
-  const options = { host, port, path: '/status', headers, agent: false }
+  const options = { host, port, path: '/status', headers, agent: false, lookup: sharedLookup }
   const ending = new JointSignal([AbortSignal.timeout(TIMEOUT_MS), ...(signal === undefined ? [] : [signal])])
   let body: { readonly health?: Health; readonly nodes?: readonly (NodeStatus & { readonly node: string })[] } | null
   try {

@@ -10,16 +10,19 @@
  * Owns: the worker thread, its socket, and the heartbeat timer.
  */
 import { readFileSync } from 'node:fs'
+import { isIPv6 } from 'node:net'
 import { Worker } from 'node:worker_threads'
 import type { Filled } from '../../base/validation.ts'
 import type { CancelTimer, Clock, Log, Random } from '../../environment/environment.ts'
 import { MembershipError } from '../../base/errors.ts'
 import { checkEnvironment, optionChecks } from '../../base/option-validation.ts'
+import { peerLookups } from '../../environment/host-lookups.ts'
 import { withSystemDefaults } from '../../environment/system.ts'
 import { Keyring, type Secret, type SecretSource } from '../../transport/access/secrets.ts'
 import { listenError } from '../../transport/websocket/listen-error.ts'
 import type { DetectorFactory } from '../detector.ts'
 import { StandInDetector, type StandInChannel, type StandInQuery } from './detector.ts'
+import { StandInHosts } from './hosts.ts'
 import {
   formatStandIn,
   parseStandIn,
@@ -119,6 +122,7 @@ interface PendingQuery {
 export class StandIn implements StandInChannel {
   readonly #components: Filled<StandInComponents>
   readonly #options: StandInSettings
+  readonly #hosts: StandInHosts
   readonly #keyring: Keyring | undefined
   /** The secrets that the worker has the keys of. */
   #secrets: readonly Secret[] = []
@@ -142,6 +146,7 @@ export class StandIn implements StandInChannel {
     this.#components = withSystemDefaults(components)
     checkEnvironment(this.#components)
     this.#options = resolve(options)
+    this.#hosts = new StandInHosts(this.#components.clock, peerLookups, isIPv6(this.#options.host) ? 6 : 4)
     const secret = options.secret as SecretSource | Keyring | undefined
     this.#keyring =
       secret === undefined || secret instanceof Keyring ? secret : new Keyring(secret, this.#components.log)
@@ -223,7 +228,9 @@ export class StandIn implements StandInChannel {
     const ticket = (this.#lastTicket = (this.#lastTicket + 1) % TICKETS)
     this.#queries.set(ticket, query)
     if (this.#queries.size > QUERIES_MAX) this.#queries.delete(this.#queries.keys().next().value!)
-    this.#worker!.postMessage({ target, ticket, patienceMs } satisfies StandInQuestion)
+    this.#hosts.withAddress(target, host => {
+      this.#worker!.postMessage({ target: { ...target, host }, ticket, patienceMs } satisfies StandInQuestion)
+    })
     return query
   }
 

@@ -43,7 +43,6 @@ const OPENSSL = /SSL routines:[^:]*:([^:]+)/
  */
 export function dialFailure(usesTls: boolean, code = '', message = ''): DialFailure {
   if (code === HTTP_REFUSAL || code === CANNOT_DIAL) return { reason: message }
-  if (code === 'ENOTFOUND') return { reason: 'has a host name that does not resolve' }
   if (Object.hasOwn(CERTIFICATE_REASONS, code)) return tlsRejection(CERTIFICATE_REASONS[code]!)
   const detail = OPENSSL.exec(message)?.[1]
   if (detail !== undefined) {

@@ -6,15 +6,17 @@
  *
  * The operating system retransmits a lost SYN only after 1, 3 and 7 s, which is slow after a network outage. So while
  * there is no response, a second socket retries at short intervals, and the first socket to connect is used. The
- * original socket is kept, because the round trip may take longer than the interval.
+ * original socket is kept, because the round trip may take longer than the interval. No retry starts while the host
+ * name is being looked up, since no SYN has been sent yet.
  *
  * Owns the TCP sockets until there is a WebSocket, and the timeout until its handshake completes.
  */
-import { isIP, Socket } from 'node:net'
+import { isIP, type LookupFunction, Socket } from 'node:net'
 import { checkServerIdentity, type ConnectionOptions, connect as connectTls, type TLSSocket } from 'node:tls'
 import { WebSocket } from '#ws'
 import type { Address, Clock } from '../../environment/environment.ts'
 import { formatAddress, parseAddress, withoutZone } from '../../environment/address.ts'
+import { peerLookups, sharedLookup } from '../../environment/host-lookups.ts'
 import { onNextTurn } from '../../environment/system.ts'
 import { messageOf } from '../../base/callbacks.ts'
 import { CANNOT_DIAL, HTTP_REFUSAL } from './dial-failure.ts'
@@ -25,6 +27,8 @@ import { WEBSOCKET_LIMITS } from './limits.ts'
 
 /** Maximum number of characters that are read from the body of an HTTP refusal. */
 const REASON_LENGTH_MAX = 500
+
+const SLOW_DNS = 'has a host name whose DNS lookup has not finished'
 
 export interface DialOptions {
   readonly clock: Clock
@@ -56,6 +60,16 @@ export function dial(to: Address, options: DialOptions, events: DialEvents): () 
   const target = parseAddress(to)
   let isSettled = false
   let retrySocket: Socket | undefined
+  let pendingLookups = 0
+  let hasAddress = isIP(target.host) !== 0
+  const lookup: LookupFunction = (host, wanted, callback) => {
+    pendingLookups++
+    sharedLookup(host, wanted, (error, address, family) => {
+      pendingLookups--
+      hasAddress ||= error === null
+      callback(error === null ? null : lookupFailure(error), address, family)
+    })
+  }
   const end = (winner?: Socket): void => {
     isSettled = true
     cancelTimeout()
@@ -85,31 +99,48 @@ export function dial(to: Address, options: DialOptions, events: DialEvents): () 
       events.connected(socket)
     })
     try {
-      return tcp.connect(target)
+      return tcp.connect({ ...target, lookup })
     } catch (cause) {
       return tcp.destroy(cannotDial(cause))
     }
   }
   const first = openSocket(fail)
   const retry = (): void => {
+    cancelRetry = setIoTimeout(clock, retryMs, retry)
+    if (pendingLookups > 0) return
     retrySocket?.destroy()
     // The first socket reports any error other than a refusal.
     retrySocket = openSocket(error => {
       if (error.code === 'ECONNREFUSED') fail(error)
     })
-    cancelRetry = setIoTimeout(clock, retryMs, retry)
   }
   let cancelRetry = setIoTimeout(clock, retryMs, retry)
   const cancelTimeout = setIoTimeout(clock, connectTimeoutMs, () => {
-    first.destroy(new Error(`not connected within ${connectTimeoutMs} ms`))
+    first.destroy(
+      hasAddress
+        ? new Error(`not connected within ${connectTimeoutMs} ms`)
+        : withReason(`${SLOW_DNS} within ${connectTimeoutMs} ms`)
+    )
   })
   return () => {
     first.destroy(new Error('the connection attempt was aborted'))
   }
 }
 
-const cannotDial = (cause: unknown): Error =>
-  Object.assign(new Error(`cannot be dialled: ${messageOf(cause)}`, { cause }), { code: CANNOT_DIAL })
+/** What holds up an attempt that has no TCP connection yet, if that is known. */
+export const dialObstacle = (to: Address): string | undefined =>
+  peerLookups.isSlow(parseAddress(to).host) ? SLOW_DNS : undefined
+
+/** An error whose message becomes the `reason` of the link event. */
+const withReason = (reason: string, cause?: unknown): Error =>
+  Object.assign(new Error(reason, { cause }), { code: CANNOT_DIAL })
+
+const cannotDial = (cause: unknown): Error => withReason(`cannot be dialled: ${messageOf(cause)}`, cause)
+
+function lookupFailure(error: NodeJS.ErrnoException): Error {
+  if (error.code === 'ENOTFOUND') return withReason('has a host name that does not resolve in DNS', error)
+  return withReason(`has a host name whose DNS lookup failed: ${messageOf(error)}`, error)
+}
 
 /**
  * The address for the URL and the `Host` header. A URL cannot hold every address that works, such as `[::1%lo]:7000` or

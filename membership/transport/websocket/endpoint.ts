@@ -218,6 +218,10 @@ export class WebSocketEndpoint implements WebSocketTransport {
     return this.#peers.sinceProgressMs(peer)
   }
 
+  dialObstacle(to: Address): string | undefined {
+    return this.#peers.dialObstacle(to)
+  }
+
   isBusy(to: Address, channel: Channel, stream: number): boolean {
     return this.#peers.isBusy(to, channel, stream)
   }

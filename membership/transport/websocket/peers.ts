@@ -32,7 +32,7 @@ import {
   type ConnectionOrigin,
   type ConnectionOwner
 } from './connection.ts'
-import { dial, type DialOptions } from './dial.ts'
+import { dial, dialObstacle, type DialOptions } from './dial.ts'
 import { dialFailure } from './dial-failure.ts'
 import { DialPolicy } from './dial-policy.ts'
 import { ExpectedPeers } from './expected-peers.ts'
@@ -187,6 +187,11 @@ export class Peers implements ConnectionOwner {
   sinceProgressMs(peer: Address): number {
     const open = this.#links.get(peer)?.open ?? []
     return this.clock.now() - Math.max(...open.map(({ progressAt }) => progressAt))
+  }
+
+  /** See `Transport.dialObstacle`. */
+  dialObstacle(to: Address): string | undefined {
+    return this.#links.get(to)?.dial?.isConnected === false ? dialObstacle(to) : undefined
   }
 
   /**

@@ -50,10 +50,14 @@ function listSome(items: readonly string[]): string {
   return named.length < 2 ? named.join('') : `${named.slice(0, -1).join(', ')} and ${named.at(-1)!}`
 }
 
+/** The transport's explanation of why there is no connection to an address. */
+const reasonAt = (address: Address, health: NodeHealth): string | undefined =>
+  health.reason(address) ?? health.obstacle(address)
+
 /** Describes the latest failure at an address, as the predicate of a sentence. Undefined if there was none. */
 function describeFailure(address: Address, health: NodeHealth): string | undefined {
   const failure = health.lastFailure(address)
-  return failure === undefined ? undefined : (health.reason(address) ?? FAILURES[failure])
+  return failure === undefined ? health.obstacle(address) : (reasonAt(address, health) ?? FAILURES[failure])
 }
 
 /** Returns one sentence for each address that has failed since its last response. */
@@ -109,7 +113,8 @@ export function deadlineError(call: Call, context: DeadlineContext): StoreError 
 }
 
 function nodeError(address: Address, { health }: DeadlineContext, fail: (why: string) => StoreError): StoreError {
-  const advice = health.reason(address) === undefined ? '. Check that it is running, and that this is its address' : ''
+  const advice =
+    reasonAt(address, health) === undefined ? '. Check that it is running, and that this is its address' : ''
   return fail(`the node at ${address} ${describeFailure(address, health) ?? 'did not respond'}${advice}`)
 }
 
@@ -149,7 +154,7 @@ function partitionError(
     .filter(({ address }) => address !== undefined && health.lastFailure(address) !== undefined)
     .map(({ storeId, address }) => ({ storeId, address, failure: describeFailure(address!, health) }))
   if (!reachesOthers && silent.length > 0) {
-    const advice = router.members.some(address => health.reason(address) !== undefined)
+    const advice = router.members.some(address => reasonAt(address, health) !== undefined)
       ? ''
       : '. Check that the nodes are running, and that this machine can reach them'
     return fail(
@@ -158,6 +163,12 @@ function partitionError(
     )
   }
   const target = call.attempt?.to
+  const obstacle = target === undefined ? undefined : health.obstacle(target)
+  if (obstacle !== undefined)
+    return fail(
+      `${target!} ${obstacle}`,
+      silent.map(({ storeId }) => storeId)
+    )
   const waits = target === undefined ? '' : `${target} did not respond for ${Math.round(now - call.attempt!.sentAt)} ms`
   if (silent.length > 0)
     return fail(

@@ -149,6 +149,11 @@ export class NodeHealth {
     return this.#entries.get(address)?.reason
   }
 
+  /** What holds up the pending connection attempt, such as slow DNS, if the transport knows. */
+  obstacle(address: Address): string | undefined {
+    return this.#links.dialObstacle(address)
+  }
+
   /** True if the last connection attempt failed because credentials were not accepted. */
   isDenied(address: Address): boolean {
     return this.rejection(address)?.code === 'STORE_UNAUTHENTICATED'

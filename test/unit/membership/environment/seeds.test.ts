@@ -12,7 +12,8 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, describe, expect, onTestFinished, test } from 'vitest'
-import { SEEDS_TIMEOUT_MS, SeedList, type Seeds, systemLookup } from '../../../../membership/environment/seeds.ts'
+import { systemLookup } from '../../../../membership/environment/host-lookups.ts'
+import { SEEDS_TIMEOUT_MS, SeedList, type Seeds } from '../../../../membership/environment/seeds.ts'
 import type { HostLookup } from '../../../../membership/environment/environment.ts'
 import {
   createMemoryHub,

@@ -104,10 +104,7 @@ describe('TLS', () => {
     })
   })
 
-  test('gives a reason for an unknown host name, but not for a timeout', () => {
-    expect(dialFailure(false, 'ENOTFOUND', 'getaddrinfo ENOTFOUND nowhere').reason).toBe(
-      'has a host name that does not resolve'
-    )
+  test('gives no reason for a timeout', () => {
     expect(dialFailure(true, undefined, 'not connected within 5000 ms')).toEqual({})
   })
 

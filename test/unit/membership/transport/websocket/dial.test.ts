@@ -66,9 +66,9 @@ test.each(['web.1', 'a%b', 'xn--a'])('connects to the name %s, which no URL can 
 
 test('reports a name that the resolver rejects by throwing', async () => {
   vi.spyOn(dns, 'lookup').mockImplementation(throwing(new TypeError('not a name')))
-  expect(await outcome(await started(), 'a\0b:1')).toMatchObject({
+  expect(await outcome(await started(), 'rejected.test:1')).toMatchObject({
     kind: 'unreachable',
-    reason: 'cannot be dialled: not a name'
+    reason: 'has a host name whose DNS lookup failed: not a name'
   })
 })
 

@@ -94,6 +94,15 @@ test('if no node responds, the error names the nodes and does not blame a lost q
   expect([...error.waitingFor].sort()).toEqual(['store-a', 'store-b', 'store-c'])
 })
 
+test.each([10, 5000])('after %i ms, the error names what holds up a pending connection', async deadlineMs => {
+  const fixture = await Fixture.open(undefined, { deadlineMs })
+  const obstacle = 'has a host name whose DNS lookup has not finished'
+  Object.assign(fixture.transport, { dialObstacle: () => obstacle })
+  const { message } = await late(fixture, fixture.client.get('k'), () => {})
+  expect(message).toContain(`:1 ${obstacle}`)
+  expect(message).not.toMatch(/Check that the nodes are running|may be busy/)
+})
+
 test("the error includes the transport's reason until a connection succeeds", async () => {
   const fixture = await Fixture.open()
   const reason = 'has a certificate that has expired'
