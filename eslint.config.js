@@ -55,6 +55,28 @@ const textBoundaries = [
   'store/storage/disk-errors.ts' // LevelDB and RocksDB
 ]
 
+// Yarn's Plug'n'Play replaces the file handles of node:fs/promises. Most of these methods throw there. Its `writev`
+// writes each buffer separately and continues after a short write, and its `readableWebStream` is missing.
+const HANDLE_REPLACEMENTS = new Map([
+  ['sync', 'syncFile() of store/base/files.ts'],
+  ['datasync', 'syncFileData() of store/base/files.ts'],
+  ['readv', 'fs.readv(handle.fd)'],
+  ['writev', 'fs.writev(handle.fd)'],
+  ['utimes', 'fs.futimes(handle.fd)'],
+  ['readableWebStream', 'fs.createReadStream()']
+])
+const portableFileHandles = {
+  create: context => ({
+    MemberExpression({ object, property }) {
+      const replacement = HANDLE_REPLACEMENTS.get(property.name)
+      if (replacement === undefined) return
+      const type = context.sourceCode.parserServices.getTypeAtLocation(object).getNonNullableType()
+      if (type.symbol?.name !== 'FileHandle') return
+      context.report({ node: property, message: `This method does not work under Yarn. Use ${replacement}.` })
+    }
+  })
+}
+
 // The page runs in a browser and is never simulated.
 const shells = ['membership/environment/system.ts', 'store/{adapters,cli}/**', 'store/http/page/**']
 const sources = ['membership/**/*.ts', 'ring/**/*.ts', 'store/**/*.ts']
@@ -84,6 +106,11 @@ export default tseslint.config(
     files: [...sources, 'examples/**/*.ts'],
     ignores: textBoundaries,
     rules: { 'no-restricted-syntax': ['error', ...wording] }
+  },
+  {
+    files: [...sources, 'examples/**/*.ts'],
+    plugins: { coterie: { rules: { 'portable-file-handles': portableFileHandles } } },
+    rules: { 'coterie/portable-file-handles': 'error' }
   },
   // Cores are pure: clocks, randomness and timers come from the Environment (see membership/docs/protocol.md).
   {

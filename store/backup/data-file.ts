@@ -14,6 +14,7 @@ import { createHash } from 'node:crypto'
 import { type FileHandle, open, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { count, h64Raw, number, wire } from '../../membership/base/index.ts'
+import { syncFile } from '../base/files.ts'
 import { type BackupRecord, decodeRecords } from '../protocol/backup-page.ts'
 import { FORMAT_VERSIONS } from '../protocol/versions.ts'
 import { damaged } from './damage.ts'
@@ -100,7 +101,7 @@ export class DataFileWriter {
     if (handle === undefined) return undefined
     const file = locate(this.#directory, this.#partition, { sha256: this.#hash.digest('hex'), bytes: this.#fileBytes })
     await onFile('write', file.path, async () => {
-      await handle.sync()
+      await syncFile(handle)
       await handle.close()
       await rename(this.#path, file.path)
     })

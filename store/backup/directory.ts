@@ -16,7 +16,7 @@ import { basename, join } from 'node:path'
 import { list, wire } from '../../membership/base/index.ts'
 import { StoreError } from '../base/errors.ts'
 import { modesIn } from '../base/file-modes.ts'
-import { codeOf, createDirectory, syncDirectory } from '../base/files.ts'
+import { codeOf, createDirectory, syncDirectory, syncFile } from '../base/files.ts'
 import { checkSize, isDataFileName, locate, type LocatedFile } from './data-file.ts'
 import { ifExists, isTemporaryName, onFile, temporaryPath } from './files.ts'
 import {
@@ -177,7 +177,7 @@ async function writeNewFile(
   const handle = await open(path, 'wx', mode)
   try {
     for await (const chunk of chunks()) await handle.writeFile(chunk)
-    await handle.sync()
+    await syncFile(handle)
   } finally {
     await handle.close()
   }

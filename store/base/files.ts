@@ -2,9 +2,21 @@
  * Creates files and directories with the modes of file-modes.ts, and makes them durable. The modes of existing files
  * and directories are never changed.
  */
-import { closeSync, existsSync, fsyncSync, mkdirSync, openSync, readSync, rmdirSync, writeSync } from 'node:fs'
-import { open } from 'node:fs/promises'
+import {
+  closeSync,
+  existsSync,
+  fdatasync,
+  fsync,
+  fsyncSync,
+  mkdirSync,
+  openSync,
+  readSync,
+  rmdirSync,
+  writeSync
+} from 'node:fs'
+import { type FileHandle, open } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
+import { promisify } from 'node:util'
 import { modesIn } from './file-modes.ts'
 
 /**
@@ -25,13 +37,22 @@ export const usingDirectory = <Database>(storage: (directory: string) => Databas
 /** The `code` of a thrown value, such as 'ENOENT'. */
 export const codeOf = (error: unknown): string | undefined => (error as NodeJS.ErrnoException | undefined)?.code
 
+/**
+ * Replaces `handle.sync()`, which throws under Yarn's Plug'n'Play. `handle.close()` does not wait for it, so the caller
+ * must.
+ */
+export const syncFile = ({ fd }: FileHandle): Promise<void> => promisify(fsync)(fd)
+
+/** Like `syncFile`, but replaces `handle.datasync()`. */
+export const syncFileData = ({ fd }: FileHandle): Promise<void> => promisify(fdatasync)(fd)
+
 /** Makes the names in a directory durable. Windows cannot sync a directory, and NTFS journals its changes. */
 export async function syncDirectory(path: string): Promise<void> {
   if (process.platform === 'win32') return
   let handle
   try {
     handle = await open(path, 'r')
-    await handle.sync()
+    await syncFile(handle)
   } catch (error) {
     if (!NO_DIRECTORY_SYNC.includes(codeOf(error))) throw error
   } finally {

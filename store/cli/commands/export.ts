@@ -7,7 +7,7 @@ import type { Stats } from 'node:fs'
 import { type FileHandle, open, realpath, rename, rm, stat, truncate } from 'node:fs/promises'
 import { dirname, sep } from 'node:path'
 import { modesIn, PRIVATE_MODES } from '../../base/file-modes.ts'
-import { syncDirectory } from '../../base/files.ts'
+import { syncDirectory, syncFile } from '../../base/files.ts'
 import { Exporter } from '../../bulk/exporter.ts'
 import { nativeFields } from '../../bulk/records.ts'
 import { count, duration, size } from '../../../membership/base/index.ts'
@@ -179,7 +179,7 @@ async function openFile(given: string, terminal: Terminal): Promise<Destination>
     interruption,
     async commit() {
       if (existing !== undefined) await copyPermissions(existing, handle)
-      await handle.sync()
+      await syncFile(handle)
       await handle.close()
       await rename(partial, path)
       await syncDirectory(dirname(path))

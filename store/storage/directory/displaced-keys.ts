@@ -12,7 +12,7 @@ import { dirname, join } from 'node:path'
 import { jsonField } from '../../../membership/base/index.ts'
 import type { Database, Log } from '../../../membership/environment/index.ts'
 import { modesIn } from '../../base/file-modes.ts'
-import { createDirectory, syncDirectory } from '../../base/files.ts'
+import { createDirectory, syncDirectory, syncFile } from '../../base/files.ts'
 import { type EntryChange, plainEntry } from '../../log/entries.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import { isInternalKey } from '../../protocol/internal-keys.ts'
@@ -129,7 +129,7 @@ async function writeKeys(file: string, first: DisplacedKey, rest: AsyncIterable<
   try {
     await handle.writeFile(lineOf(first))
     for await (const key of rest) await handle.writeFile(lineOf(key))
-    await handle.sync()
+    await syncFile(handle)
   } finally {
     await handle.close()
   }

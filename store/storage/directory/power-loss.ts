@@ -13,6 +13,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { open, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
+import { syncFileData } from '../../base/files.ts'
 
 const FILE = '/proc/sys/kernel/random/boot_id'
 
@@ -48,7 +49,7 @@ export async function syncLevelLogs(directory: string): Promise<void> {
       throw error
     }
     try {
-      await file.datasync()
+      await syncFileData(file)
     } finally {
       await file.close()
     }

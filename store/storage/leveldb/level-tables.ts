@@ -13,6 +13,7 @@
 import { open, readFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { ByteReader } from '../../../membership/base/index.ts'
+import { syncFileData } from '../../base/files.ts'
 import { crc32c, nextBit } from './crc32c.ts'
 import { readLevelManifest } from './level-manifest.ts'
 
@@ -167,7 +168,7 @@ async function writeBytes(path: string, table: Buffer, offsets: readonly number[
   const file = await open(path, 'r+')
   try {
     for (const offset of offsets) await file.write(table, offset, 1, offset)
-    await file.datasync()
+    await syncFileData(file)
   } finally {
     await file.close()
   }

@@ -7,13 +7,13 @@
  *
  * Owns: a cache of file descriptors for reading. Each appender owns its own descriptors.
  */
-import { closeSync, constants, openSync, read, readSync, write } from 'node:fs'
+import { closeSync, constants, openSync, read, readSync, write, writev } from 'node:fs'
 import { type FileHandle, open, readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { socketsMax } from '../../../membership/transport/index.ts'
 import { modesIn } from '../../base/file-modes.ts'
-import { syncDirectory } from '../../base/files.ts'
+import { syncDirectory, syncFileData } from '../../base/files.ts'
 import { beginsWithText } from '../leveldb/foreign-files.ts'
 import {
   isLogSegment,
@@ -40,6 +40,7 @@ const ZEROS = Object.freeze({ bytesMax: 256 * 1024, writeBytesMax: 32 * 1024 })
 
 const readAsync = promisify(read)
 const writeAsync = promisify(write)
+const writevAsync = promisify(writev)
 
 interface Reader {
   readonly descriptor: number
@@ -69,6 +70,8 @@ class FileAppender implements SegmentAppender {
   #fileBytes: number
   /** The latest write. It uses the descriptor, because `FileHandle.write` costs twice as much, so `close` must wait. */
   #writing: Promise<void> | undefined
+  /** The syncs in progress, which use the descriptor too. */
+  readonly #syncs = new Set<Promise<void>>()
 
   constructor(
     file: FileHandle,
@@ -91,24 +94,28 @@ class FileAppender implements SegmentAppender {
   async #write(offset: number, bytes: Uint8Array, sync: boolean): Promise<void> {
     const file = sync ? (this.#synchronous ?? this.#file) : this.#file
     let done = 0
-    if (sync && offset + bytes.length > this.#fileBytes && bytes.length <= ZEROS.writeBytesMax)
+    if (sync && offset + bytes.length > this.#fileBytes && bytes.length <= ZEROS.writeBytesMax) {
       // On a nearly full disk this is a short write, and the zeros that did not fit are left out.
-      done = (await this.#request(() => file.writev([bytes, this.#zeros.subarray(0, offset)], offset))).bytesWritten
+      const parts = [bytes, this.#zeros.subarray(0, offset)]
+      done = (await this.#request(() => writevAsync(file.fd, parts, offset))).bytesWritten
+    }
     while (done < bytes.length)
       done += (await this.#request(() => writeAsync(file.fd, bytes, done, bytes.length - done, offset + done)))
         .bytesWritten
-    if (sync && this.#synchronous === undefined) await this.#request(() => file.datasync())
+    if (sync && this.#synchronous === undefined) await this.#request(() => syncFileData(file))
     this.#end = offset + bytes.length
     this.#fileBytes = Math.max(this.#fileBytes, offset + done)
   }
 
   sync(): Promise<void> {
-    return this.#request(() => this.#file.datasync())
+    const sync = this.#request(() => syncFileData(this.#file)).finally(() => this.#syncs.delete(sync))
+    this.#syncs.add(sync)
+    return sync
   }
 
   /** Removes the remaining zeros. They may reappear after a power loss, and are then ignored. */
   async close(): Promise<void> {
-    await Promise.allSettled([this.#writing])
+    await Promise.allSettled([this.#writing, ...this.#syncs])
     const hasZeros = this.#fileBytes > this.#end
     this.#fileBytes = this.#end
     try {
@@ -157,7 +164,7 @@ export class SegmentFiles implements SegmentStore {
     let synchronous: FileHandle | undefined
     try {
       await threadPool.own(() => file.truncate(size))
-      await threadPool.own(() => file.datasync())
+      await threadPool.own(() => syncFileData(file))
       await threadPool.own(() => syncDirectory(this.#directory))
       // O_DSYNC saves an event loop turn between a write and its fdatasync. On macOS it would not flush the drive's
       // cache.
@@ -176,7 +183,7 @@ export class SegmentFiles implements SegmentStore {
     try {
       for (let done = 0; done < bytes.length; )
         done += (await file.write(bytes, done, bytes.length - done, offset + done)).bytesWritten
-      await file.datasync()
+      await syncFileData(file)
     } finally {
       await file.close()
     }

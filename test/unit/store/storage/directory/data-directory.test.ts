@@ -2,7 +2,7 @@
  * Tests how a node treats its surroundings: other engines' files, users' files, mounted volumes, and file systems with
  * limited sync support.
  */
-import {
+import fs, {
   mkdirSync,
   mkdtempSync,
   readdirSync,
@@ -13,7 +13,7 @@ import {
   symlinkSync,
   writeFileSync
 } from 'node:fs'
-import { open } from 'node:fs/promises'
+import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { Level } from 'level'
@@ -147,21 +147,16 @@ describe('a repair', () => {
 test('syncs where only writable handles can be synced, as on Windows', async () => {
   const directory = newDirectory()
   for (const name of ['000003.log', 'app.log']) writeFileSync(join(directory, name), '')
-  const handle = await open(directory, 'r')
-  const prototype = Object.getPrototypeOf(handle) as typeof handle
-  await handle.close()
   let synced = 0
-  async function sync(this: typeof handle): Promise<void> {
+  function sync(descriptor: number, done: fs.NoParamCallback): void {
     // Truncating to the current size changes nothing, but requires write access.
-    await this.truncate((await this.stat()).size).catch(() => {
-      throw Object.assign(new Error('EPERM: operation not permitted'), { code: 'EPERM' })
+    fs.ftruncate(descriptor, fs.fstatSync(descriptor).size, error => {
+      if (error === null) synced++
+      done(error && Object.assign(new Error('EPERM: operation not permitted'), { code: 'EPERM' }))
     })
-    synced++
   }
-  const spies = [
-    vi.spyOn(prototype, 'sync').mockImplementation(sync),
-    vi.spyOn(prototype, 'datasync').mockImplementation(sync)
-  ]
+  const spies = (['fsync', 'fdatasync'] as const).map(name => vi.spyOn(fs, name).mockImplementation(sync))
+  syncBuiltinESMExports()
   try {
     await syncLevelLogs(directory)
     expect(synced).toBe(1)
@@ -170,5 +165,6 @@ test('syncs where only writable handles can be synced, as on Windows', async () 
     await appender.close()
   } finally {
     for (const spy of spies) spy.mockRestore()
+    syncBuiltinESMExports()
   }
 })

@@ -1,8 +1,9 @@
 /** The zeros that are written ahead of the write-ahead log, on a real file system. */
-import { mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'
+import fs, { mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'
+import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, beforeEach, expect, test } from 'vitest'
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest'
 import { SegmentFiles } from '../../../../../store/storage/segments/segment-files.ts'
 import { segmentName, VALUE_SEGMENTS } from '../../../../../store/storage/segments/segment-store.ts'
 
@@ -54,4 +55,25 @@ test('closing waits for a write in flight, and keeps its bytes', async () => {
   ])
   expect(events).toEqual(['written', 'closed'])
   expect(readFileSync(pathOf(1)).equals(Buffer.concat(frames))).toBe(true)
+})
+
+test('closing waits for a sync in flight, whose descriptor could otherwise be reused', async () => {
+  const appender = await new SegmentFiles(directory).append(1, 0)
+  const { fdatasync } = fs
+  // The sync starts only after another file has been opened, read and closed, which takes longer than a close.
+  const spy = vi.spyOn(fs, 'fdatasync').mockImplementation((descriptor, done) => {
+    fs.readFile(pathOf(1), () => fdatasync(descriptor, done))
+  })
+  syncBuiltinESMExports()
+  onTestFinished(() => {
+    spy.mockRestore()
+    syncBuiltinESMExports()
+  })
+  const events: string[] = []
+  await Promise.all([
+    appender.sync().then(() => events.push('synced')),
+    appender.close().then(() => events.push('closed'))
+  ])
+  expect(spy).toHaveBeenCalledOnce()
+  expect(events).toEqual(['synced', 'closed'])
 })
