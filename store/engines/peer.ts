@@ -13,10 +13,12 @@ export function loadPeer(engine: string, name: string, require = createRequire(i
   } catch (cause) {
     // The code is MODULE_NOT_FOUND also if a dependency of the package is missing. Only the message names the module.
     const [reason] = String((cause as Error).message).split('\n')
-    const problem =
-      reason === `Cannot find module '${name}'`
-        ? `is not installed: run npm install ${name}`
-        : `cannot be loaded (${reason}): reinstall it on this machine with npm install ${name}`
+    const isAbsent =
+      reason === `Cannot find module '${name}'` ||
+      (cause as { readonly pnpCode?: unknown }).pnpCode === 'MISSING_PEER_DEPENDENCY' // Yarn's Plug'n'Play
+    const problem = isAbsent
+      ? `is not installed: run npm install ${name}`
+      : `cannot be loaded (${reason}): reinstall it on this machine with npm install ${name}`
     throw new StoreError('STORE_ENGINE_MISSING', `the ${engine} engine needs the package ${name}, which ${problem}`, {
       cause
     })
