@@ -315,8 +315,8 @@ test('the operations and reference pages name only error codes and flags that ex
   expect(codes.filter(code => !source.includes(`'${code}'`))).toEqual([])
 
   const known = new Set(pageOf('reference/cli-commands').match(/--[a-z-]+/g))
-  // The generated page omits --help. The others belong to curl, Deno, pnpm and Node.js.
-  for (const flag of ['--help', '--data', '--allow-all', '--allow-build']) known.add(flag)
+  // The generated page omits --help. The others belong to curl, Deno, npm, pnpm and Node.js.
+  for (const flag of ['--help', '--data', '--allow-all', '--allow-build', '--allow-git']) known.add(flag)
   for (const flag of ['--permission', '--allow-net', '--allow-fs-read']) known.add(flag)
   expect(text.match(/(?<![\w-])--[a-z][a-z-]*/g)!.filter(flag => !known.has(flag))).toEqual([])
 })
