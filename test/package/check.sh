@@ -1,12 +1,15 @@
 #!/usr/bin/env bash
-# Installs the package as users do, from a packed tarball and from a git URL, and uses it outside the checkout. The
-# tarball runs on the current Node.js, on Bun and on Deno, and the git install on the newest Node.js that npm offers.
+# Installs the package as users do, with the manual's own commands and the newest npm, pnpm and Yarn, and uses it
+# outside the checkout. npm's install of the tarball runs on the current Node.js, on Bun and on Deno. The other installs
+# run on the newest Node.js that npm offers. The package is built twice: for the tarball, and for the git URL.
 #
 # The package comes from a fresh clone, so it contains only committed changes.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 here=$root/test/package
 work=$(mktemp -d)
+clone=$work/clone
+manual=store/docs/operations/deploy.md
 trap 'wait; rm -rf "$work"' EXIT
 [ -z "$(git -C "$root" status --porcelain)" ] || echo 'note: changes that are not committed are not in the package that is checked'
 
@@ -19,44 +22,84 @@ install () { npm install "${quiet[@]}" "$@" > /dev/null; }
 project () { mkdir -p "$1" && cd "$1" && printf '{ "private": true, "type": "module" }\n' > package.json; }
 step () { echo "== [${SECONDS} s] $*"; }
 
-# What needs no other package: import, require(), the README's example twice, the command line, the page and services.
-check_basics () {
+# Runs a command with the newest releases of Node.js and of the package managers.
+newest () { PATH="$work/newest/node_modules/.bin:$PATH" "$@"; }
+
+# Runs the command of a page of the manual that starts with the given words. Only its placeholders are replaced.
+as_documented () {
+  local line log
+  line=$(node "$here/extract-command.mjs" "$clone/$1" "$2")
+  line=${line//'/path/to/clone'/'"$clone"'}
+  line=${line//'/path/to/coterie-VERSION.tgz'/'"$tarball"'}
+  log=$(newest eval "$line" 2>&1) || { printf '%s\n%s failed\n' "$log" "$line"; return 1; }
+}
+
+# Runs the README's program twice. The arguments are the command that runs Node.js.
+check_readme () {
   cp "$here"/user/* .
+  node extract-example.mjs "$clone/README.md" > readme-example.mjs
+  for run in first second; do
+    answer=$("$@" readme-example.mjs)
+    [ "$answer" = invoiced ] || { echo "the $run run of the README's example printed: $answer"; exit 1; }
+  done
+}
+
+# What needs no other package: the README's program, import, require(), the command line, the page and services.
+check_basics () {
+  check_readme node
   node import.mjs
   node require.cjs
   node --no-experimental-require-module require.cjs
-  node extract-example.mjs "$root/README.md" > readme-example.mjs
-  for run in first second; do
-    answer=$(node readme-example.mjs)
-    [ "$answer" = invoiced ] || { echo "the $run run of the README's example printed: $answer"; exit 1; }
-  done
   npx coterie --help > /dev/null
   node service.mjs
   node rooms.mjs
   node --test-reporter spec cli.test.mjs
 }
 
-git clone --quiet "$root" "$work/clone"
+git clone --quiet "$root" "$clone"
 mkdir "$tools"
+
+step 'installing the newest Node.js, npm, pnpm and Yarn'
+project "$work/newest"
+npm install --silent --no-audit --no-fund --ignore-scripts "node-$(node -p 'process.platform + "-" + process.arch')@latest" \
+  npm@latest pnpm@latest @yarnpkg/cli-dist@latest
+# pnpm and Yarn use npm's registry, and keep their caches here.
+registry=$(npm config get registry)
+export pnpm_config_registry=$registry pnpm_config_store_dir=$work/pnpm-store
+export YARN_NPM_REGISTRY_SERVER=$registry YARN_GLOBAL_FOLDER=$work/yarn-cache YARN_ENABLE_TELEMETRY=0
 
 # npm installs the development dependencies too, and builds. That is the slowest step, so it runs in the background.
 (
-  # The newest release, as a binary that npm has for this platform.
-  project "$work/newest"
-  npm install --silent --no-audit --no-fund "node-$(node -p 'process.platform + "-" + process.arch')"
   project "$work/git"
-  PATH="$work/newest/node_modules/.bin:$PATH" install "git+file://$work/clone"
+  as_documented README.md 'npm install'
 ) &
 git_install=$!
+diff <(node "$here/extract-command.mjs" "$clone/README.md" 'npm install') \
+  <(node "$here/extract-command.mjs" "$clone/$manual" 'npm install --allow-git')
 
-step 'packing a fresh clone'
-cd "$work/clone"
-npm pack --silent --pack-destination "$work" > /dev/null
-tarball=$(echo "$work"/coterie-*.tgz)
+step "packing a fresh clone with npm $(newest npm --version)"
+cd "$clone"
+as_documented "$manual" 'npm pack'
+tarball=$(echo "$clone"/coterie-*.tgz)
+
+step "with pnpm $(newest pnpm --version)"
+project "$work/pnpm"
+as_documented "$manual" 'pnpm add'
+newest check_readme node
+newest pnpm exec coterie --help > /dev/null
+
+step "with Yarn $(newest yarn --version), in its default mode"
+project "$work/yarn"
+as_documented "$manual" 'yarn add'
+[ -f .pnp.cjs ] || { echo "Yarn did not use Plug'n'Play"; exit 1; }
+newest check_readme yarn node
+newest yarn coterie --help > /dev/null
+newest yarn node require.cjs
+for name in cli files missing-engines; do newest yarn node --test-reporter spec "$name.test.mjs"; done
 
 step "from the tarball alone, on Node.js $(node --version)"
 project "$work/alone"
-install "$tarball"
+as_documented "$manual" 'npm install /'
 check_basics
 node --test-reporter spec missing-engines.test.mjs
 

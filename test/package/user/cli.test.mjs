@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { coterie, withNode } from './cli.mjs'
+import { coterie, PACKAGE, withNode } from './cli.mjs'
 
 test('the command line operates a node, which serves the page and its files', async () => {
   await withNode(['--directory', 'cli'], {}, async address => {
@@ -44,16 +44,19 @@ test('the simulator runs commands and crashes clients', async () => {
   })
 })
 
-test('source maps lead stack traces to the source files, without a copy of the sources', () => {
+// Node.js does not read source maps from Yarn's archives.
+const skip = process.versions.pnp !== undefined
+
+test('source maps lead stack traces to the source files, without a copy of the sources', { skip }, () => {
   const program = "import('coterie').then(({ startNode }) => startNode({}))"
   const { stderr } = spawnSync(process.execPath, ['--enable-source-maps', '--eval', program], { encoding: 'utf8' })
   assert.match(stderr, /at startNode \(.*store\/start\.ts:\d+/)
-  for (const file of readdirSync('node_modules/coterie', { recursive: true }).filter(name => name.endsWith('.map')))
-    assert.equal(JSON.parse(readFileSync(`node_modules/coterie/${file}`, 'utf8')).sourcesContent, undefined, file)
+  for (const file of readdirSync(PACKAGE, { recursive: true }).filter(name => name.endsWith('.map')))
+    assert.equal(JSON.parse(readFileSync(`${PACKAGE}/${file}`, 'utf8')).sourcesContent, undefined, file)
 })
 
 test('the package has the monitoring examples', () => {
-  const files = readdirSync('node_modules/coterie', { recursive: true })
+  const files = readdirSync(PACKAGE, { recursive: true })
   for (const pattern of [/^examples\/deploy\/.*grafana/, /^examples\/deploy\/.*alerts/])
     assert.ok(
       files.some(file => pattern.test(file)),

@@ -36,7 +36,9 @@ async function main() {
   await inThread.close()
   rmSync('required', { recursive: true })
   assert.equal(partitionOf('greeting', 1024), partition, 'a key moved when hashing became fast')
-  if (process.features.require_module) assert.equal((await import('coterie')).StoreError, StoreError)
+  // Yarn's Plug'n'Play ignores the condition `module-sync`, and loads the CommonJS copy.
+  if (process.features.require_module && process.versions.pnp === undefined)
+    assert.equal((await import('coterie')).StoreError, StoreError)
 }
 
 void main()
