@@ -149,7 +149,9 @@ class Scanner {
       row.stray === 'unclosed'
         ? 'a quotation mark opens a field that is never closed'
         : `a quotation mark is unmatched in ${quoted(row.text.trim())}; inside a quoted field, write it as ""`
-    throw new InputError(this.#line, `${problem}; if quotation marks are ordinary text in this file, use --quoting off`)
+    const ifJson = /^\s*[[{]/.test(row.text) ? 'if the input is JSON, use --format json; ' : ''
+    const ifText = 'if quotation marks are ordinary text in this file, use --quoting off'
+    throw new InputError(this.#line, `${problem}; ${ifJson}${ifText}`)
   }
 
   #accept({ cells, text, doubt }: Reading): ScannedRow {

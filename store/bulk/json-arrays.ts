@@ -5,7 +5,7 @@
  */
 import { count } from '../../membership/base/index.ts'
 import { InputError, quotedList } from './input-error.ts'
-import { elementTexts, jsonRows } from './json-rows.ts'
+import { elementTexts, jsonRows, probeJson, type RecordKind } from './json-rows.ts'
 import type { Row } from './row.ts'
 
 /** The start of records that are objects. An array of them must not pass for one row. */
@@ -19,14 +19,27 @@ export interface ArrayOptions {
 }
 
 /**
- * True if every line is a JSON array with an element for each column. A single column is left to the CSV reader, which
- * keeps such lines whole.
+ * True if the rows are JSON arrays rather than CSV with brackets: each line is an array with an element for each column,
+ * or the first line is JSON that continues on the next line, or the only line is an array of arrays. A single column is
+ * left to the CSV reader, which keeps such lines whole.
  * @param isWhole false if the sample may end in the middle of a line
  */
-export function hasArrayLines(sample: string, isWhole: boolean, columns: readonly string[]): boolean {
+export function hasArrayRows(sample: string, isWhole: boolean, columns: readonly string[]): boolean {
   if (columns.length < 2 || OBJECTS.test(sample)) return false
   const lines = linesOf(isWhole ? sample : sample.slice(0, sample.lastIndexOf('\n') + 1))
-  return lines.length > 0 && lines.every(line => (lengthOf(line) ?? 0) >= columns.length)
+  if (lines.length > 0 && lines.every(line => (lengthOf(line) ?? 0) >= columns.length)) return true
+  const [first = ''] = linesOf(sample)
+  const kind = kindOf(sample)
+  const { end } = probeJson(first, kind)
+  const isTable = end === 'complete' && kind === 'wrapped arrays' && lengthOf(first) !== undefined
+  return (isTable || end === 'open') && probeJson(sample, kind).records > 0
+}
+
+/** Detects an array around the rows. In JSON Lines, an inner bracket starts the first element of a row instead. */
+function kindOf(sample: string): RecordKind {
+  const [first = '', second] = linesOf(sample)
+  const isWrapped = /^\s*\[\s*(\[|\]\s*$)/.test(sample) && (second === undefined || lengthOf(first) === undefined)
+  return isWrapped ? 'wrapped arrays' : 'arrays'
 }
 
 /** Yields each array as an object, up to the first malformed one. @throws {InputError} at that array */
@@ -38,11 +51,8 @@ export async function* arrayRows(texts: AsyncIterable<string>, options: ArrayOpt
       'the input looks like JSON objects, which name their own fields: omit --columns, or use --format if it is CSV or TSV'
     )
   }
-  const [first = '', second] = linesOf(sample)
-  // In JSON Lines, the inner bracket starts the first element of a row.
-  const isWrapped = /^\s*\[\s*(\[|\]\s*$)/.test(sample) && (second === undefined || lengthOf(first) === undefined)
   let hasHeader = false
-  for await (const record of jsonRows(texts, isWrapped ? 'wrapped arrays' : 'arrays')) {
+  for await (const record of jsonRows(texts, kindOf(sample))) {
     const row = rowOf(record, columns)
     if (columns.length === 1 || columns.some(name => row.fields[name] !== name)) yield row
     else if (!hasHeader) {

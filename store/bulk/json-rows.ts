@@ -45,6 +45,22 @@ export async function* jsonRows(texts: AsyncIterable<string>, kind: RecordKind =
   splitter.end()
 }
 
+/**
+ * Reads a text that may not be JSON.
+ * @returns the number of valid records at its start, and whether it ends after them, ends too early, or is malformed
+ */
+export function probeJson(text: string, kind: RecordKind): { records: number; end: 'complete' | 'open' | 'malformed' } {
+  const splitter = new Splitter(kind)
+  let records = 0
+  try {
+    for (const _ of splitter.read(text)) records++
+  } catch (error) {
+    if (error instanceof InputError) return { records, end: 'malformed' }
+    throw error
+  }
+  return { records, end: splitter.isOpen ? 'open' : 'complete' }
+}
+
 class Splitter {
   readonly #kind: RecordKind
   #line = 1
@@ -70,6 +86,10 @@ class Splitter {
 
   constructor(kind: RecordKind) {
     this.#kind = kind
+  }
+
+  get isOpen(): boolean {
+    return this.#depth > 0 || this.#position !== 'outside'
   }
 
   *read(text: string): Generator<Row> {

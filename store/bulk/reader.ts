@@ -9,7 +9,7 @@ import { asBuffer, count, unawaited } from '../../membership/base/index.ts'
 import { csvRows } from './csv-rows.ts'
 import { decode, encodingNamed, encodingOf, withUnixLines } from './decoding.ts'
 import { quoted } from './input-error.ts'
-import { arrayRows, hasArrayLines } from './json-arrays.ts'
+import { arrayRows, hasArrayRows } from './json-arrays.ts'
 import { jsonRows } from './json-rows.ts'
 import { KeyTemplate, wrapperHint } from './key-template.ts'
 import { checkSize, type InputRecord, isNative, keyedRecord, nativeRecord, withNativeNames } from './records.ts'
@@ -171,7 +171,7 @@ async function* rowsOf(
     })()
     const format = formatOf(sample, options)
     const isDetected = options.format === undefined && options.delimiter === undefined
-    const isArrays = isDetected && format === 'csv' && hasArrayLines(sample, head.length < HEAD_BYTES, columns ?? [])
+    const isArrays = isDetected && format === 'csv' && hasArrayRows(sample, head.length < HEAD_BYTES, columns ?? [])
     if (isArrays) note('read the rows as JSON arrays; use --format csv if their brackets are ordinary text')
     if (isArrays || format.startsWith('json')) {
       const texts = decode(all, { encoding, fallBack: undefined })

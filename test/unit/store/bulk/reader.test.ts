@@ -296,6 +296,37 @@ describe('rows that are JSON arrays', () => {
     expect(await read(file, { columns, ...options })).toMatchObject({ pairs: PAIRS, notes, error: undefined })
   })
 
+  test('are detected in any layout, with any number of rows and columns', async () => {
+    const tables = fc.integer({ min: 2, max: 5 }).chain(width => {
+      const cell = fc.oneof(fc.string(), fc.integer(), fc.constant(null))
+      return fc.array(fc.array(cell, { minLength: width, maxLength: width }), { minLength: 1, maxLength: 6 })
+    })
+    const lines = (rows: unknown[][], indent = 0): string[] => rows.map(row => JSON.stringify(row, null, indent))
+    const layouts: ((rows: unknown[][]) => string)[] = [
+      rows => JSON.stringify(rows),
+      rows => `${JSON.stringify(rows, null, 2)}\n`,
+      rows => `[${lines(rows).join(',\n ')}]\n`,
+      rows => `[ ${lines(rows).join('\r\n, ')}\r\n]`,
+      rows => `\n[\n${lines(rows).join(',\n')}\n]\n`,
+      rows => lines(rows).join('\n'),
+      rows => lines(rows, 2).join('\n')
+    ]
+    const property = fc.asyncProperty(tables, async rows => {
+      const names = rows[0]!.map((_, index) => `column ${index}`)
+      const records = rows.map(row => JSON.stringify(Object.fromEntries(names.map((name, at) => [name, row[at]]))))
+      for (const layout of layouts) {
+        const { pairs, notes, error } = await read(layout(rows), { columns: names, key: '${#}' })
+        expect([pairs.map(([, value]) => value), notes, error], layout(rows)).toEqual([records, [GUESS], undefined])
+      }
+    })
+    await fc.assert(property, { seed: 1, numRuns: 60 })
+  })
+
+  test('are detected in a table on one line that is longer than the sample', async () => {
+    const rows = Array.from({ length: 1000 }, (_, index) => [`key ${index}`, 'x'.repeat(100)])
+    expect((await read(JSON.stringify(rows), { columns })).pairs).toEqual(rows)
+  })
+
   test('are detected if the sample ends inside one', async () => {
     const { pairs } = await read(`${LINES}["long","${'x'.repeat(HEAD_BYTES)}"]`, { columns })
     expect(pairs).toEqual([...PAIRS, ['long', 'x'.repeat(HEAD_BYTES)]])
@@ -315,8 +346,6 @@ describe('rows that are JSON arrays', () => {
     ['--format csv', '["apple",1]\n', { format: 'csv' }],
     ['--delimiter', '["apple",1]\n', { delimiter: ',' }],
     ['a line of other text', 'loading\n["apple",1]\n', {}],
-    ['an array on several lines', '[\n["apple",1],\n["pear",2]\n]\n', {}],
-    ['pretty-printed arrays', '[\n  "apple",\n  1\n]\n', { key: '${#}' }],
     ['objects in a .txt file', '{"a":"apple","b":1}\n', { name: 'pairs.txt', quoting: false }],
     ['lists of Python', "['apple', 1]\n", {}],
     ['tuples', "('apple', 1),\n", {}]
@@ -329,6 +358,10 @@ describe('rows that are JSON arrays', () => {
   test.each([
     ['[1],[2]\n', ['[1]', '[2]']],
     ['[1,2]\t[3,4]\n', ['[1,2]', '[3,4]']],
+    ['[[1,2],[3,4]]\t[[5,6]]\n', ['[[1,2],[3,4]]', '[[5,6]]']],
+    ['[[1,2]]\ttext\n', ['[[1,2]]', 'text']],
+    ['[[Oslo]],[[Lima]]\n', ['[[Oslo]]', '[[Lima]]']],
+    ['[,open\n', ['[', 'open']],
     ['(555) 0100,Ada (home)\n', ['(555) 0100', 'Ada (home)']],
     ['"[1,2]","[3,4]"\n', ['[1,2]', '[3,4]']],
     ['a,[1]\n', ['a', '[1]']]
@@ -345,6 +378,10 @@ describe('rows that are JSON arrays', () => {
     ['["a",1]\n["b",2,3]\n', { columns }, /^line 2: the array has 3 elements, but --columns names 2/],
     ['["a",1]\n[]\n', { columns, format: 'jsonl' }, /^line 2: the array has 0 elements/],
     ['["a",1]\n{"key":"b"}\n', { columns, format: 'jsonl' }, /^line 2: expected a record, which is a JSON array/],
+    ['[["a"]]', { columns }, /^line 1: the array has 1 element, but --columns names 2/],
+    ['[["a",1],\n["b",NaN]]', { columns }, /^line 2: the record is not valid JSON/],
+    ['[["a",1],\n["b",', { columns }, /^line 2: the file ends in the middle/],
+    ['[[1,"a"],[NaN,"b"]]', { columns }, /^line 1: .*if the input is JSON, use --format json/],
     [GOOD, { columns, format: 'jsonl' }, /^line 1: .*omit --columns/],
     ['[{"a":1},{"a":2}]', { columns, key: '${#}' }, /^line 1: .*omit --columns/],
     [LINES, {}, /^line 1: .*name their elements with --columns/]
