@@ -63,6 +63,9 @@ const LIMIT_MS = 600_000
 
 const addressOf = (name: string): string => `${name}:${PORT}`
 
+/** True once a node has begun to close, which it also does after it has left. */
+const isClosed = (node: CoterieNode): boolean => node.stopped.aborted && node.status().state === 'closed'
+
 /** @throws {StoreError} STORE_INVALID_OPTIONS */
 function checkName(name: unknown): void {
   if (typeof name !== 'string' || !isAddress(addressOf(name)))
@@ -108,6 +111,8 @@ export class TestWorld {
   readonly #nodes = new Map<string, CoterieNode>()
   /** The names of all machines used so far. */
   readonly #machines = new Set<string>()
+  /** The environments of the processes in which a node has been started. */
+  readonly #usedProcesses = new WeakSet<Environment>()
   /** The `directory` with which each machine's node was last started. */
   readonly #directories = new Map<string, string>()
   readonly #clientHosts = new Map<string, SimulatedHost>()
@@ -187,7 +192,8 @@ export class TestWorld {
 
   /**
    * Starts a node on the machine `name`, or restarts it there with its existing disk. If no node is running, the node
-   * bootstraps a cluster. Otherwise it joins the running nodes.
+   * bootstraps a cluster. Otherwise it joins the running nodes. A restart follows a crash, a `close()` or a failed
+   * start, and is always a new process, so your own code in the machine's `environment` stops.
    * @param options the same as for `startNode` from `coterie`. The options of the real network, such as `http`, have
    * nothing to act on here, and cause a warning.
    * @param plugins the same as for `startNode`. `tls` only causes a warning. A `storage` or `transport` replaces the
@@ -201,8 +207,13 @@ export class TestWorld {
     const { storage, transport, log, tls, placement, fold, ...components } = checkPlugins(nodePlugins)
     const agreedState = resolveFold({ fold, placement })
     const host = this.#host(name)
-    if (this.#nodes.has(name)) optionChecks.fail(`node ${name} is already running`)
-    const others = [...this.#nodes.keys()].map(addressOf)
+    const previous = this.#nodes.get(name)
+    if (previous !== undefined && isClosed(previous)) await previous.close()
+    const running = [...this.#nodes].filter(([, node]) => !isClosed(node)).map(([name]) => name)
+    if (running.includes(name)) optionChecks.fail(`node ${name} is already running`)
+    const others = running.map(addressOf)
+    // A node closes the transport of its process, so the next node needs a new process.
+    if (host.running && this.#usedProcesses.has(host.environment)) host.crash({ losesUnsynced: false })
     const simulated = host.running ? host.environment : host.restart()
     const environment = {
       ...simulated,
@@ -241,11 +252,12 @@ export class TestWorld {
         readiness: () => probe.check(node.status()),
         waitFor: (...args: Parameters<CoterieNode['waitFor']>) => waitOnNode(node, environment.clock, ...args),
         kill: async () => {
-          this.crash(name)
+          if (this.#nodes.get(name) === node) this.crash(name)
         }
       }
     )
     node.on('view-change', ({ state }) => probe.changeView(state.placement))
+    this.#usedProcesses.add(simulated)
     this.#nodes.set(name, node)
     this.#directories.set(name, directory)
     try {

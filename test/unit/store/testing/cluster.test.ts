@@ -4,7 +4,7 @@
  * The tests catch the following mutations: a restarted node loses its data; two runs of one seed differ; an error
  * thrown in a world is swallowed; virtual time does not advance.
  */
-import { expect, test } from 'vitest'
+import { describe, expect, test } from 'vitest'
 import { startCounters } from '../../../../examples/own-data-store/counters.ts'
 import { choosingPlacement } from '../../../../ring/index.ts'
 import { seedsToRun } from '../../../effort.ts'
@@ -130,4 +130,52 @@ test('injects the requested faults, and fails the run on errors', async () => {
     if (world.now > 20_000) throw new Error('too late')
   })
   await expect(world.run(() => world.sleep(60_000))).rejects.toThrow(/too late/)
+})
+
+describe('a world starts a node again', () => {
+  test('after close(), as in a rolling deploy, and ignores the kill() of its predecessor', async () => {
+    const world = createTestWorld(1)
+    await world.run(async () => {
+      const names = ['a', 'b', 'c']
+      const nodes = await world.startCluster(names, { partitions: 4 })
+      const db = await world.connect()
+      for (const [index, name] of names.entries()) {
+        await db.put(name, 'before')
+        // The start also waits for a close that is still in progress.
+        const closed = nodes[index]!.close()
+        if (index > 0) await closed
+        const node = await world.startNode(name)
+        await nodes[index]!.kill()
+        await node.waitFor('healthy')
+        expect(node.storeId).toBe(nodes[index]!.storeId)
+        await expect(world.startNode(name)).rejects.toThrow(/already running/)
+      }
+      expect(await db.getMany(names)).toEqual(['before', 'before', 'before'])
+    })
+  })
+
+  test.each([[['a']], [['a', 'b', 'c']]])('after all of %j were closed', async names => {
+    const world = createTestWorld(1)
+    await world.run(async () => {
+      const nodes = await world.startCluster(names)
+      const db = await world.connect()
+      await db.put('key', 'value')
+      await Promise.all(nodes.map(node => node.close()))
+      await Promise.all(names.map(name => world.startNode(name)))
+      expect(await db.get('key')).toBe('value')
+    })
+  })
+
+  test('after it has left, and after a start that failed', async () => {
+    const world = createTestWorld(1)
+    await world.run(async () => {
+      await world.startNode('a', { partitions: 4, replicas: 1 })
+      await expect(world.startNode('b', { clusterName: 'other' })).rejects.toMatchObject({
+        code: 'MEMBERSHIP_JOIN_REFUSED'
+      })
+      await (await world.startNode('b', { directory: 'second' })).leave()
+      const node = await world.startNode('b', { directory: 'third' })
+      expect(node.status().state).toBe('ready')
+    })
+  })
 })
