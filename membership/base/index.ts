@@ -2,7 +2,7 @@
 export { ADVICE } from './advice.ts'
 export { backoff, jitter } from './backoff.ts'
 export { abandonIfPromise, isPromise, messageOf, unawaited, warningOf } from './callbacks.ts'
-export { checks, type Checks, type Filled, type Optional, describeValue, withDefaults } from './validation.ts'
+export { checks, type Checks, type Filled, type Optional, describeValue, isClass, withDefaults } from './validation.ts'
 export { DeadlineQueue } from './deadline-queue.ts'
 export { MembershipError, TransportError } from './errors.ts'
 export { Fifo } from './fifo.ts'

@@ -65,6 +65,10 @@ export function describeValue(value: unknown): string {
   return typeof value === 'function' ? 'a function' : String(value)
 }
 
+/** True for a class, which is a function that cannot be called without `new`. */
+export const isClass = (value: unknown): value is new () => unknown =>
+  typeof value === 'function' && /^class[\s{]/.test(Function.prototype.toString.call(value))
+
 /** @param errorOf creates the error that the checks throw */
 export function checks(errorOf: (problem: string, cause?: unknown) => Error): Checks {
   const fail = (problem: string, cause?: unknown): never => {

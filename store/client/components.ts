@@ -1,5 +1,5 @@
 /** The environment that a `Client` is constructed with, and its validation. */
-import { checkEnvironment } from '../../membership/base/index.ts'
+import { checkEnvironment, isClass } from '../../membership/base/index.ts'
 import type { Clock, HostLookup, Log, Random, Transport } from '../../membership/environment/index.ts'
 import type { ReportOfNode } from '../admin/reach.ts'
 import { optionChecks } from '../base/validation.ts'
@@ -52,5 +52,7 @@ export function validateComponents(components: ClientComponents): void {
 export function validateTransport(transport: unknown): void {
   const isTransport =
     typeof transport === 'function' || typeof (transport as { send?: unknown } | null | undefined)?.send === 'function'
-  if (!isTransport) optionChecks.fail('transport must be a transport, or a function that creates one')
+  const expected = 'transport must be a transport, or a function that creates one'
+  if (isClass(transport)) optionChecks.fail(`${expected}, not a class`)
+  if (!isTransport) optionChecks.fail(expected)
 }

@@ -6,7 +6,7 @@
  *
  * Pure.
  */
-import { checkEnvironment } from '../../membership/base/index.ts'
+import { checkEnvironment, isClass } from '../../membership/base/index.ts'
 import type {
   BroadcasterFactory,
   Database,
@@ -260,6 +260,7 @@ export const { checkedDetectors, checkedBroadcasters } = factoryChecks(optionChe
  */
 export function checkPlugins(plugins: NodePlugins): NodePlugins {
   refuseUnknownNames(plugins, PLUGIN_NAMES, 'plugin')
+  refuseStorageClass(plugins.storage, 'the plugin storage')
   const given = Object.entries(plugins).filter(([, plugin]) => plugin !== undefined && plugin !== null)
   for (const [name, plugin] of given as [keyof NodePlugins, unknown][]) {
     const { expected, callable = false, methods } = PLUGIN_SHAPES[name]
@@ -275,6 +276,13 @@ export function checkPlugins(plugins: NodePlugins): NodePlugins {
   return Object.fromEntries(given)
 }
 
+/** @throws {StoreError} STORE_INVALID_OPTIONS */
+function refuseStorageClass(storage: unknown, what: string): void {
+  if (!isClass(storage)) return
+  const example = `directory => new ${storage.name || 'Database'}(directory)`
+  optionChecks.fail(`${what} must be a function that returns the database of a directory, not a class: pass ${example}`)
+}
+
 /**
  * Checks the first argument of the `StoreNode` constructor, and replaces plugins that are null with undefined.
  * @throws {StoreError} STORE_INVALID_OPTIONS
@@ -288,6 +296,7 @@ export function checkComponents(components: NodeComponents): NodeComponents {
   checkEnvironment({ clock, random, log }, 'environment.', optionChecks)
   object(transport, 'environment.transport', 'a transport', PLUGIN_SHAPES.transport.methods as readonly never[])
   callable(storage, 'environment.storage', 'returns the database of a directory')
+  refuseStorageClass(storage, 'environment.storage')
   const { detector, broadcaster, fold, commands } = components
   const plugins = checkPlugins({ detector, broadcaster, fold, commands })
   checkPlugins({ detector: components.standIn })

@@ -7,6 +7,7 @@
  */
 import { mkdir, rm, stat, writeFile } from 'node:fs/promises'
 import { connect as connectTcp, createServer } from 'node:net'
+import { MemoryLevel } from 'memory-level'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { silentLog } from '../../membership/environment/system.ts'
 import { createMemoryHub, phiAccrual, UnicastBroadcaster, WindowedPing } from '../../membership/index.ts'
@@ -158,6 +159,11 @@ describe('options', () => {
       'a database instead of a storage factory',
       { storage: {} },
       /the plugin storage must be a function that returns the database/
+    ],
+    [
+      'the class of a database',
+      { storage: MemoryLevel },
+      /the plugin storage must be a function .*, not a class: pass directory => new MemoryLevel\(directory\)/
     ],
     [
       'a log that cannot warn',
