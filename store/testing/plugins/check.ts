@@ -32,8 +32,7 @@ export class ConformanceError extends Error {
   constructor(plugin: string, problems: readonly Problem[], ruleCount: number) {
     const list = problems.map(({ rule, found }) => `\n- ${rule}\n  ${found}`)
     super(`the ${plugin} plugin violates ${problems.length} of ${ruleCount} rules:${list.join('')}`)
-    // Existing code may test for the class's former name.
-    this.name = 'PartError'
+    this.name = 'ConformanceError'
     this.problems = problems
   }
 }

@@ -121,7 +121,10 @@ describe('the suites of synchronous plugins', () => {
     const first = (): never => {
       throw Object.create(null)
     }
-    await expect(checkPlacement({ ...foldPlacement, first })).rejects.toMatchObject({ code: 'PART_BREAKS_RULES' })
+    await expect(checkPlacement({ ...foldPlacement, first })).rejects.toMatchObject({
+      name: 'ConformanceError',
+      code: 'PART_BREAKS_RULES'
+    })
   })
 
   test('report a broadcaster that never becomes idle, or has no nextAtMs', () => {
