@@ -1,6 +1,7 @@
 /** Helpers for HTTP responses: security headers, parameter checks, and errors as JSON. */
 import type { ServerResponse } from 'node:http'
 import { unknownNameProblem } from '../../membership/base/index.ts'
+import { hasTrait } from '../base/error-traits.ts'
 import { StoreError, type StoreErrorCode } from '../base/errors.ts'
 import { type CommandError, describeThrown } from '../protocol/command-outcome.ts'
 
@@ -109,8 +110,12 @@ export function bytesParameter(url: string | undefined, name: string): Buffer {
   return percentDecoded(encoded.replaceAll('+', ' '), name)
 }
 
-/** Whether retrying the request may succeed. */
-export const isTransient = (error: unknown): boolean => [503, 504].includes(errorResponse(error).status)
+/**
+ * Whether retrying the request may succeed. That includes more than the transient errors of a client, because an HTTP
+ * caller also outlasts a node that has closed or failed.
+ */
+export const isTransient = (error: unknown): boolean =>
+  hasTrait(error, 'transient') || errorResponse(error).status === 503
 
 /**
  * Rejects unknown and repeated query parameters, which would otherwise be silently ignored. The parameters in `lists`
