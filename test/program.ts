@@ -4,6 +4,9 @@
  * Parsing is strict, so that a soak with a typo such as `--seeds 1O0` cannot pass by running no seeds.
  */
 
+/** What a shell reports for SIGPIPE. It is not 0, because the run is incomplete. */
+const EXIT_BROKEN_PIPE = 141
+
 /** An invalid command line. */
 export class UsageError extends Error {
   readonly code = 'USAGE'
@@ -26,9 +29,15 @@ export function positiveNumber(name: string, text: string): number {
 
 /**
  * Runs a program that returns its exit code. A usage error is printed as one line with exit code 2, and any other error
- * is rethrown.
+ * is rethrown. If the reader of its output is gone, as after `| head`, the program exits at once and silently.
  */
 export async function runProgram(main: () => Promise<number>): Promise<void> {
+  for (const stream of [process.stdout, process.stderr]) {
+    stream.on('error', (error: NodeJS.ErrnoException) => {
+      if (error.code !== 'EPIPE') throw error
+      process.exit(EXIT_BROKEN_PIPE)
+    })
+  }
   try {
     process.exitCode = await main()
   } catch (error) {

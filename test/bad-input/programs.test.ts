@@ -5,8 +5,10 @@
  * Mutations caught: numbers are not validated; `mutants` succeeds with no mutant selected; `bench` succeeds with no
  * row.
  */
-import { spawnSync } from 'node:child_process'
+import { spawn, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
 import { resolve } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
 
 const run = (program: string, args: readonly string[]): ReturnType<typeof spawnSync> =>
@@ -45,6 +47,13 @@ test.each([
   const { status, stdout, stderr } = run(program, args)
   expect(stderr).toMatch(said)
   expect([status, stdout]).toEqual([2, ''])
+})
+
+test('a program whose reader is gone exits silently, and not with 0', async () => {
+  const child = spawn(process.execPath, [resolve('dist/test/bench/main.js'), '--help'])
+  child.stdout.destroy()
+  const [stderr, [status]] = await Promise.all([text(child.stderr), once(child, 'close')])
+  expect([status, stderr]).toEqual([141, ''])
 })
 
 test('bench --help has a line for each benchmark', () => {

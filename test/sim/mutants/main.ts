@@ -55,19 +55,22 @@ async function main(): Promise<number> {
 
   let caught = 0
   const base = mkdtempSync(join(tmpdir(), 'coterie-mutants-'))
+  const sandboxes: Sandbox[] = []
+  // Unlike `finally`, this also runs after a broken pipe.
+  process.once('exit', () => {
+    for (const sandbox of sandboxes) sandbox.abort()
+    rmSync(base, { recursive: true, force: true, maxRetries: 3 })
+  })
   const work = async (worker: number): Promise<void> => {
     const sandbox = new Sandbox(join(base, String(worker)))
+    sandboxes.push(sandbox)
     for (let mutant = queue.shift(); mutant !== undefined; mutant = queue.shift()) {
       const verdict = verdictOn(await sandbox.test(mutant, seedsMax))
       if (verdict.startsWith('caught')) caught++
       process.stdout.write(`${mutant.rule.padEnd(4)} ${mutant.name}, ${verdict}\n`)
     }
   }
-  try {
-    await Promise.all(Array.from({ length: Math.min(workers, total) }, (_, worker) => work(worker)))
-  } finally {
-    rmSync(base, { recursive: true, force: true })
-  }
+  await Promise.all(Array.from({ length: Math.min(workers, total) }, (_, worker) => work(worker)))
   process.stdout.write(`${caught} of ${total} mutants caught\n`)
   return caught === total ? 0 : 1
 }

@@ -35,6 +35,8 @@ export interface Detection {
 
 export class Sandbox {
   readonly #directory: string
+  /** Kills the processes of the mutant that is being tested. */
+  #kill: (() => void) | undefined
 
   /** Copies the project in the current directory to `directory`. */
   constructor(directory: string) {
@@ -56,8 +58,14 @@ export class Sandbox {
     try {
       return await (mutant.test === undefined ? this.#runSeeds(seedsMax) : this.#runTest(mutant.test))
     } finally {
+      this.#kill = undefined
       writeFileSync(built, original)
     }
+  }
+
+  /** Ends the current test, for a program that is exiting. */
+  abort(): void {
+    this.#kill?.()
   }
 
   #runTest(test: string): Promise<Detection | undefined> {
@@ -68,7 +76,10 @@ export class Sandbox {
       let output = ''
       for (const stream of [child.stdout, child.stderr]) stream.on('data', (chunk: Buffer) => (output += chunk))
       // Kills the whole process group: a stuck test runs in one of Vitest's workers.
-      const cancel = clock.setTimer(STUCK_MS, () => process.kill(-child.pid!, 'SIGKILL'))
+      const kill = (): void => void process.kill(-child.pid!, 'SIGKILL')
+      const cancel = clock.setTimer(STUCK_MS, kill)
+      this.#kill = kill
+      child.on('exit', () => (this.#kill = undefined))
       child.on('error', reject)
       child.on('close', code => {
         cancel()
@@ -84,6 +95,7 @@ export class Sandbox {
     return new Promise((resolve, reject) => {
       const soak = join(this.#directory, 'dist/test/sim/soak.js')
       const child = fork(soak, ['--worker'], { stdio: ['ignore', 'ignore', 'ignore', 'ipc'] })
+      this.#kill = () => void child.kill('SIGKILL')
       let seed = 0
       let cancel: CancelTimer = () => {}
       const finish = (error?: string): void => {
