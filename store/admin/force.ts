@@ -55,7 +55,8 @@ export interface ForcePlan {
   readonly more: number
   /**
    * The addresses of removed nodes that have kept their vote, and are neither surveyed nor given up on. Such a node may
-   * have continued the cluster with a lost one. If it is only stopped, starting it may restore the quorum instead.
+   * have continued the cluster with a lost one, and a partition of a service can then have two owners until the sides
+   * meet. If it is only stopped, starting it may restore the quorum instead.
    */
   readonly silentVoters?: readonly string[]
 }

@@ -14,7 +14,13 @@ export function partitionView(
   state: AgreedState,
   placement: Placement,
   partition: PartitionIndex,
-  { epoch, live, departed, leaving }: Pick<PartitionView, 'epoch' | 'live' | 'departed' | 'leaving'>
+  {
+    epoch,
+    live,
+    departed,
+    leaving,
+    splitEpoch
+  }: Pick<PartitionView, 'epoch' | 'live' | 'departed' | 'leaving' | 'splitEpoch'>
 ): PartitionView {
   const genesis = genesisGroup(state, partition)
   const [slots, slotEpochs] = [unfrozen(placement.seats(partition)), placement.seatEpochs(partition)]
@@ -31,7 +37,8 @@ export function partitionView(
     zones: placement,
     digest: placement.digest,
     genesis,
-    forced: state.forced.get(partition) ?? restartOf(genesis)
+    forced: state.forced.get(partition) ?? restartOf(genesis),
+    splitEpoch
   }
 }
 

@@ -33,7 +33,7 @@ const TORN_TRANSACTIONS =
   'Transactions and atomic batches that involve these partitions may be torn: applied in some partitions and lost in others. Their locks are released, and the nodes log a warning for the cases that they detect.'
 
 const silentVoterWarning = (address: string): string =>
-  `WARNING: the removed node at ${address} still has a vote, and does not respond. If it is stopped, start it instead of forcing. If it is cut off, it may have continued the cluster, which then stays split until the two sides reach each other.`
+  `WARNING: the removed node at ${address} still has a vote, and does not respond. If it is stopped, start it instead of forcing. If it is cut off, it may have continued the cluster, which then stays split until the two sides reach each other. Until then, a partition of a service can have two owners, one on each side.`
 
 function connections(target: ClusterTarget): InquiryComponents {
   const brief = { ...target, deadlineMs: Math.min(target.deadlineMs, STATUS_TIMEOUT_MS) }

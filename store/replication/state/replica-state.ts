@@ -103,6 +103,11 @@ export interface PartitionView {
   readonly genesis: Group
   /** The partition's latest forced recovery, if any (see ../generations.ts). */
   readonly forced?: ForcedRecovery | undefined
+  /**
+   * The epoch of the cluster's latest recovery from a lost quorum, if a voter was silent then. That voter may have
+   * continued the cluster, and changed the group under placements that this history does not have.
+   */
+  readonly splitEpoch?: number | undefined
 }
 
 /**

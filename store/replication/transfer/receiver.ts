@@ -199,12 +199,14 @@ export class TransferReceiver {
       this.#out.push({ kind: 'fault', message: text })
       return
     }
-    // A completed transfer must not run again, unless a forced recovery has since ended the history that it delivered.
+    // A completed transfer must not run again, unless a forced recovery has since ended the history that it delivered,
+    // or has split the cluster.
     const slot = this.#slot
     if (
       !isMember &&
       slot.completed &&
       slot.epoch === message.transfer &&
+      !slot.mayBeReplaced &&
       data !== undefined &&
       eraOf(data.commit) === eraOf(group!.base)
     ) {

@@ -14,6 +14,8 @@ export class ReplicaSlot {
   readonly #state: ReplicaState
   readonly #disk: ReplicaDisk
   readonly #out: EffectQueue
+  /** The epoch of the latest group in which this process has seen its store as a complete member. */
+  #memberEpoch = 0
 
   constructor(state: ReplicaState, disk: ReplicaDisk, out: EffectQueue) {
     this.#state = state
@@ -28,6 +30,15 @@ export class ReplicaSlot {
   /** The epoch in which this store got its slot. */
   get epoch(): number | undefined {
     return this.#state.slot?.epoch
+  }
+
+  /**
+   * True if the other side of a split cluster may have replaced this store, although it has kept its slot on this side.
+   * That ends once the store has been in a group that was formed after the split.
+   */
+  get mayBeReplaced(): boolean {
+    const { slot, view } = this.#state
+    return slot !== undefined && Math.max(slot.epoch, this.#memberEpoch) < (view?.splitEpoch ?? 0)
   }
 
   /** Applies a new configuration. Returns true if this store's slot has changed. */
@@ -61,7 +72,9 @@ export class ReplicaSlot {
    */
   dataChanged(): boolean {
     const { group, hasBase, isMember } = this.#state
-    return group !== undefined && hasBase && isMember && this.placementDone(group.epoch)
+    if (group === undefined || !hasBase || !isMember) return false
+    this.#memberEpoch = group.epoch
+    return this.placementDone(group.epoch)
   }
 
   /** Completes the transfer at a leader whose group implements the placement of `epoch`. */

@@ -577,6 +577,22 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/replication/transfer/grace-period.test.ts'
   },
   {
+    name: 'the merge of a split cluster counts duplicate transfers',
+    rule: 'S11',
+    file: 'store/node/placement-tracker.ts',
+    find: 'recovery?.silent === undefined',
+    replace: 'recovery?.silent?.length !== 0',
+    test: 'test/sim/store/split-merge.test.ts'
+  },
+  {
+    name: 'a split excuses duplicate transfers forever',
+    rule: 'S11',
+    file: 'store/replication/transfer/replica-slot.ts',
+    find: 'this.#memberEpoch = group.epoch',
+    replace: '',
+    test: 'test/unit/store/replication/transfer/handover.test.ts'
+  },
+  {
     name: 'permits ignore the number of live replicas',
     rule: 'S11',
     file: 'store/partitions/transfer-schedule.ts',

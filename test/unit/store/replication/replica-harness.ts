@@ -138,6 +138,8 @@ export class ReplicaNet {
   pushes = false
   /** If false, full transfers wait for their turn. */
   hasPermits = true
+  /** Applies to later views. */
+  splitEpoch: number | undefined
   /** The stores that want other replicas first. */
   readonly deferring = new Set<string>()
   /** How long each store wants its senders to wait before a chunk. */
@@ -215,7 +217,8 @@ export class ReplicaNet {
       slotEpochs: slots.split('').map(store => this.#seatEpochs.get(store)!),
       digest: `placement ${slots}`,
       departed: this.#departed(epoch, live),
-      genesis
+      genesis,
+      splitEpoch: this.splitEpoch
     }
     for (const name of at) {
       if (!this.stores.has(name)) this.#create(name)

@@ -10,7 +10,7 @@
 import { describe, expect } from 'vitest'
 import { unpackItems } from '../../../../../store/log/item-block.ts'
 import type { GroupMessage } from '../../../../../store/replication/protocol/messages.ts'
-import { ballot, of, type ReplicaNet } from '../replica-harness.ts'
+import { ballot, id, of, type ReplicaNet } from '../replica-harness.ts'
 import { createNet, formNet, test } from '../routes.ts'
 
 function fill(net: ReplicaNet, count: number, name = 'A'): void {
@@ -23,6 +23,51 @@ function fill(net: ReplicaNet, count: number, name = 'A'): void {
 
 const generations = (net: ReplicaNet): (number | undefined)[] =>
   [...net.stores.values()].map(({ replica }) => replica.group?.generation)
+
+describe('a transfer to a store that has completed its slot (S11)', () => {
+  /** Starts the transfer for the slot of C again, from a later group that does not have C. */
+  function startAgain(net: ReplicaNet, transfer: number, epoch: number): { duplicates: number; faults: number } {
+    const before = net.replica('C').group!
+    const base = net.replica('C').data!.commit + 1
+    const group = { ...before, generation: before.generation + 1, members: ['A', 'B', 'E'].map(id), base, epoch }
+    net.receive('A', 'C', {
+      kind: 'transferStart',
+      generation: group.generation,
+      ballot: ballot(epoch, 1, 'A'),
+      round: 1,
+      group,
+      transfer,
+      placementEpoch: epoch,
+      digest: 'placement ABC'
+    })
+    return { duplicates: net.stats.filter(line => line.startsWith('C duplicates')).length, faults: net.faults.length }
+  }
+
+  test.each([
+    { name: 'is a duplicate', splitEpoch: undefined, groupEpoch: 2, count: 1 },
+    { name: 'is no duplicate if the other side of a split has replaced it', splitEpoch: 100, groupEpoch: 2, count: 0 },
+    { name: 'is no duplicate if that group has changed again since', splitEpoch: 100, groupEpoch: 100, count: 0 }
+  ])('$name', ({ splitEpoch, groupEpoch, count }) => {
+    const net = formNet()
+    fill(net, 3)
+    net.splitEpoch = splitEpoch
+    net.view(100, 'ABC', 'ABC')
+    expect(startAgain(net, 1, groupEpoch)).toEqual({ duplicates: count, faults: count })
+  })
+
+  test.each([false, true])('is a duplicate again once it was in a group after the split, restarted: %s', restarts => {
+    const net = formNet()
+    fill(net, 3)
+    net.splitEpoch = 100
+    net.view(100, 'ABCD', 'ADC')
+    net.pass(1000)
+    if (restarts) {
+      net.crash('C')
+      net.restart('C')
+    }
+    expect(startAgain(net, 1, 101)).toEqual({ duplicates: 1, faults: 1 })
+  })
+})
 
 describe('stop signs (S5)', () => {
   test('a new store gets a full transfer, then a stop sign ends the group and the next group serves', () => {
