@@ -268,8 +268,10 @@ class Table {
     const isShort = cells.length < header.length
     const width = Math.max(header.length, widthOf(cells))
     // A value after the last name needs a column of its own. In a longer row, it has probably been pushed there.
-    if (width > header.length && cells.length > this.columns.length)
-      throw this.#misfit(row, `a value that contains ${quoted(this.#layout.delimiter)} needs quotation marks`)
+    if (width > header.length && cells.length > this.columns.length) {
+      const ifJson = isCutJson(row) ? 'if the input is JSON, use --format json; in CSV, ' : ''
+      throw this.#misfit(row, `${ifJson}a value that contains ${quoted(this.#layout.delimiter)} needs quotation marks`)
+    }
     // A CR in an unquoted cell splits its row in two.
     if (isShort && this.#ending !== '\r' && [row, previous].some(near => near?.ending === '\r'))
       throw this.#misfit(row, 'a value that contains a carriage return needs quotation marks')

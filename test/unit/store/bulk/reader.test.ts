@@ -382,6 +382,8 @@ describe('rows that are JSON arrays', () => {
     ['[["a",1],\n["b",NaN]]', { columns }, /^line 2: the record is not valid JSON/],
     ['[["a",1],\n["b",', { columns }, /^line 2: the file ends in the middle/],
     ['[[1,"a"],[NaN,"b"]]', { columns }, /^line 1: .*if the input is JSON, use --format json/],
+    ['[["a", 1], ["b", 2],]', { columns }, /^line 1: the row has 5 fields.*if the input is JSON, use --format json/],
+    ['a,1\nb,2,3\n', { columns }, /^line 2: the row has 3 fields[^;]*; a value that contains/],
     [GOOD, { columns, format: 'jsonl' }, /^line 1: .*omit --columns/],
     ['[{"a":1},{"a":2}]', { columns, key: '${#}' }, /^line 1: .*omit --columns/],
     [LINES, {}, /^line 1: .*name their elements with --columns/]
