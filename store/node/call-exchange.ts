@@ -52,7 +52,7 @@ export interface CallExchangeComponents {
   /** Called while a peer has not responded to a call, nor to the probe that followed it. */
   readonly onQuiet?: (peer: Address) => void
   /** Handles a valid call from a member, and calls `respond` at most once. */
-  readonly serve: (call: PartitionCall, respond: (response: ReplicaResponse) => void) => void
+  readonly serve: (call: PartitionCall, respond: (response: ReplicaResponse) => void, from: Address) => void
 }
 
 interface OpenCall {
@@ -190,10 +190,11 @@ export class CallExchange {
       return respond({ ...SERVING, seq: Math.floor(this.#components.prepares.idleMs(served)) })
     }
     serving.set(number, attempt)
-    this.#components.serve(call, response => {
+    const end = (response: ReplicaResponse): void => {
       serving.delete(number)
       respond(response)
-    })
+    }
+    this.#components.serve(call, end, from)
   }
 
   #onProbeResponse(number: number, from: Address, response: ReplicaResponse): void {

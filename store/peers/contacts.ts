@@ -6,7 +6,7 @@
  *
  * Owns the timers of the checks and trials in progress.
  */
-import { type Clock, ioTimeouts, TimerSet } from '../../membership/environment/index.ts'
+import { type Address, type Clock, ioTimeouts, TimerSet } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 
 /** A store is checked only after this much silence. Members that observe each other are never silent for longer. */
@@ -37,6 +37,9 @@ const WITNESSES = 2
 /** Maximum number of probes per store that await a response. The oldest is forgotten first. */
 const PROBES_MAX = 512
 
+/** The node or the client that got no response from a store. */
+export type Reporter = Address | 'client'
+
 export interface ContactsComponents {
   readonly clock: Clock
   /** How overloaded this process is. */
@@ -64,12 +67,16 @@ interface Contact {
   readonly probes: Probe[]
   /** The callbacks of the check in progress. Empty if there is none. */
   readonly onSilent: Set<(store: StoreId) => void>
+  /** The callers that have reported the store since the latest step of that check. */
+  readonly reporters: Set<Reporter>
 }
 
 const distanceOf = ({ roundTrips }: Contact): number =>
   roundTrips.length === 0 ? 0 : Math.min(...roundTrips, DISTANCE_MS_MAX)
 
 export class Contacts {
+  /** Called when a store has missed a probe of a check, if callers have reported it since the last call. */
+  onSuspicion: ((store: StoreId, reporters: ReadonlySet<Reporter>) => void) | undefined
   readonly #components: ContactsComponents
   readonly #timers: TimerSet
   /** Invariant: the keys are the other stores of the configuration. */
@@ -87,7 +94,14 @@ export class Contacts {
       if (live.get(store) !== incarnation) this.#contacts.delete(store)
     for (const [store, incarnation] of live) {
       if (store === self || this.#contacts.has(store)) continue
-      this.#contacts.set(store, { incarnation, heardAt, roundTrips: [], probes: [], onSilent: new Set() })
+      this.#contacts.set(store, {
+        incarnation,
+        heardAt,
+        roundTrips: [],
+        probes: [],
+        onSilent: new Set(),
+        reporters: new Set()
+      })
     }
   }
 
@@ -122,10 +136,15 @@ export class Contacts {
     if (probes.push({ request: sendProbe(store), sentAt: clock.now(), then }) > PROBES_MAX) probes.shift()
   }
 
-  /** True if several probes of a store in a row have had no response for seconds, and no data explains that. */
+  /**
+   * True if a check has found a store silent and nothing has arrived since, or if several probes in a row have had no
+   * response for seconds, and no data explains that.
+   */
   isUnresponsive(store: StoreId): boolean {
     const { clock, movedAt } = this.#components
-    const sentAt = this.#contacts.get(store)?.probes[CHECK_PROBES]?.sentAt
+    const contact = this.#contacts.get(store)
+    if (contact?.silentAt !== undefined && contact.silentAt > contact.heardAt) return true
+    const sentAt = contact?.probes[CHECK_PROBES]?.sentAt
     return sentAt !== undefined && clock.now() - Math.max(sentAt, movedAt(store)) >= UNRESPONSIVE_MS
   }
 
@@ -149,14 +168,16 @@ export class Contacts {
   /**
    * Calls `onSilent` if nothing arrives from a store for about 1.5 s, although it is probed and another store responds.
    * Distance and an overload of this process extend that time. Calls during a check share it.
+   * @param reporter is given to `onSuspicion`
    */
-  check(store: StoreId, onSilent: (store: StoreId) => void): void {
+  check(store: StoreId, onSilent: (store: StoreId) => void, reporter?: Reporter): void {
     const contact = this.#contacts.get(store)
     if (contact === undefined || !this.#isCalm) return
     const isChecking = contact.onSilent.size > 0
     const since = this.#components.clock.now() - QUIET_MS
     if (!isChecking && this.#isHeardSince(store, since)) return
     contact.onSilent.add(onSilent)
+    if (reporter !== undefined) contact.reporters.add(reporter)
     if (!isChecking) this.#runCheck(store, contact, since)
   }
 
@@ -196,12 +217,17 @@ export class Contacts {
     const step = (probes: number): void => {
       const isSilent = this.#contacts.get(store) === contact && !this.#isHeardSince(store, since)
       if (isSilent && probes < Math.floor(CHECK_PROBES * slowdown.factor)) {
+        if (probes > 0 && contact.reporters.size > 0) {
+          this.onSuspicion?.(store, contact.reporters)
+          contact.reporters.clear()
+        }
         this.probe(store)
         this.#timers.set(CHECK_STEP_MS + distanceOf(contact), () => step(probes + 1))
         return
       }
       const callbacks = [...contact.onSilent]
       contact.onSilent.clear()
+      contact.reporters.clear()
       if (!(isSilent && hasWitness) || !this.#isCalm) return
       contact.silentAt = clock.now()
       for (const callback of callbacks) callback(store)

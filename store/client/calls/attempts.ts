@@ -44,6 +44,8 @@ const ABANDONED_MAX = 16
 const HINTS_MAX = 5
 /** Maximum number of nodes that a call tries between two backoffs. */
 const VISITED_MAX = 32
+/** The number of rounds in which a call looks only for the successor of an unreachable leader. */
+const FAILOVER_ROUNDS = 3
 /** Maximum number of new bases for one write. Only a node that violates the protocol needs more. */
 const REBASES_MAX = 3
 /** After a load got no response, the client sends bundles for this long. They suit a slow link better. */
@@ -364,6 +366,15 @@ export class Attempts {
     return call.hints === undefined ? known : [...call.hints, ...known]
   }
 
+  /**
+   * The nodes that may take over from an unreachable leader. One that the call has visited may have done so meanwhile,
+   * so the call starts over soon. The other candidates are unreachable or former replicas, and each would cost a timeout.
+   */
+  #successors({ partition, hints = [] }: Call): Address[] {
+    const replicas = this.#router.slots(partition).flatMap(({ address }) => address ?? [])
+    return [...hints, ...replicas].filter(address => !this.#components.health.isUnreachable(address))
+  }
+
   /** Sends the call to a node, or backs off if there is none. Skips a node to which a connection has just failed. */
   #send(now: number, call: Call, to: Address | undefined): void {
     if (to === undefined) return this.#backOff(now, call)
@@ -428,7 +439,7 @@ export class Attempts {
   }
 
   /** Moves a call to its next candidate. The current node is not tried again before a backoff. */
-  #next(now: number, call: Call): void {
+  #next(now: number, call: Call, candidates = this.#candidates(call)): void {
     if (call.attempt !== undefined) {
       ;(call.visited ??= []).push(call.attempt.to)
       call.attempt = undefined
@@ -437,7 +448,7 @@ export class Attempts {
     const exhausted = visited !== undefined && visited.length >= VISITED_MAX
     const to = exhausted
       ? undefined
-      : (this.#candidates(call).find(address => visited?.includes(address) !== true) ?? this.#newRelay(call))
+      : (candidates.find(address => visited?.includes(address) !== true) ?? this.#newRelay(call))
     if (to === undefined) this.#backOff(now, call)
     else this.#send(now, call, to)
   }
@@ -536,7 +547,9 @@ export class Attempts {
           )
         call.hints = hints
         if (hints[0] !== undefined) this.#router.learnLeader(call.partition, hints[0])
-        return this.#next(now, call)
+        const mayBeFailover = response.code === 'NOT_LEADER' && attempt.unreachable.length > 0
+        if (!mayBeFailover || call.backoffs >= FAILOVER_ROUNDS) return this.#next(now, call)
+        return this.#next(now, call, this.#successors(call))
       }
       case 'STORE_RESTORING':
         this.#restoringAt = now

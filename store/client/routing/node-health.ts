@@ -107,9 +107,13 @@ export class NodeHealth {
     this.#unreachable.delete(address)
   }
 
-  /** Records that a node has joined at this address. Earlier failures there no longer make it suspect. */
+  /**
+   * Records that a process has joined at this address. Earlier failures there no longer make it suspect, and the
+   * absence of its predecessor explains a refused connection.
+   */
   joined(address: Address): void {
     this.#suspects.delete(address)
+    if (this.lastFailure(address) === 'refused') this.#unreachable.delete(address)
   }
 
   #entryOf(address: Address): AddressHealth {

@@ -148,6 +148,7 @@ export class Router {
         `a view with ${plainCount(state.partitions, 'partition')}, but this cluster has ${this.#partitions}`
       )
     }
+    const placementBefore = this.#placement
     this.#view = view
     this.#groups = undefined
     this.#cluster = clusterNumber(view.clusterId)
@@ -161,7 +162,10 @@ export class Router {
       .sort()
       .map(storeId => view.addresses[storeId]!)
     this.#memberSet = new Set(this.#members)
-    for (const address of this.#members) if (!memberSetBefore.has(address)) this.#health.joined(address)
+    for (const [storeId, address] of Object.entries(view.addresses) as [StoreId, Address][]) {
+      const hasRestarted = placementBefore?.incarnationOf(storeId) !== state.placement?.incarnationOf(storeId)
+      if (hasRestarted || !memberSetBefore.has(address)) this.#health.joined(address)
+    }
     for (const address of membersBefore) if (!this.#memberSet.has(address)) this.#formerAddresses.add(address)
     for (const address of this.#formerAddresses)
       if (this.#memberSet.has(address) || this.#formerAddresses.size > FORMER_MAX) this.#formerAddresses.delete(address)

@@ -212,5 +212,23 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
     largeWrites('store/partitions/fitness/comparison'),
     'Math.max(1, peersDelayMs)',
     'peersDelayMs'
+  ),
+  mutant(
+    'a report of a silent leader reaches only one follower',
+    failover('store/peers/contacts'),
+    'this.onSuspicion?.(store, contact.reporters)',
+    ''
+  ),
+  mutant(
+    'a report of a silent leader returns to its author',
+    failover('store/node/partition-calls'),
+    'reporters.size === 1 && reporters.has(address)',
+    'false'
+  ),
+  mutant(
+    'a client tries former holders while a silent leader is replaced',
+    failover('store/client/calls/attempts'),
+    'this.#next(now, call, this.#successors(call))',
+    'this.#next(now, call)'
   )
 ]

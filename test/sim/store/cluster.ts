@@ -261,11 +261,14 @@ export class StoreCluster {
     }
   }
 
-  /** Bootstraps the cluster and waits until all nodes have joined. */
-  async form(): Promise<void> {
-    const { size, partitions, replicas = 3 } = this.options
-    this.start(0, { found: true, expect: size, partitions, replicas, seeds: [] })
-    for (let index = 1; index < size; index++) this.start(index, { seeds: [this.addressOf(0)] })
+  /**
+   * Bootstraps the cluster and waits until all nodes have joined.
+   * @param indexes the first nodes, starting with 0
+   */
+  async form(indexes: readonly number[] = [...Array(this.options.size).keys()]): Promise<void> {
+    const { partitions, replicas = 3 } = this.options
+    this.start(0, { found: true, expect: indexes.length, partitions, replicas, seeds: [] })
+    for (const index of indexes.slice(1)) this.start(index, { seeds: [this.addressOf(0)] })
     await this.simulation.settle(Promise.all(this.starts.values()))
   }
 

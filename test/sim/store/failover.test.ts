@@ -2,6 +2,7 @@
 import { describe, expect, test } from 'vitest'
 import { seedsToRun } from '../../effort.ts'
 import { ObservedCluster } from './observed-cluster.ts'
+import { type Past, PAST_EVENTS } from './past.ts'
 
 const put = (run: ObservedCluster): Promise<number> => run.slowestMs(key => run.client.put(key, 'v'))
 
@@ -28,6 +29,46 @@ describe.each(seedsToRun(2))('seed %i', seed => {
       expect(await transact(run)).toBeLessThan(1000)
     }
   })
+})
+
+const PASTS: readonly Past[] = [[], ...PAST_EVENTS.map(event => [event]), PAST_EVENTS]
+
+describe.each(PASTS.map(past => [past.join(', ') || 'none', past] as const))('with the past: %s', (_name, past) => {
+  test.each([
+    ['one of 3 machines', 3, 3],
+    ['one of 5 machines', 5, 5],
+    ['one of 3 zones', 9, 3]
+  ])('when %s vanishes, puts wait less than 2 s, and transactions less than 3.5 s', async (_what, size, zones) => {
+    for (const seed of seedsToRun(3)) {
+      const run = await ObservedCluster.start({ seed, size, zones, past, partitions: 16 }, 0)
+      for (let index = seed % zones; index < size; index += zones) run.cluster.crash(index, true)
+      // A run has one kind of operation, because each would help the other to find the silent nodes.
+      if (seed % 3 === 0) expect(await transact(run), `seed ${seed}`).toBeLessThan(3500)
+      else expect(await put(run), `seed ${seed}`).toBeLessThan(2000)
+    }
+  })
+})
+
+test('one report of a silent leader reaches all of its successors', async () => {
+  const run = await ObservedCluster.start({ past: ['rolling restart'], partitions: 32 }, 0)
+  const [key] = [...Array(100).keys()].map(String).filter(one => run.leaderOf(one) === 0)
+  run.cluster.crash(0, true)
+  await run.cluster.simulation.settle(run.client.put(key!, 'v'))
+  await run.runFor(500)
+  expect([run.node(1).status().members, run.leading(1) + run.leading(2)]).toEqual([3, 32])
+})
+
+test.each([1, 100])('one broken link causes no election at a latency of %i ms', async latencyMs => {
+  for (const [size, other] of [
+    [3, 1],
+    [3, 2],
+    [5, 1]
+  ] as const) {
+    const run = await ObservedCluster.start({ size, network: { latencyMs } }, 0)
+    run.cluster.simulation.network.faults.partition([run.node(0).address], [run.node(other).address])
+    await transact(run)
+    expect(run.elections.size).toBe(0)
+  }
 })
 
 test('a leader that was replaced during a pause gets its partitions back, but not at once', async () => {

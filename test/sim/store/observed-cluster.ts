@@ -1,10 +1,12 @@
 /** A simulated cluster under light traffic, which records its elections and the nodes that it finds slow. */
 import { expect } from 'vitest'
+import { partitionOf } from '../../../ring/index.ts'
 import type { Client } from '../../../store/client/client.ts'
 import type { StoreNode } from '../../../store/node/node.ts'
 import type { Disk } from '../../../store/testing/world/disk.ts'
 import type { SimulatedHost } from '../../../store/testing/world/host.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
+import { formWithPast, type Past } from './past.ts'
 
 export const HUNG = 1e9
 
@@ -23,9 +25,14 @@ export class ObservedCluster {
   }
 
   /** @param keys the number of keys that get two puts per second between them */
-  static async start(options: Partial<StoreClusterOptions> = {}, keys = 16): Promise<ObservedCluster> {
-    const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions: 8, ...options })
-    const run = new ObservedCluster(cluster, await cluster.connect())
+  static async start(
+    { past = [], ...options }: Partial<StoreClusterOptions> & { readonly past?: Past } = {},
+    keys = 16
+  ): Promise<ObservedCluster> {
+    const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 8, ...options })
+    let client!: Client
+    await formWithPast(cluster, past, async () => void (client = await cluster.connect()))
+    const run = new ObservedCluster(cluster, client)
     await run.slowestMs(key => run.client.put(key, 'v'))
     await cluster.simulation.runFor(10_000)
     cluster.onSent = (_to, partition, message) => {
@@ -54,6 +61,12 @@ export class ObservedCluster {
 
   leading(index: number): number {
     return this.node(index).status().partitions.leading
+  }
+
+  /** The index of the node that leads a key's partition. */
+  leaderOf(key: string): number | undefined {
+    const partition = partitionOf(key, this.cluster.options.partitions)
+    return [...this.cluster.nodes].find(([, node]) => node.replicas.get(partition)?.isLeading === true)?.[0]
   }
 
   every(periodMs: number, action: () => void): void {
