@@ -4,6 +4,7 @@
  */
 import { FIRST_LEVEL, LEVELS } from '../../../store/protocol/levels.ts'
 import type { StoreCluster } from './cluster.ts'
+import { formWithPast } from './past.ts'
 import type { Victims } from './victims.ts'
 
 export type LevelPlanKind = 'highest' | 'first' | 'upgraded'
@@ -35,9 +36,9 @@ export class LevelPlan {
   async form(faultsMs: number): Promise<void> {
     const cluster = this.#cluster
     const { simulation } = cluster
-    if (this.#kind === 'highest') return await cluster.form()
+    if (this.#kind === 'highest') return await formWithPast(cluster)
     cluster.levels.set(0, { min: FIRST_LEVEL, max: this.#oldLevel })
-    await cluster.form()
+    await formWithPast(cluster)
     await cluster.rest()
     await simulation.settle(cluster.nodes.get(0)!.close())
     cluster.crash(0, false, { losesUnsynced: false })

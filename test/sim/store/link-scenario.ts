@@ -10,6 +10,7 @@ import type { Client } from '../../../store/client/client.ts'
 import { StoreError } from '../../../store/base/errors.ts'
 import type { Durability } from '../../../store/replication/protocol/effects.ts'
 import { StoreCluster } from './cluster.ts'
+import { formWithPast } from './past.ts'
 import { drawScale, drawSites } from './sites.ts'
 import { TrafficOracle } from './traffic-oracle.ts'
 
@@ -64,7 +65,7 @@ class LinkScenario {
   async run(): Promise<LinkScenarioResult> {
     const cluster = this.#cluster
     const { simulation } = cluster
-    await cluster.form()
+    await formWithPast(cluster)
     const client = await cluster.connect()
     await cluster.rest()
     if (this.#change !== 'join') cluster.crash(2)

@@ -15,6 +15,7 @@ import { inflict, isDiskFault, LASTING_FAULTS, type LastingFault } from './lasti
 import { Core } from './liveness-core.ts'
 import { isSlow, LivenessProbes, type Probe } from './liveness-probes.ts'
 import { LivenessReport } from './liveness-report.ts'
+import { formWithPast } from './past.ts'
 
 export interface LivenessOptions {
   /** Skips the random faults, and gives one node this fault. @default random faults on as many nodes as is fair */
@@ -140,7 +141,7 @@ class LivenessScenario {
     const cluster = this.#cluster
     const { simulation } = cluster
     const { clock, random } = simulation
-    await cluster.form()
+    await formWithPast(cluster)
     await cluster.rest()
     const probes = new LivenessProbes(cluster, await cluster.connect(), await cluster.connect())
     await probes.start()
