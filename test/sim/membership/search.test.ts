@@ -42,9 +42,31 @@ test.each(seedsToRun(12))('all other members have been replaced, seed %i', async
   if (seed % 4 === 0)
     for (let weight = 0; weight <= DECISIONS_KEPT_MAX; weight++) await simulation.settle(membership.update({ weight }))
   // Only one seed is still alive.
-  seeds = [...range(0, 2), ...range(40, simulation.random.below(16)), addressOf(21)]
+  seeds = [...range(0, 2), ...range(5, simulation.random.below(16)), addressOf(21)]
   simulation.network.faults.heal()
   expect(await cluster.converge(3 + isolated.length)).toBeLessThan(FOUND_WITHIN_MS)
+  cluster.finish()
+})
+
+test.each(seedsToRun(2))('two members find each other as absent voters, without a seed, seed %i', async seed => {
+  const [a, b, c] = range(0, 3) as [string, string, string]
+  let seeds = [a, b]
+  const cluster = await formed(seed, 3, () => seeds)
+  const { simulation } = cluster
+  seeds = [c]
+  cluster.crash(a, true)
+  await simulation.runFor(15_000)
+  cutOff(simulation, b, seed)
+  cluster.start(a, { seeds: () => seeds }, true)
+  await simulation.runFor(30_000)
+  cluster.crash(c, true)
+  reconnect(simulation, b)
+  const haveMet = (): boolean =>
+    cluster.live.every(
+      ({ membership }) => membership.status === 'member' && membership.configuration.epoch === cluster.epoch
+    )
+  await simulation.run({ untilMs: simulation.nowMs + FOUND_WITHIN_MS, until: haveMet, everyMs: 100 })
+  expect(haveMet()).toBe(true)
   cluster.finish()
 })
 

@@ -12,7 +12,7 @@ export const ABSENT_VOTER_MUTANTS: readonly Mutant[] = [
     file: 'membership/view-change/catch-up.ts',
     find: 'configuration.absent?.map(',
     replace: 'configuration.absent?.slice(2).map(',
-    test: MEMBERSHIP
+    test: 'test/sim/membership/search.test.ts'
   },
   {
     name: 'an isolated member asks only its first seeds',

@@ -58,17 +58,28 @@ test('one report of a silent leader reaches all of its successors', async () => 
   expect([run.node(1).status().members, run.leading(1) + run.leading(2)]).toEqual([3, 32])
 })
 
-test.each([1, 100])('one broken link causes no election at a latency of %i ms', async latencyMs => {
-  for (const [size, other] of [
-    [3, 1],
-    [3, 2],
-    [5, 1]
-  ] as const) {
-    const run = await ObservedCluster.start({ size, network: { latencyMs } }, 0)
-    run.cluster.simulation.network.faults.partition([run.node(0).address], [run.node(other).address])
-    await transact(run)
-    expect(run.elections.size).toBe(0)
-  }
+test('a successor that cannot reach its leader does not become its own second witness', async () => {
+  const run = await ObservedCluster.start({}, 0)
+  const { simulation } = run.cluster
+  const { faults } = simulation.network
+  const [leader, follower, successor] = [0, 1, 2].map(index => run.node(index).address) as [string, string, string]
+  const [key, home] = [0, 2].map(index => [...Array(100).keys()].map(String).find(one => run.leaderOf(one) === index)!)
+  const write = (): Promise<unknown> =>
+    simulation.settle(
+      run.client.batch([
+        { type: 'put', key: home!, value: 'the larger part' },
+        { type: 'put', key: key!, value: 'v' }
+      ])
+    )
+  faults.partition([leader], [successor])
+  await write()
+  // The follower that relays the successor's calls misses one probe of the leader, but not three.
+  faults.setLink(leader, follower, { blocked: true })
+  simulation.clock.setTimer(1200, () => faults.setLink(leader, follower, {}))
+  await run.runFor(950)
+  await write()
+  await run.runFor(2000)
+  expect(run.elections.size).toBe(0)
 })
 
 test('a leader that was replaced during a pause gets its partitions back, but not at once', async () => {
