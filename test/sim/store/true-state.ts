@@ -2,14 +2,15 @@
  * The true state of all keys over time, derived from the committed entries of every partition. A transaction changes
  * all its keys at once, when its decision commits, although its participants log their parts later.
  *
- * It also checks the logs themselves: a decision names records that are prepared, no other entry touches a locked key,
- * and the record of a committed transaction is removed only by a finish that has its writes.
+ * It also checks the logs themselves: a decision names records that are prepared, no other entry touches a locked key
+ * except to renew a lock, and the record of a committed transaction is removed only by a finish that has its writes.
  *
  * Owns the states. The simulation calls `update` after every event.
  */
 import { type EntryChange, type Entry, plainEntry } from '../../../store/log/entries.ts'
 import { isWrite, type TransactionStep } from '../../../store/protocol/client-messages.ts'
 import { isWithin } from '../../../store/protocol/key-range.ts'
+import { isLockKey, type LockRecord } from '../../../store/protocol/lock-records.ts'
 import {
   type CommitRecord,
   decodeRecord,
@@ -111,12 +112,22 @@ export class TrueState {
       }
     }
     for (const { record } of prepared.values()) {
-      const locked = changes.find(({ key }) => record.steps.some(step => covers(step, key)))
+      const locked = changes.find(change =>
+        record.steps.some(step => covers(step, change.key) && (isWrite(step) || !this.#isRenewal(change)))
+      )
       if (locked !== undefined)
         throw new Error(`X3: entry ${seq} changes ${text(locked.key)}, locked by ${record.attempt}`)
     }
     if (!isFinish) this.#apply([...changes, ...remote])
     if (remote[0] !== undefined) this.onDecision(text(remote[0].key))
+  }
+
+  /** True for a write that leaves a lock with its holder. It may pass a prepared check (rule F2). */
+  #isRenewal(change: EntryChange): boolean {
+    const before = this.states.at(-1)!.get(text(change.key))
+    if (change.kind !== 'put' || !isLockKey(change.key) || before === undefined) return false
+    const [old, next] = [before, text(change.value)].map(value => JSON.parse(value) as LockRecord)
+    return old!.holder === next!.holder && old!.phase === undefined && next!.phase === undefined
   }
 
   /** @returns the writes of the participants */
