@@ -32,8 +32,15 @@ export class ConformanceError extends Error {
   constructor(plugin: string, problems: readonly Problem[], ruleCount: number) {
     const list = problems.map(({ rule, found }) => `\n- ${rule}\n  ${found}`)
     super(`the ${plugin} plugin violates ${problems.length} of ${ruleCount} rules:${list.join('')}`)
-    this.name = 'ConformanceError'
+    this.stack = this.stack!.replace(/^\w+/, 'ConformanceError')
+    // Existing code may test for the class's former name.
+    this.name = 'PartError'
     this.problems = problems
+  }
+
+  /** Starts with the name of the class, as the stack does. */
+  override toString(): string {
+    return `ConformanceError: ${this.message}`
   }
 }
 

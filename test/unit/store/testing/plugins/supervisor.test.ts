@@ -2,6 +2,7 @@
  * A plugin that throws, rejects or hangs is reported by its suite. An error that escaped instead would fail the run of
  * this file.
  */
+import { inspect } from 'node:util'
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { MemoryLevel } from 'memory-level'
@@ -121,10 +122,9 @@ describe('the suites of synchronous plugins', () => {
     const first = (): never => {
       throw Object.create(null)
     }
-    await expect(checkPlacement({ ...foldPlacement, first })).rejects.toMatchObject({
-      name: 'ConformanceError',
-      code: 'PART_BREAKS_RULES'
-    })
+    const error = await checkPlacement({ ...foldPlacement, first }).catch((thrown: unknown) => thrown)
+    expect(error).toMatchObject({ name: 'PartError', code: 'PART_BREAKS_RULES' })
+    for (const text of [String(error), inspect(error)]) expect(text).toMatch(/^ConformanceError: /)
   })
 
   test('report a broadcaster that never becomes idle, or has no nextAtMs', () => {
