@@ -243,7 +243,7 @@ export class Writes implements LeaderModule {
       const { seq } = this.#conditions.append({ kind: 'write', id, ...this.#expiry.changes(operations), outcome })
       const renewal = lockRenewalOf(request)
       const before = renewal && reads.find(({ key }) => Buffer.compare(key, renewal.key) === 0)
-      if (before !== undefined) this.#transactions.lockRenewed(before.key, before.ifVersion, seq)
+      if (before !== undefined) this.#transactions.lockRenewed(before.ifVersion, seq)
       this.respondOnCommit(seq, request)
       return
     }

@@ -304,19 +304,34 @@ const MUTANTS: readonly Mutant[] = [
     replace: 'key.length > 0'
   },
   {
-    name: "fences: a renewal fails the home's check",
+    name: 'fences: a renewal fails a check',
     rule: 'F2',
-    file: COORDINATOR,
-    find: 'steps[index] = { ...step, ifVersion: after }',
-    replace: 'steps[index] = step',
+    file: `${LEADER}/transactions/gate.ts`,
+    find: 'return { ...step, ifVersion }',
+    replace: 'return step',
     test: UNRELATED
+  },
+  {
+    name: 'fences: a check follows only one renewal',
+    rule: 'F2',
+    file: `${LEADER}/transactions/gate.ts`,
+    find: 'while (this.#renewals.has(ifVersion))',
+    replace: 'if (this.#renewals.has(ifVersion))',
+    test: UNRELATED
+  },
+  {
+    name: 'fences: a leader remembers every renewal',
+    rule: 'F2',
+    file: `${LEADER}/transactions/gate.ts`,
+    find: 'this.#renewals.size > RENEWALS_MAX',
+    replace: 'false'
   },
   {
     name: "fences: the next holder's renewal revives the home's check",
     rule: 'F1',
-    file: COORDINATOR,
-    find: '&& step.ifVersion === before',
-    replace: ''
+    file: `${LEADER}/transactions/gate.ts`,
+    find: 'this.#renewals.set(before, after)',
+    replace: 'this.#renewals.set(before - 1, after).set(before, after)'
   },
   {
     name: 'turns: the home ends a reservation when it logs the decision',

@@ -148,6 +148,14 @@ test('F2: small and large writes commit although each takes longer than the inte
     expect(lock.signal.aborted).toBe(false)
   }))
 
+test('F2: a write commits although several renewals overtake its upload', () =>
+  inScene(1, async ({ world, db, doomed, spared }) => {
+    world.link(['client-1'], NAMES, { latencyMs: HOP_MS, bandwidthBytesPerMs: 200 })
+    const lock = await db.lock(spared(), { ttlMs: LEASE_MS })
+    await db.put(doomed(), VALUE.repeat(600), { lock })
+    expect(lock.signal.aborted).toBe(false)
+  }))
+
 test.each(seedsToRun(2))("Q14: a job's transaction holds up no other job of its shard: seed %i", seed =>
   inScene(seed, async ({ world, db, other, doomed, spared, failDuring, recover }) => {
     const name = spared(queue => shardPrefix(queue, shardOfJob('{tag}')))

@@ -16,7 +16,7 @@ import { backoff } from '../../../../membership/base/index.ts'
 import type { FailedCondition, StoreErrorCode } from '../../../base/errors.ts'
 import { operationName } from '../../../log/entries.ts'
 import { operationFingerprint } from '../../../log/fingerprint.ts'
-import { isWrite, type TransactionStep, type TwoPhaseMessage } from '../../../protocol/client-messages.ts'
+import { isWrite, type TwoPhaseMessage } from '../../../protocol/client-messages.ts'
 import {
   AGE_RANKS,
   ageOf,
@@ -71,8 +71,6 @@ interface OpenTransaction {
   /** The first request, and the retries of it that have arrived since. */
   readonly requests: [TransactionRequest, ...TransactionRequest[]]
   readonly age: number
-  /** The home's part. Its checks of locks follow their renewals. */
-  readonly steps: TransactionStep[]
   readonly access: Access
   readonly giveUpAt: number
   timeoutMs: number
@@ -131,7 +129,6 @@ export class Coordinator implements LeaderModule {
       name,
       requests: [request],
       age: ageOf(startedAt, rank ?? operationFingerprint(id) % AGE_RANKS),
-      steps: [...local.steps],
       access: Access.of(local.steps),
       giveUpAt: this.#context.state.now + TRANSACTION_MS_MAX + timeoutMs,
       timeoutMs,
@@ -141,18 +138,6 @@ export class Coordinator implements LeaderModule {
     }
     this.#open.set(name, transaction)
     this.#startAttempt(transaction)
-  }
-
-  /** Keeps the checks of a lock true. Otherwise a commit that outlasts the interval of renewals would starve (rule F2). */
-  lockRenewed(key: Uint8Array, before: number, after: number): void {
-    if (this.#open.size === 0) return
-    const renewal = Access.of([{ kind: 'del', key }])
-    for (const { steps, access } of this.#open.values()) {
-      if (!access.conflictsWith(renewal)) continue
-      for (const [index, step] of steps.entries())
-        if (step.kind === 'check' && step.ifVersion === before && Buffer.compare(step.key, key) === 0)
-          steps[index] = { ...step, ifVersion: after }
-    }
   }
 
   #startAttempt(transaction: OpenTransaction): void {
@@ -171,10 +156,10 @@ export class Coordinator implements LeaderModule {
 
   /** Calls `granted` at a moment when the home's keys are unlocked and its conditions hold. */
   #enterGate(transaction: OpenTransaction, attempt: CommitAttempt, granted: () => void): void {
-    const { age, steps, access, requests } = transaction
+    const { age, access, requests } = transaction
     const { local, rank } = requests[0]
     const gateRequest = {
-      steps,
+      steps: local.steps,
       access,
       age,
       holdsLocks: attempt.asked.size > 0,

@@ -4,7 +4,7 @@
  *
  * A key that exists is validated by its version. Version 0 cannot tell whether a key was created and deleted again, and
  * a range has no version, so absent keys and ranges are also validated against the entries logged since they were read
- * (rule X8).
+ * (rule X8). The check of a lock's record also holds if this leader has only renewed the lock since (rule F2).
  *
  * Pure.
  */
@@ -12,12 +12,16 @@ import type { FailedCondition } from '../../../base/errors.ts'
 import type { TransactionStep } from '../../../protocol/client-messages.ts'
 import { ephemeralExpiry } from '../../../protocol/ephemeral-records.ts'
 import { isInternalKey } from '../../../protocol/internal-keys.ts'
+import { isLockKey } from '../../../protocol/lock-records.ts'
 import { type Conditions, needsState } from '../conditions.ts'
 import { changedSinceRead } from '../stale-reads.ts'
 import type { Expiry } from '../expiry.ts'
 import type { Term } from '../../state/term.ts'
 import { Access, type LockClaim, type LockTable } from './locks.ts'
 import type { Reservations } from './reservations.ts'
+
+/** A leader remembers this many renewals. A check from before them fails, and its client commits again. */
+export const RENEWALS_MAX = 1024
 
 export type GateVerdict =
   /** No lock is in the way and all conditions hold. The caller may append to the log before it returns. */
@@ -48,6 +52,8 @@ export class TransactionGate {
   readonly #expiry: Expiry
   readonly #locks: LockTable
   readonly #reservations: Reservations
+  /** Maps the versions that the latest renewals of locks have replaced to those that they wrote, oldest first. */
+  readonly #renewals = new Map<number, number>()
 
   constructor(term: Term, conditions: Conditions, expiry: Expiry, locks: LockTable, reservations: Reservations) {
     this.#term = term
@@ -82,7 +88,8 @@ export class TransactionGate {
       // A check shares its key with other transactions, but the removal does not.
       if (overdue.length > 0 && !proceeds({ ...request, access: Access.of(overdue) }, false)) return
       this.#expiry.tryRemove(overdue)
-      const failed = this.#conditions.failed(request.steps) ?? changedSinceRead(this.#term.data.log, request.steps)
+      const steps = this.#renewals.size === 0 ? request.steps : request.steps.map(step => this.#renewed(step))
+      const failed = this.#conditions.failed(steps) ?? changedSinceRead(this.#term.data.log, steps)
       then(failed === undefined ? { kind: 'granted' } : { kind: 'failed', failed })
     }
     attempt()
@@ -90,6 +97,20 @@ export class TransactionGate {
       isCancelled = true
       cancelWait?.()
     }
+  }
+
+  /** Without this, a write would starve if its upload or its commit took longer than the interval of renewals. */
+  lockRenewed(before: number, after: number): void {
+    this.#renewals.set(before, after)
+    if (this.#renewals.size > RENEWALS_MAX) this.#renewals.delete(this.#renewals.keys().next().value!)
+  }
+
+  /** Moves the check of a lock to the last version that renewals alone lead to. */
+  #renewed(step: TransactionStep): TransactionStep {
+    if (step.kind !== 'check' || !this.#renewals.has(step.ifVersion) || !isLockKey(step.key)) return step
+    let { ifVersion } = step
+    while (this.#renewals.has(ifVersion)) ifVersion = this.#renewals.get(ifVersion)!
+    return { ...step, ifVersion }
   }
 
   /** True if the versions and TTLs that the steps depend on are in memory. Otherwise reads them and calls `retry`. */

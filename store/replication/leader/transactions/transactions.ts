@@ -118,8 +118,8 @@ export class Transactions implements LeaderModule {
   }
 
   /** Called when a renewal has changed the version of a lock's record. */
-  lockRenewed(key: Uint8Array, before: number, after: number): void {
-    this.#coordinator.lockRenewed(key, before, after)
+  lockRenewed(before: number, after: number): void {
+    this.#context.gate.lockRenewed(before, after)
   }
 
   reserve(request: ReserveRequest): void {

@@ -152,6 +152,21 @@ test('renewals neither fail fenced writes nor run a transaction twice', () =>
     { nodes: ['a', 'b', 'c'] }
   ))
 
+test.each(['a spread', 'JSON'])('a write with a copy by %s commits after a renewal by an earlier leader', copy =>
+  inWorld(async ({ world, db, connect }) => {
+    const writer = await connect()
+    const lock = await db.lock('name', { ttlMs: 9000 })
+    world.pause(writer)
+    const put = writer.put('key', 'value', { lock: COPIES[copy]!(lock) })
+    await world.sleep(4000)
+    world.crash('a')
+    await world.startNode('a')
+    world.resume(writer)
+    await put
+    expect([await db.get('key'), lock.signal.aborted]).toEqual(['value', false])
+  })
+)
+
 test('a small write that has lost its lock says so, even if its own condition fails too', () =>
   inWorld(async ({ db }) => {
     const lock = await db.lock('name')

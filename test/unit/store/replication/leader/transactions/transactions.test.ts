@@ -3,6 +3,7 @@
  * otherwise, a transaction writes `a` at its home and `b` at a participant.
  */
 import { describe, expect } from 'vitest'
+import { RENEWALS_MAX } from '../../../../../../store/replication/leader/transactions/gate.ts'
 import { type TransactionStep, TwoPhaseMessage, WIRE_LIMITS } from '../../../../../../store/protocol/client-messages.ts'
 import { ageOf } from '../../../../../../store/protocol/transaction-parts.ts'
 import { LOCK_WAIT_MS_MAX, STUCK_MS } from '../../../../../../store/replication/leader/transactions/locks.ts'
@@ -570,6 +571,20 @@ describe('renewals of locks (F2)', () => {
     expect(rewrite(world, isRenewal)).toBe('ran')
     release(world, 100)
     expect(world.all[2].answer(ticket)).toBe(outcome)
+  })
+
+  test.each([
+    ['three renewals', [true, true, true], 'committed'],
+    ['more renewals than the leader remembers', Array<boolean>(RENEWALS_MAX + 1).fill(true), 'CONDITION_FAILED'],
+    ['a renewal and a release', [true, false], 'CONDITION_FAILED'],
+    ['renewals by two holders', [true, false, true], 'CONDITION_FAILED']
+  ])("a participant's check that arrives after %s", (_, areRenewals, outcome) => {
+    const world = held()
+    for (const [index, isRenewal] of areRenewals.entries())
+      expect(rewrite(world, isRenewal, LOCK, OLD + index)).toBe('ran')
+    const ticket = world.commit(FENCED)
+    release(world, 100)
+    expect(world.home.answer(ticket)).toBe(outcome)
   })
 
   test("the renewal of the next holder does not revive the home's check", () => {
