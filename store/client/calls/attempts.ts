@@ -372,7 +372,9 @@ export class Attempts {
    */
   #successors({ partition, hints = [] }: Call): Address[] {
     const replicas = this.#router.slots(partition).flatMap(({ address }) => address ?? [])
-    return [...hints, ...replicas].filter(address => !this.#components.health.isUnreachable(address))
+    const { health } = this.#components
+    // The first hint names the leader, which may be reachable again.
+    return [...hints, ...replicas].filter(address => address === hints[0] || !health.isUnreachable(address))
   }
 
   /** Sends the call to a node, or backs off if there is none. Skips a node to which a connection has just failed. */

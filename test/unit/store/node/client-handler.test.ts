@@ -88,6 +88,7 @@ function service(bytesInFlightMax: number, answerBytesMax = 1000, level = 1): Se
     replica,
     apply,
     reads: {},
+    contacts: {},
     cancelled: new Set(),
     schedule: { rate: { served: () => {} } },
     get unwrittenBytes() {
