@@ -66,7 +66,7 @@ function advance(step: Step): FoldState {
  * Orders a partition's stores: the leader, then the previous holders in their old order (they already have the data),
  * then new stores by hash.
  */
-function orderOf(draft: Draft, leaders: Int32Array): Order {
+export function orderOf(draft: Draft, leaders: Int32Array): Order {
   const ranks = new Float64Array(draft.replicas)
   return (partition, row) => {
     const start = partition * draft.replicas

@@ -21,7 +21,7 @@ interface Bounds {
 }
 
 /** The share of leaders of each store, rounded down and up. */
-function leaderBounds({ shares, counts }: Draft): Bounds {
+function leaderBounds({ counts }: Draft, shares: Draft['shares']): Bounds {
   const low = new Int32Array(counts.length)
   const high = new Int32Array(counts.length)
   for (let storeIndex = 0; storeIndex < counts.length; storeIndex++) {
@@ -34,10 +34,10 @@ function leaderBounds({ shares, counts }: Draft): Bounds {
 }
 
 /** Returns each partition's leader as a store index, or EMPTY if no active store holds the partition. */
-export function chooseLeaders(draft: Draft): Int32Array {
+export function chooseLeaders(draft: Draft, shares = draft.shares): Int32Array {
   const leaders = new Int32Array(draft.partitions).fill(EMPTY)
   const led = new Int32Array(draft.counts.length)
-  const bounds = leaderBounds(draft)
+  const bounds = leaderBounds(draft, shares)
   const orphans: number[] = []
   for (let partition = 0; partition < draft.partitions; partition++) {
     if (draft.held[partition] === 0) continue

@@ -126,7 +126,7 @@ export function mergeStores(
 }
 
 /** Numbers the zones from 0 and returns each record's zone. A store without a zone is its own zone. */
-export function zoneIndexes(records: readonly StoreRecord[]): {
+export function zoneIndexes(records: readonly Pick<StoreRecord, 'zone'>[]): {
   readonly zones: Int32Array
   readonly zoneCount: number
 } {

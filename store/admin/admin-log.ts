@@ -34,7 +34,12 @@ const CHANGES: Readonly<Record<ClusterChange['kind'], string>> = Object.freeze({
   endAnnouncement: 'stop waiting for the announced change',
   pauseRebalance: 'pause rebalancing',
   resumeRebalance: 'resume rebalancing',
-  transferRate: 'change the transfer rate'
+  transferRate: 'change the transfer rate',
+  holdRepairs: 'hold repairs',
+  resumeRepairs: 'resume repairs',
+  forget: 'forget a store',
+  setAside: 'set a store aside',
+  takeBack: 'take a store back'
 })
 
 /** Describes the cluster change that a member proposes with this configuration, such as `asked to pause rebalancing`. */

@@ -4,8 +4,9 @@
  * Pure.
  */
 import type { StoreId } from '../../membership/model/index.ts'
-import { type RosterEntry, strategyOf, whatIf } from '../../ring/index.ts'
+import { type RosterEntry, strategyOf } from '../../ring/index.ts'
 import { type FaultTolerance, toleranceAfter } from '../admin/fault-tolerance.ts'
+import { previewChange } from '../admin/preview.ts'
 import { drainShortage } from '../admin/remaining-nodes.ts'
 import { heldWeightsIn } from '../admin/announcement-timer.ts'
 import type { NodeStatus } from '../admin/status.ts'
@@ -46,7 +47,8 @@ export function forecast(
   nodes: readonly NodeSpace[],
   statuses: readonly NodeStatus[] = []
 ): Forecast {
-  const { placement, controls } = decodeAgreedState(view.state)
+  const state = decodeAgreedState(view.state)
+  const { placement, controls } = state
   if (placement === undefined)
     throw new HttpError(409, 'NOT_READY', 'Nothing is stored yet, so there is nothing to move.')
   requireParameters(query, ['join'], { lists: ['remove', 'drain', 'double'] })
@@ -89,7 +91,7 @@ export function forecast(
       `This cluster uses the custom placement strategy ${placement.data.strategy}, which cannot be previewed here.`
     )
   }
-  const { after, plan, fewestLiveReplicas, withoutMajority } = whatIf(placement, change, { strategy })
+  const { after, plan, fewestLiveReplicas, withoutMajority } = previewChange(state, change, strategy)
   const { bytes, shortages } = forecastSpace(plan.moves, nodes)
   const drainRefusal =
     change.drain.length === 0 ? undefined : drainShortage({ placement: after, announcement: controls.announcement })

@@ -11,6 +11,7 @@ import { partitionCounts } from './partition-counts.ts'
 import type { RunningNode } from './running-node.ts'
 import { TransactionMeter } from './transaction-status.ts'
 import { heldWeightsOf } from '../protocol/announcement.ts'
+import { homeOf } from '../protocol/cluster-change.ts'
 import { isRestoring } from '../protocol/restore-state.ts'
 
 export interface StatusSources extends Pick<NodeStatus, 'storeId' | 'address' | 'state' | 'levels'> {
@@ -50,7 +51,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     ...(isRestoring(view?.state.controls.restore) ? { restoring: true } : {}),
     ...(announcement === undefined
       ? {}
-      : { announcement: { ...announcement, heldWeights: heldWeightsOf(placement!, view!.configuration) } }),
+      : { announcement: { ...announcement, heldWeights: heldWeightsOf(homeOf(view!.state)!, view!.configuration) } }),
     ...(view?.state.controls.isRebalancePaused === true ? { rebalancePaused: true } : {}),
     membership: membership?.status ?? 'idle',
     ...(waitsFor === undefined ? {} : { waitsFor }),

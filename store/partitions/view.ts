@@ -9,7 +9,7 @@ import type { AgreedState, ForcedRecovery } from '../protocol/agreed-state.ts'
 import { eraOf, type Group, NO_BALLOT } from '../log/entries.ts'
 import type { PartitionView } from '../replication/state/replica-state.ts'
 
-/** The last argument is the same for all partitions. */
+/** The fourth argument is the same for all partitions. */
 export function partitionView(
   state: AgreedState,
   placement: Placement,
@@ -20,7 +20,8 @@ export function partitionView(
     departed,
     leaving,
     splitEpoch
-  }: Pick<PartitionView, 'epoch' | 'live' | 'departed' | 'leaving' | 'splitEpoch'>
+  }: Pick<PartitionView, 'epoch' | 'live' | 'departed' | 'leaving' | 'splitEpoch'>,
+  loans?: PartitionView['loans']
 ): PartitionView {
   const genesis = genesisGroup(state, partition)
   const [slots, slotEpochs] = [unfrozen(placement.seats(partition)), placement.seatEpochs(partition)]
@@ -31,6 +32,7 @@ export function partitionView(
     epoch,
     live,
     departed,
+    loans,
     leaving,
     slots,
     slotEpochs,
@@ -40,6 +42,14 @@ export function partitionView(
     forced: state.forced.get(partition) ?? restartOf(genesis),
     splitEpoch
   }
+}
+
+/** By partition, the chains of its lent slots. */
+export function loansByPartition({ ownership }: AgreedState): ReadonlyMap<number, PartitionView['loans']> {
+  const loans = new Map<number, PartitionView['loans']>()
+  for (const { partition, chain } of ownership?.loans ?? [])
+    loans.set(partition, [...(loans.get(partition) ?? []), chain])
+  return loans
 }
 
 /**

@@ -23,14 +23,31 @@ import {
   type PlacementStrategy,
   PlacementTable
 } from '../../ring/index.ts'
+import {
+  decodeOwnership,
+  type EncodedOwnership,
+  encodeOwnership,
+  initialOwnership,
+  nextOwnership,
+  type Ownership
+} from '../../ring/internal.ts'
 import { checks, type Checks } from '../base/validation.ts'
 import { StoreError } from '../base/errors.ts'
 import { withWeightsOf } from './announcement.ts'
 import { WIRE_LIMITS } from './client-messages.ts'
-import { Controls, INITIAL_CONTROLS, nextControls } from './cluster-change.ts'
+import { Controls, homeOf, INITIAL_CONTROLS, nextControls } from './cluster-change.ts'
 import { ERA_NUMBERS, eraAfter, ordersOf } from './force-order.ts'
 import { keyLimitOf } from './key-limit.ts'
-import { ABSENT_VOTERS_LEVEL, activateLevel, initialLevel, levelMismatch, type LevelRange, levelsOf } from './levels.ts'
+import {
+  ABSENT_VOTERS_LEVEL,
+  activateLevel,
+  initialLevel,
+  levelMismatch,
+  type LevelRange,
+  levelsOf,
+  OWNERSHIP_LEVEL
+} from './levels.ts'
+import { forgottenIn, keepingAside, storesAside } from './repair-controls.ts'
 import { FORMAT_VERSIONS } from './versions.ts'
 
 /** The store settings of a cluster. They are set at bootstrap, and only `replicas` can change later. */
@@ -73,6 +90,11 @@ export interface AgreedState extends StoreSettings {
   readonly keyBytesMax: number
   /** The settings that operators have changed in the running cluster (cluster-change.ts). */
   readonly controls: Controls
+  /**
+   * Who owns the slots of the placement (rule R4). Present from level 5 on, with the default strategy.
+   * @internal
+   */
+  readonly ownership?: Ownership | undefined
 }
 
 interface FullState extends AgreedState {
@@ -106,9 +128,11 @@ function stateOf(
   placement: PlacementTable | undefined,
   keyBytesMax: number,
   { abandoned, forced }: ForceResults = NO_FORCES,
-  controls: Controls = INITIAL_CONTROLS
+  controls: Controls = INITIAL_CONTROLS,
+  ownership?: Ownership
 ): FullState {
   return {
+    ...(ownership !== undefined && { ownership }),
     controls,
     keyBytesMax,
     abandoned,
@@ -182,14 +206,34 @@ function applyForceOrder(
 function genesis(
   strategy: PlacementStrategy<PlacementTable>,
   settings: StoreSettings,
-  configuration: Configuration
+  configuration: Configuration,
+  lendsAt: (level: number) => boolean
 ): FullState {
   const keyBytesMax = keyLimitOf(configuration.members)
   const isComplete = configuration.members.length >= settings.expect
   const controls = { ...INITIAL_CONTROLS, level: initialLevel(configuration.members, isComplete) }
   if (!isComplete) return stateOf(settings, undefined, undefined, keyBytesMax, NO_FORCES, controls)
   const first = strategy.first(configuration, { partitions: settings.partitions, replicas: settings.replicas })
-  return stateOf(settings, first, first, keyBytesMax, NO_FORCES, controls)
+  const ownership = lendsAt(controls.level) ? initialOwnership(first, configuration.members) : undefined
+  return stateOf(settings, first, first, keyBytesMax, NO_FORCES, controls, ownership)
+}
+
+type PlacementStep = Pick<FullState, 'controls' | 'ownership'> & { readonly placement: PlacementTable }
+
+/** Like `nextPlacement`, but absent stores keep their slots. */
+function nextOwnedPlacement(
+  previous: Ownership,
+  configuration: Configuration,
+  controls: Controls,
+  abandoned: readonly StoreId[]
+): PlacementStep {
+  const ownership = nextOwnership(previous, configuration, {
+    replicas: controls.replicas ?? previous.placement.replicas,
+    released: [...abandoned, ...forgottenIn(controls, configuration.epoch)],
+    aside: storesAside(controls)
+  })
+  const { placement, home } = ownership
+  return { placement, ownership, controls: keepingAside(controls, store => home.weightOf(store) > 0) }
 }
 
 /**
@@ -201,7 +245,7 @@ function nextPlacement(
   previous: PlacementTable,
   configuration: Configuration,
   controls: Controls
-): { readonly placement: PlacementTable; readonly controls: Controls } {
+): PlacementStep {
   const { replicas = previous.replicas } = controls
   if (replicas === previous.replicas) return { placement: strategy.next(previous, configuration), controls }
   const resized = tryReplicas(strategy, previous, configuration, replicas)
@@ -235,6 +279,9 @@ const CACHED_STATES_MAX = 4
  */
 export function createAgreedStateFold(strategy: PlacementStrategy<PlacementTable> = foldPlacement): AgreedStateFold {
   const placementId = identify(strategy)
+  // A substitute could break the rules of another strategy.
+  const isDefault = strategy === foldPlacement || placementId === identify(foldPlacement)
+  const lendsAt = (level: number): boolean => isDefault && level >= OWNERSHIP_LEVEL
   const cache = new Map<string, FullState>()
   const encoded = new WeakMap<AgreedState, Uint8Array>()
   let decoded: { readonly bytes: Uint8Array; readonly state: AgreedState } | undefined
@@ -252,22 +299,26 @@ export function createAgreedStateFold(strategy: PlacementStrategy<PlacementTable
   return {
     placementId,
     strategy,
-    initial: configuration => cached(configuration, () => genesis(strategy, settingsOf(configuration), configuration)),
+    initial: configuration =>
+      cached(configuration, () => genesis(strategy, settingsOf(configuration), configuration, lendsAt)),
     next: (state, configuration) =>
       cached(configuration, () => {
         const before = state as FullState
-        if (before.placement === undefined) return genesis(strategy, before, configuration)
+        if (before.placement === undefined) return genesis(strategy, before, configuration, lendsAt)
         const { placement } = before
         const keyBytesMax = Math.min(before.keyBytesMax, keyLimitOf(configuration.members))
         const forces = applyForceOrder({ ...before, placement }, configuration)
         const controls = activateLevel(nextControls(before, configuration), configuration.members)
-        const roster = controls.announcement === undefined ? configuration : withWeightsOf(placement, configuration)
-        const next = nextPlacement(strategy, placement, roster, controls)
+        const roster =
+          controls.announcement === undefined ? configuration : withWeightsOf(homeOf(before)!, configuration)
+        const next = lendsAt(controls.level)
+          ? nextOwnedPlacement(before.ownership ?? initialOwnership(placement), roster, controls, forces.abandoned)
+          : nextPlacement(strategy, placement, roster, controls)
         if ((controls.restore?.base ?? 0) === (before.controls.restore?.base ?? 0))
-          return stateOf(before, before.genesis, next.placement, keyBytesMax, forces, next.controls)
+          return stateOf(before, before.genesis, next.placement, keyBytesMax, forces, next.controls, next.ownership)
         // Rule B8: a restore starts a new history from this placement, which supersedes all forced recoveries.
         const kept = { ...forces, forced: NO_FORCES.forced }
-        return stateOf(before, next.placement, next.placement, keyBytesMax, kept, next.controls)
+        return stateOf(before, next.placement, next.placement, keyBytesMax, kept, next.controls, next.ownership)
       }),
     // Rule R3: a store whose directory was copied, or restored from an older state, starts with an incarnation that the
     // cluster has already seen.
@@ -374,7 +425,9 @@ export function encodeAgreedState(state: AgreedState): Uint8Array {
     abandoned,
     recoveries,
     keyBytesMax,
-    controlsCodec.encode(state.controls)
+    controlsCodec.encode(state.controls),
+    // Clients of all releases ignore further fields.
+    ...(state.ownership === undefined ? [] : [encodeOwnership(state.ownership)])
   ])
 }
 
@@ -413,9 +466,10 @@ export function decodeAgreedState(bytes: Uint8Array): AgreedState {
       recoveries: unknown,
       // The states that earlier releases stored may end here.
       keyBytesMax?: unknown,
-      controls?: unknown
+      controls?: unknown,
+      ownership?: EncodedOwnership
     ]
-    const [version, partitions, replicas, expect, first, placement, abandoned, recoveries, limit, stored] =
+    const [version, partitions, replicas, expect, first, placement, abandoned, recoveries, limit, stored, owned] =
       packr.unpack(bytes) as Fields
     if (version !== VERSION) throw new Error(`unknown version ${version}`)
     const settings = checkSettings({ partitions, replicas, expect }, encodedChecks)
@@ -426,13 +480,16 @@ export function decodeAgreedState(bytes: Uint8Array): AgreedState {
         ? WIRE_LIMITS.keyBytesMax
         : encodedChecks.integer(limit, 'the key limit', 1, WIRE_LIMITS.keyBytesMax)
     const controls = stored === undefined ? INITIAL_CONTROLS : controlsCodec.decode(stored)
+    const table = decode(placement)
+    const ownership = owned === undefined ? undefined : decodeOwnership(table ?? fail('loans need a placement'), owned)
     return stateOf(
       settings,
       decode(first),
-      decode(placement),
+      table,
       keyBytesMax,
       decodeForces(abandoned, recoveries),
-      controls
+      controls,
+      ownership
     )
   } catch (cause) {
     throw new StoreError('STORE_INVALID_MESSAGE', 'the agreed state is invalid, or from another version of Coterie', {

@@ -15,9 +15,11 @@
 import { wire } from '../../membership/base/index.ts'
 import type { Configuration } from '../../membership/model/index.ts'
 import { type PlacementTable, REPLICAS_MAX } from '../../ring/index.ts'
+import type { Ownership } from '../../ring/internal.ts'
 import { ANNOUNCED_FIELDS, Announcement, endsAnnouncement } from './announcement.ts'
 import { RESERVED_TAGS } from './force-order.ts'
-import { featureRefusal, FIRST_LEVEL, orderLevel } from './levels.ts'
+import { featureRefusal, FIRST_LEVEL, orderLevel, OWNERSHIP_LEVEL } from './levels.ts'
+import { REPAIR_CHANGES, REPAIR_CONTROLS, repairControlsAfter } from './repair-controls.ts'
 import { type ForcedEras, RESTORE_CHANGES, restoreAfter, RestoreState } from './restore-state.ts'
 
 /** The tag that holds a member's latest proposal, as JSON. Membership limits a tag to 512 characters. */
@@ -55,7 +57,8 @@ export const ClusterChange = wire.union({
   pauseRebalance: wire.object({}),
   resumeRebalance: wire.object({}),
   /** Overrides `transferBytesPerSecondMax` on every node, or ends the override if no rate is given. Needs level 2. */
-  transferRate: wire.object({ bytesPerSecond: transferRate })
+  transferRate: wire.object({ bytesPerSecond: transferRate }),
+  ...REPAIR_CHANGES
 })
 /** A change to the settings of a running cluster: the argument of `node.configure()`. */
 export type ClusterChange = wire.Infer<typeof ClusterChange>
@@ -79,7 +82,8 @@ export const Controls = wire.object({
   /** Present while rebalancing is paused. */
   isRebalancePaused: wire.optional<true | undefined>(wire.flag),
   /** The bytes per second that each node may send in transfers. Absent if each node uses its own option. */
-  transferRate
+  transferRate,
+  ...REPAIR_CONTROLS
 })
 /** The settings of a cluster that `node.configure()` changes. */
 export type Controls = wire.Infer<typeof Controls>
@@ -90,23 +94,35 @@ export const INITIAL_CONTROLS: Controls = Object.freeze({ revision: 0, level: FI
 export interface ControlledState {
   readonly controls: Controls
   readonly placement: PlacementTable | undefined
+  readonly ownership?: Ownership | undefined
   readonly forced: ForcedEras
 }
 
-/** What the changes that level 1 does not have are called in errors. */
-const LATER_CHANGES: Partial<Record<ClusterChange['kind'], string>> = Object.freeze({
-  announce: 'announcing a change',
-  endAnnouncement: 'announcing a change',
-  pauseRebalance: 'pausing a rebalance',
-  resumeRebalance: 'pausing a rebalance',
-  transferRate: 'setting the transfer rate'
+/** The changes that level 1 does not have: their level, and what they are called in errors. */
+const LATER_CHANGES: Partial<Record<ClusterChange['kind'], readonly [level: number, feature: string]>> = Object.freeze({
+  announce: [PLANNED_CHANGE_LEVEL, 'announcing a change'],
+  endAnnouncement: [PLANNED_CHANGE_LEVEL, 'announcing a change'],
+  pauseRebalance: [PLANNED_CHANGE_LEVEL, 'pausing a rebalance'],
+  resumeRebalance: [PLANNED_CHANGE_LEVEL, 'pausing a rebalance'],
+  transferRate: [PLANNED_CHANGE_LEVEL, 'setting the transfer rate'],
+  holdRepairs: [OWNERSHIP_LEVEL, 'holding repairs'],
+  resumeRepairs: [OWNERSHIP_LEVEL, 'holding repairs'],
+  forget: [OWNERSHIP_LEVEL, 'forgetting a store'],
+  setAside: [OWNERSHIP_LEVEL, 'setting a store aside'],
+  takeBack: [OWNERSHIP_LEVEL, 'setting a store aside']
 })
 
 /** The error for a change that the cluster's level does not have. Undefined if it has the change. */
 export function levelRefusal({ kind }: ClusterChange, controls: Controls): ReturnType<typeof featureRefusal> {
-  const feature = LATER_CHANGES[kind]
-  return feature === undefined ? undefined : featureRefusal(controls, PLANNED_CHANGE_LEVEL, feature)
+  const needs = LATER_CHANGES[kind]
+  return needs === undefined ? undefined : featureRefusal(controls, ...needs)
 }
+
+/** The placement in which every store has its own weight and slots, even if it is absent or set aside (rule R4). */
+export const homeOf = ({
+  placement,
+  ownership
+}: Pick<ControlledState, 'placement' | 'ownership'>): PlacementTable | undefined => ownership?.home ?? placement
 
 /** Sets an optional field. An undefined value removes it, so that equal controls have the same keys. */
 function withField<Name extends 'announcement' | 'isRebalancePaused' | 'transferRate'>(
@@ -119,9 +135,10 @@ function withField<Name extends 'announcement' | 'isRebalancePaused' | 'transfer
 }
 
 /** Removes an announcement that ends with this configuration. */
-function withoutEnded(controls: Controls, { placement }: ControlledState, configuration: Configuration): Controls {
-  const { announcement, replicas = placement!.replicas } = controls
-  return announcement !== undefined && endsAnnouncement(announcement, placement!, replicas, configuration)
+function withoutEnded(controls: Controls, state: ControlledState, configuration: Configuration): Controls {
+  const placement = homeOf(state)!
+  const { announcement, replicas = placement.replicas } = controls
+  return announcement !== undefined && endsAnnouncement(announcement, placement, replicas, configuration)
     ? withField(controls, 'announcement', undefined)
     : controls
 }
@@ -173,6 +190,12 @@ export function controlsAfter(
       return withField(controls, 'isRebalancePaused', undefined)
     case 'transferRate':
       return withField(controls, 'transferRate', change.bytesPerSecond)
+    case 'holdRepairs':
+    case 'resumeRepairs':
+    case 'forget':
+    case 'setAside':
+    case 'takeBack':
+      return repairControlsAfter(change, controls, state.ownership, configuration)
   }
 }
 

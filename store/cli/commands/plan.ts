@@ -4,7 +4,8 @@
  * The estimate is computed locally from the current placement and node status. The cluster is not modified.
  */
 import type { StoreId } from '../../../membership/model/index.ts'
-import { type RosterEntry, strategyOf, WEIGHT_MAX, whatIf } from '../../../ring/index.ts'
+import { type RosterEntry, strategyOf, WEIGHT_MAX } from '../../../ring/index.ts'
+import { previewChange } from '../../admin/preview.ts'
 import { STATUS_TIMEOUT_MS } from '../../admin/cluster-report.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { StoreError } from '../../base/errors.ts'
@@ -130,7 +131,13 @@ export const planCommand: CliCommand = {
     const statuses = await respondingStatuses(Object.values(view.addresses), target, deadlineMs)
     const weights = heldWeightsIn(statuses, placement)
     const change = { join, remove, drain, weights, replicas }
-    const { after: next, plan, load, fewestLiveReplicas, withoutMajority } = whatIf(placement, change, { strategy })
+    const {
+      after: next,
+      plan,
+      load,
+      fewestLiveReplicas,
+      withoutMajority
+    } = previewChange(decodeAgreedState(view.state), change, strategy)
     const { faultTolerance, warning: layoutWarning } = toleranceAfter({ ...view, placement }, next)
     const nodes = statuses.map(({ storeId, partitions, space }) => ({ storeId, replicas: partitions.seats, space }))
     const { bytes, incomingBytes, shortages } = forecastSpace(plan.moves, nodes)

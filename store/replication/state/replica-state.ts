@@ -79,6 +79,8 @@ export interface Absence {
   readonly epoch: number
   /** When this process learned of the departure, on its monotonic clock. */
   readonly since: number
+  /** True if the store keeps its slots, which are only lent (rule R4). */
+  readonly isOwner?: boolean
 }
 
 /** One partition's view of a configuration. */
@@ -97,6 +99,8 @@ export interface PartitionView {
   readonly digest: string
   /** The absent stores that are still within their grace period. */
   readonly departed: ReadonlyMap<StoreId, Absence>
+  /** For each lent slot, its owner and then its substitutes (rule R4). @default none */
+  readonly loans?: readonly (readonly StoreId[])[] | undefined
   /** The stores that may leave with their replicas at any moment (rule C3). @default none */
   readonly leaving?: ReadonlySet<StoreId> | undefined
   /** The first group of the history: generation 0, unless a restore has started a new history. */

@@ -6,8 +6,9 @@
  * it gets its slots back and catches up from the log. The placement has no notion of time, so each leader waits by its
  * own clock. No agreement is needed: different clocks or options only change when a transfer starts.
  *
- * A store that is new to the cluster ends the grace period. It is usually the replacement, such as the same node with
- * an empty disk, possibly at another address. If it is not, it causes a rebalance anyway.
+ * From level 5 on, an absent store still owns its slots (rule R4), and only its substitutes wait. Its grace period ends
+ * early when it is replaced or forgotten. For any other absent store, every store that is new to the cluster ends the
+ * grace period, because it is usually the replacement, and otherwise causes a rebalance anyway.
  *
  * Pure.
  */
@@ -34,6 +35,10 @@ export class Absences {
   #arrivals: { readonly epoch: number; readonly at: number }[] = []
   /** Stores that had left by this epoch are past their grace period. */
   #expired = 0
+  /** So are the stores that had left by this epoch and own no slots. */
+  #replaced = 0
+  /** By absent store that owns slots or did when it left, the first epoch without it. */
+  #owners = new Map<StoreId, number>()
 
   constructor(graceMs: number) {
     this.#graceMs = graceMs
@@ -43,62 +48,73 @@ export class Absences {
    * Records a configuration.
    * @param departures for each absent store, the first epoch without it
    * @param hasNewStore true if a store joined that is new to the cluster
+   * @param owners the absent stores that still own their slots
    * @returns the absent stores that are still within their grace period
    */
   changeView(
     now: number,
     epoch: number,
     departures: ReadonlyMap<StoreId, number>,
-    hasNewStore = false
+    hasNewStore = false,
+    owners: ReadonlySet<StoreId> = new Set()
   ): Map<StoreId, Absence> {
     this.#arrivals.push({ epoch, at: now })
     while (this.#arrivals.length > EPOCHS_MAX || now - this.#arrivals[0]!.at > this.#graceMs)
       this.#expired = this.#arrivals.shift()!.epoch
-    if (hasNewStore) {
-      this.#expired = epoch
-      this.#arrivals = []
-    }
+    if (hasNewStore) this.#replaced = epoch
+    this.#owners = new Map(
+      [...departures].filter(([store, departed]) => owners.has(store) || this.#owners.get(store) === departed)
+    )
     const absences = new Map<StoreId, Absence>()
     for (const [store, departed] of departures) {
-      if (departed <= this.#expired) continue
+      const isOwner = owners.has(store)
+      if (departed <= this.#expired || (!isOwner && (departed <= this.#replaced || this.#owners.has(store)))) continue
       const since = this.#arrivals.find(arrival => arrival.epoch >= departed)!.at
-      absences.set(store, { epoch: departed, since })
+      absences.set(store, { epoch: departed, since, ...(isOwner && { isOwner }) })
     }
     return absences
   }
 }
 
 interface Grace {
-  /** When the grace period ends. */
+  /** When the grace period ends, at least for one of the stores. */
   readonly until: number
-  /** Slots assigned in this epoch or later wait. Earlier slots are unrelated to the absence. */
-  readonly epoch: number
+  /** The absent stores that may still return. */
+  readonly awaited: readonly StoreId[]
+  /** The stores with a slot whose transfers must not start yet. */
+  readonly waiting: readonly StoreId[]
 }
 
 /**
- * Returns a group's current grace period, if it has one.
+ * Returns a group's current grace period, if it has one (rule S30).
  *
  * It counts from the first departure, so later departures and view changes do not extend it. There is no grace period
  * if several members are absent and one more failure would stop the partition, because that is not an ordinary restart.
+ * A group that has already lost its majority cannot change, so its substitutes wait in any case.
  */
 export function graceOf(
   now: number,
   { members }: Group,
-  { live, departed }: PartitionView,
+  { live, departed, slots, slotEpochs, loans = [] }: PartitionView,
   rereplicateAfterMs: number
 ): Grace | undefined {
   const missing = members.filter(member => !live.has(member))
-  if (missing.length === 0) return undefined
-  if (missing.length > 1 && members.length - missing.length <= majorityOf(members.length)) return undefined
-  let since = Infinity
-  let epoch = Infinity
-  for (const member of missing) {
-    const absence = departed.get(member)
-    // The member is past its grace period.
-    if (absence === undefined) return undefined
-    since = Math.min(since, absence.since)
-    epoch = Math.min(epoch, absence.epoch)
-  }
-  const until = since + rereplicateAfterMs
-  return now < until ? { until, epoch } : undefined
+  if (missing.length === 0 && loans.length === 0) return undefined
+  const endOf = (store: StoreId): number => (departed.get(store)?.since ?? -Infinity) + rereplicateAfterMs
+  const isAwaited = (store: StoreId): boolean => now < endOf(store)
+  const spare = members.length - missing.length - majorityOf(members.length)
+  const isUrgent = !missing.every(isAwaited) || (missing.length > 1 && spare <= 0)
+  if (isUrgent && spare >= 0) return undefined
+  const chains = loans.filter(chain => !members.includes(chain.at(-1)!) && chain.some(isAwaited))
+  const awaitedMembers = isUrgent ? [] : missing
+  const awaited = [...new Set([...awaitedMembers, ...chains.flat().filter(isAwaited)])]
+  if (awaited.length === 0) return undefined
+  // The slots of a store that owns none have no loans. Any slot that was assigned since it left may be one of them.
+  const absences = awaitedMembers.map(member => departed.get(member)!)
+  const since = Math.min(...absences.flatMap(({ epoch, isOwner }) => (isOwner === true ? [] : epoch)))
+  const waiting = slots.filter(
+    (store, index) =>
+      !members.includes(store) && (slotEpochs[index]! >= since || chains.some(chain => chain.at(-1) === store))
+  )
+  return { until: Math.min(...awaited.map(endOf)), awaited, waiting }
 }
