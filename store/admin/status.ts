@@ -51,6 +51,13 @@ export interface RebalanceStatus extends RebalanceCounts {
 export interface SpaceStatus extends DiskSpace {
   /** The size of the keys and values in this node's replicas. */
   readonly liveBytes: number
+  /** New replicas leave this many bytes free above the reserve. Absent below cluster level 5. */
+  readonly marginBytes?: number
+  /**
+   * Present while the node has no room for replicas that the placement assigns to it: their partitions, and an estimate
+   * of the disk space that is missing for all of them.
+   */
+  readonly refused?: { readonly partitions: readonly number[]; readonly missingBytes: number }
 }
 
 /**

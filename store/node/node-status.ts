@@ -78,7 +78,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     scrub: running?.scrubber.status() ?? NO_SCRUBBING,
     memory: { logBytes: host?.logMemory.bytes ?? 0, logBytesMax, unwrittenBytes: host?.unwrittenBytes ?? 0 },
     ...(host === undefined ? {} : { disk: host.diskTimes }),
-    space: { liveBytes: host?.liveBytes ?? 0, full: false, ...host?.space.disk },
+    space: { liveBytes: host?.liveBytes ?? 0, full: false, ...host?.space.status },
     transfers: running?.progress.status() ?? NO_TRANSFERS,
     ...(membership === undefined ? {} : { membershipMetrics: membership.metrics() }),
     rebalances: rebalanceStatus(stats, running?.placement.planSizes ?? new Map()),

@@ -59,11 +59,17 @@ interface QuotaRejection {
 /** The interface of `DiskQuotaTracker` for replicas. */
 export interface DiskQuotas {
   isFull(store: StoreId): boolean
+  /** True if the store has no room for a new replica of this partition, although it may still accept writes. */
+  refuses(store: StoreId, partition: number): boolean
   /** Charges `changes` to the quotas of `members`, or returns why they must not be logged. */
   admit(members: readonly StoreId[], changes: readonly EntryChange[]): QuotaRejection | undefined
 }
 
-export const NO_QUOTAS: DiskQuotas = Object.freeze({ isFull: () => false, admit: () => undefined })
+export const NO_QUOTAS: DiskQuotas = Object.freeze({
+  isFull: () => false,
+  refuses: () => false,
+  admit: () => undefined
+})
 
 interface HeadroomReport {
   /** 0 if the store is nearly full. */
@@ -80,6 +86,7 @@ export class DiskQuotaTracker implements DiskQuotas {
   readonly #self: StoreId
   readonly #admitted: (bytes: number) => void
   readonly #reports = new Map<StoreId, HeadroomReport>()
+  readonly #refusals = new Map<StoreId, { readonly partitions: ReadonlySet<number>; readonly expiresAt: number }>()
   /** The stores in the configuration. */
   #addresses: ReadonlyMap<StoreId, Address> = new Map()
 
@@ -117,9 +124,22 @@ export class DiskQuotaTracker implements DiskQuotas {
     return full !== wasFull
   }
 
-  /** Drops expired reports. Returns true if a store no longer counts as full. */
+  /** Records the partitions whose replicas a store has no room for. Returns true if they have changed. */
+  reportRefusals(now: number, store: StoreId, partitions: readonly number[]): boolean {
+    const before = this.#refusals.get(store)?.partitions
+    if (partitions.length === 0) return this.#refusals.delete(store)
+    this.#refusals.set(store, { partitions: new Set(partitions), expiresAt: now + FULL_EXPIRY_MS })
+    return before?.size !== partitions.length || partitions.some(partition => !before.has(partition))
+  }
+
+  refuses(store: StoreId, partition: number): boolean {
+    return this.#refusals.get(store)?.partitions.has(partition) === true
+  }
+
+  /** Drops expired reports. Returns true if a store no longer counts as full, or no longer refuses replicas. */
   tick(now: number): boolean {
     let recovered = false
+    for (const [store, { expiresAt }] of this.#refusals) if (now >= expiresAt) recovered = this.#refusals.delete(store)
     for (const [store, { headroomBytes, expiresAt }] of this.#reports) {
       if (now < expiresAt) continue
       this.#reports.delete(store)

@@ -129,6 +129,8 @@ export type ReplicaInput =
     }
   /** The node is ready for the transfer that it had deferred. */
   | { readonly kind: 'transferDue' }
+  /** The node has no room for the rest of the full transfer that it is receiving. */
+  | { readonly kind: 'transferRefused' }
   /** A comparison is about to need the followers to know the commit index. */
   | { readonly kind: 'announceCommit' }
   /**

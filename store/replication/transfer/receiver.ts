@@ -495,6 +495,12 @@ export class TransferReceiver {
     if (this.#partial !== undefined) this.#drop(this.#partial)
   }
 
+  /** Drops an unfinished full transfer that this node has no room to finish (rule S31). */
+  refuse(): void {
+    this.forget()
+    this.#disk.persist([])
+  }
+
   #drop(partial: PartialData): void {
     this.#partial = undefined
     this.#disk.deleteData(partial.data)

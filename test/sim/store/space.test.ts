@@ -280,12 +280,13 @@ test('a node that joins with a nearly full disk gets no replicas until it has ro
 })
 
 test.each([
-  { name: 'joins', index: 3 },
+  // From level 5, a joiner stops much earlier (margin.test.ts).
+  { name: 'joins at level 4', index: 3, levels: { min: 1, max: 4 } },
   { name: 'returns', index: 2 }
-])('a node that $name stops receiving data before its disk overflows', async ({ index }) => {
+])('a node that $name stops receiving data before its disk overflows', async ({ index, levels }) => {
   const capacities = [LARGE, LARGE, LARGE, LARGE]
   capacities[index] = SMALL
-  const disks = await Disks.form(capacities)
+  const disks = await Disks.form(capacities, 1, { levels })
   const { simulation, cluster } = disks
   if (cluster.nodes.has(index)) cluster.crash(index)
   await simulation.runFor(15_000)

@@ -284,7 +284,7 @@ export class ReplicaNet {
       durability: this.#durability,
       closing,
       slowdown,
-      quotas: { isFull: (store: StoreId) => this.full.has(store), admit: () => undefined },
+      quotas: { isFull: (store: StoreId) => this.full.has(store), refuses: () => false, admit: () => undefined },
       ...(leases === undefined ? {} : { leases })
     }
     return new Replica(state === undefined ? components : { ...components, durable: { state, entries } }, {

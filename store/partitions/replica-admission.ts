@@ -1,0 +1,184 @@
+/**
+ * Decides which new replicas a node has room for, so that a repair or a join never stops writes (rule S31).
+ *
+ * Every chunk of a new replica must leave the *margin* free above the reserve (../protocol/disk-reserve.ts). A copy
+ * starts only if it is also likely to finish, beside the copies that are under way. Nobody knows the size of a single
+ * replica, so it is assumed to be that of this node's average one.
+ *
+ * A chunk that does not fit is dropped. The estimate of the free space is pessimistic between measurements, so the
+ * replica is *refused* only if the next measurement confirms the shortage. Its leader then stops sending, until a later
+ * measurement finds room. A refused partial copy is deleted after `KEEP_MS`.
+ *
+ * A member of a group is never refused, because its partition may need it for a quorum. Nor is a replica that this node
+ * still stores and can update from the log. If it needs a full transfer, the second copy may use most of the margin.
+ *
+ * Pure.
+ */
+import type { GroupMessage } from '../replication/protocol/messages.ts'
+import { WRITE_AMPLIFICATION } from '../replication/state/disk-quotas.ts'
+
+/** How long a refused partial copy is kept, in case a checkpoint or a deletion is about to make room for the rest. */
+export const KEEP_MS = 10_000
+/** The share of the margin that even the replacement of a stored replica leaves free. The new copy may be larger. */
+const REPLACEMENT_MARGIN_SHARE = 1 / 4
+
+/** A replica for which this node has a slot, although it is not a member of the group yet. */
+export interface Candidate {
+  /** True if the node stores an earlier copy. */
+  readonly isStored: boolean
+  /** True while it has a partial copy. */
+  readonly isPartial: boolean
+}
+
+export interface Room {
+  /** The bytes left above the reserve, once all accepted data is written. */
+  readonly headroomBytes: number
+  readonly marginBytes: number
+}
+
+/** The replicas that a node has no room for. */
+export interface RefusedReplicas {
+  /** Their partitions, in ascending order. */
+  readonly partitions: readonly number[]
+  /** An estimate of the disk space that the node lacks for all of them. It does not include indexes. */
+  readonly missingBytes: number
+}
+
+export interface ReplicaAdmissionComponents {
+  /** Returns undefined if this node is a member of the partition's group, or has no slot in it. */
+  readonly candidate: (partition: number) => Candidate | undefined
+  /** Deletes a partial copy. */
+  readonly discard: (partition: number) => void
+}
+
+interface Copy {
+  receivedBytes: number
+  /** The size of the latest chunk, whether it was accepted or not. */
+  chunkBytes: number
+  /** True if that chunk is the whole replica. */
+  isWhole: boolean
+  /**
+   * The room that another attempt needs. It exceeds what deleting the partial copy has freed, or the node would copy and
+   * delete the same data forever.
+   */
+  retryBytes: number
+  /** True from a dropped chunk until a measurement finds room for it. */
+  isWaiting: boolean
+  /** When a measurement first confirmed the wait. Invariant: undefined unless `isWaiting`. */
+  refusedAt: number | undefined
+}
+
+export class ReplicaAdmission {
+  readonly #components: ReplicaAdmissionComponents
+  readonly #copies = new Map<number, Copy>()
+  /** The average size of this node's complete replicas, at the last measurement. */
+  #replicaBytes = 0
+
+  constructor(components: ReplicaAdmissionComponents) {
+    this.#components = components
+  }
+
+  /** The partitions whose leaders should not send their replica. */
+  get refused(): number[] {
+    return [...this.#copies].flatMap(([partition, { refusedAt }]) => (refusedAt === undefined ? [] : [partition]))
+  }
+
+  /** True if a replica has been refused for so long that the shortage is unlikely to pass by itself. */
+  isLasting(now: number): boolean {
+    return [...this.#copies.values()].some(copy => isOverdue(copy, now))
+  }
+
+  /** Returns false if the chunk must be dropped. */
+  admits(partition: number, candidate: Candidate, chunk: GroupMessage & { kind: 'chunk' }, room: Room): boolean {
+    const copy = this.#copies.get(partition) ?? newCopy()
+    this.#copies.set(partition, copy)
+    if (copy.isWaiting) return false
+    copy.chunkBytes = chunk.items.length + chunk.retries.length
+    copy.isWhole = chunk.after === null && chunk.done
+    const promisedBytes = candidate.isPartial ? 0 : this.#promisedBytes()
+    copy.isWaiting = this.#neededBytes(copy, candidate) + promisedBytes > spareBytes(room, candidate)
+    if (copy.isWaiting) return false
+    copy.receivedBytes = (chunk.after === null ? 0 : copy.receivedBytes) + copy.chunkBytes
+    return true
+  }
+
+  /**
+   * Refuses or admits the waiting replicas after a measurement, and deletes the partial copies that stay refused.
+   * @param stored the size of the keys and values on this node, and the number of its complete replicas
+   */
+  measured(now: number, room: Room, stored: { readonly liveBytes: number; readonly replicas: number }): void {
+    const waiting: { partition: number; copy: Copy; candidate: Candidate }[] = []
+    let partialBytes = 0
+    for (const [partition, copy] of this.#copies) {
+      const candidate = this.#components.candidate(partition)
+      if (candidate === undefined) {
+        this.#copies.delete(partition)
+        continue
+      }
+      if (candidate.isPartial) partialBytes += copy.receivedBytes
+      else copy.receivedBytes = 0
+      // Other writes may have used the room, and the leader of a nearly full store sends no chunk that would show it.
+      copy.isWaiting ||= candidate.isPartial && spareBytes(room, candidate) < 0
+      if (copy.isWaiting) waiting.push({ partition, copy, candidate })
+    }
+    this.#replicaBytes = stored.replicas === 0 ? 0 : Math.max(0, stored.liveBytes - partialBytes) / stored.replicas
+    let promisedBytes = this.#promisedBytes()
+    for (const { partition, copy, candidate } of waiting.sort((a, b) => b.copy.receivedBytes - a.copy.receivedBytes)) {
+      const neededBytes = this.#neededBytes(copy, candidate)
+      copy.isWaiting = neededBytes + (candidate.isPartial ? 0 : promisedBytes) > spareBytes(room, candidate)
+      copy.refusedAt = copy.isWaiting ? (copy.refusedAt ?? now) : undefined
+      if (!copy.isWaiting) promisedBytes += Math.max(neededBytes, this.#bytesLeft(copy))
+      else if (candidate.isPartial && isOverdue(copy, now)) {
+        copy.retryBytes = Math.max(copy.retryBytes, WRITE_AMPLIFICATION * (copy.receivedBytes + copy.chunkBytes))
+        copy.receivedBytes = 0
+        this.#components.discard(partition)
+      }
+    }
+  }
+
+  /** Estimates the space that is missing for these replicas. */
+  shortageOf(partitions: readonly number[], { headroomBytes, marginBytes }: Room): RefusedReplicas {
+    let bytes = this.#promisedBytes()
+    let startBytes = 0
+    for (const partition of partitions) {
+      const copy = this.#copies.get(partition) ?? newCopy()
+      const leftBytes = Math.max(copy.chunkBytes, this.#bytesLeft({ ...copy, retryBytes: 0 }))
+      bytes += leftBytes
+      startBytes = Math.max(startBytes, Math.max(copy.retryBytes, WRITE_AMPLIFICATION * copy.chunkBytes) - leftBytes)
+    }
+    const missingBytes = Math.max(1, Math.ceil(bytes + startBytes + marginBytes - headroomBytes))
+    return { partitions: [...partitions].sort((a, b) => a - b), missingBytes }
+  }
+
+  /** The room that a partial copy needs for its next chunk, or that another copy needs to start. */
+  #neededBytes(copy: Copy, { isPartial }: Candidate): number {
+    return Math.max(WRITE_AMPLIFICATION * copy.chunkBytes, isPartial ? 0 : this.#bytesLeft(copy))
+  }
+
+  #bytesLeft({ isWhole, chunkBytes, retryBytes, receivedBytes }: Copy): number {
+    return isWhole ? chunkBytes : Math.max(0, Math.max(this.#replicaBytes, retryBytes) - receivedBytes)
+  }
+
+  /** The bytes that the copies under way are still expected to bring. */
+  #promisedBytes(): number {
+    let bytes = 0
+    for (const [partition, copy] of this.#copies)
+      if (!copy.isWaiting && this.#components.candidate(partition)?.isPartial === true) bytes += this.#bytesLeft(copy)
+    return bytes
+  }
+}
+
+const newCopy = (): Copy => ({
+  receivedBytes: 0,
+  chunkBytes: 0,
+  isWhole: false,
+  retryBytes: 0,
+  isWaiting: false,
+  refusedAt: undefined
+})
+
+const isOverdue = ({ refusedAt }: Copy, now: number): boolean => refusedAt !== undefined && now - refusedAt >= KEEP_MS
+
+/** The bytes that copies may still take. Negative if the node is within its margin. */
+const spareBytes = ({ headroomBytes, marginBytes }: Room, { isStored }: Candidate): number =>
+  headroomBytes - (isStored ? REPLACEMENT_MARGIN_SHARE : 1) * marginBytes
