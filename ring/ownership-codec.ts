@@ -7,7 +7,7 @@
 import type { StoreId } from '../membership/model/index.ts'
 import { StateReader, StateWriter } from './bytes.ts'
 import { RingError } from './errors.ts'
-import type { Ownership } from './ownership.ts'
+import type { Ownership } from './ownership-data.ts'
 import type { PartitionIndex } from './partition.ts'
 import { isActive } from './stores.ts'
 import type { Loan } from './substitutes.ts'

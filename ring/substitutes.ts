@@ -175,10 +175,10 @@ class Lender {
   /** Takes back what a store was lent while too few others remained. It keeps its older loans, whose data it may have. */
   #relieveOverloaded(slots: readonly LentSlot[]): boolean {
     const active = [...this.#active.values()]
+    const departures = new Map(this.#records.map(({ store, departedEpoch }) => [store, departedEpoch]))
+    const sinceOf = ({ absent }: LentSlot): number => Math.max(...absent.map(store => departures.get(store) ?? 0))
     let hasChanged = false
     for (const store of active.filter(store => this.#excess(store) > 0)) {
-      const sinceOf = ({ partition }: LentSlot): number =>
-        this.#draft.seatEpoch(partition, store) || Number.MAX_SAFE_INTEGER
       const latestFirst = slots.filter(({ holder }) => holder === store).sort((a, b) => sinceOf(b) - sinceOf(a))
       const since = sinceOf(latestFirst[this.#excess(store) - 1]!)
       for (const slot of latestFirst) {
