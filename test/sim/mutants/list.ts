@@ -16,6 +16,7 @@ import { NODE_MUTANTS } from './node.ts'
 import { ORDER_MUTANTS } from './order.ts'
 import { OVERDUE_MUTANTS } from './overdue.ts'
 import { OVERLOAD_MUTANTS } from './overload.ts'
+import { OWNERSHIP_MUTANTS } from './ownership.ts'
 import { PARTITION_COUNT_MUTANTS } from './partition-count.ts'
 import { PAST_WRITER_MUTANTS } from './past-writers.ts'
 import { PAUSE_MUTANTS } from './pauses.ts'
@@ -51,6 +52,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...ORDER_MUTANTS,
   ...OVERDUE_MUTANTS,
   ...OVERLOAD_MUTANTS,
+  ...OWNERSHIP_MUTANTS,
   ...PARTITION_COUNT_MUTANTS,
   ...PAST_WRITER_MUTANTS,
   ...PAUSE_MUTANTS,

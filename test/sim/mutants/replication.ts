@@ -564,16 +564,16 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'there is no grace period before re-replication',
     rule: 'R2',
     file: 'store/replication/transfer/grace-period.ts',
-    find: 'return now < until ? { until, epoch } : undefined',
-    replace: 'return undefined',
+    find: 'now < endOf(store)',
+    replace: 'false',
     test: 'test/unit/store/replication/transfer/grace-period.test.ts'
   },
   {
     name: 'the grace period never ends',
     rule: 'R2',
     file: 'store/replication/transfer/grace-period.ts',
-    find: 'return now < until ? { until, epoch } : undefined',
-    replace: 'return { until, epoch }',
+    find: 'now < endOf(store)',
+    replace: 'departed.has(store)',
     test: 'test/unit/store/replication/transfer/grace-period.test.ts'
   },
   {
@@ -668,8 +668,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'health: a new store waits out the grace period',
     rule: 'health',
     file: 'store/replication/transfer/grace-period.ts',
-    find: 'if (hasNewStore) {',
-    replace: 'if (false) {',
+    find: '(departed <= this.#replaced || this.#owners.has(store))',
+    replace: 'false',
     test: 'test/sim/store/health.test.ts'
   },
   {
