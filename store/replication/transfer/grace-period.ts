@@ -86,7 +86,7 @@ interface Grace {
 }
 
 /**
- * Returns a group's current grace period, if it has one (rule S30).
+ * Returns a group's current grace period, if it has one (rule S34).
  *
  * It counts from the first departure, so later departures and view changes do not extend it. There is no grace period
  * if several members are absent and one more failure would stop the partition, because that is not an ordinary restart.
