@@ -30,6 +30,8 @@ export {
   decodeAgreedState,
   type StoreSettings
 } from './protocol/agreed-state.ts'
+export type { AbsentStore, StoreAside } from './admin/absent-stores.ts'
+export type { RepairHoldStatus } from './admin/repair-hold.ts'
 export type { AnnouncementStatus } from './admin/announcement-timer.ts'
 export type { BurstStatus } from './admin/burst.ts'
 export type { ClusterChange, Controls } from './protocol/cluster-change.ts'

@@ -8,6 +8,7 @@
  * Pure.
  */
 import { count, list, number } from '../../membership/base/index.ts'
+import { type AbsentStore, absenceNotes, absentStores, type StoreAside, storesSetAside } from './absent-stores.ts'
 import { isUnderReplicated, type PartitionState } from './partition-states.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex } from '../../ring/index.ts'
@@ -48,6 +49,7 @@ import {
 } from './member-states.ts'
 import { unfinishedUpgrade } from './upgrade-findings.ts'
 import { findQuorumLoss, forceCommandLine, isRunning, quorumLossAdvice } from './quorum-loss.ts'
+import { heldRepairs } from './repair-hold.ts'
 import { scrubFindings } from './scrub-status.ts'
 import { RESTORE_ADVICE } from '../protocol/restore-state.ts'
 
@@ -83,6 +85,10 @@ export interface Health {
    * earlier has made.
    */
   readonly faultTolerance?: FaultTolerance
+  /** The stores that are not members, but still own slots, starting with the earliest to leave. Present if there are any. */
+  readonly absent?: readonly AbsentStore[]
+  /** The stores that are set aside. Present if there are any. */
+  readonly aside?: readonly StoreAside[]
 }
 
 /** The facts about a cluster that has a placement. */
@@ -172,7 +178,8 @@ function assessFindings(
   const working = statuses.filter(({ status }) => states.working.get(status.storeId as StoreId) === status)
   const isDevNode = members + missing.length === 1 && working[0]?.status.dev === true
   const replicas = isDevNode ? 1 : placement.replicas
-  return summarize({ cluster, placement, partitions, statuses, members, replicas, missing, down, seed }, [
+  const [absent, aside] = [absentStores(statuses, cluster, partitions), storesSetAside(cluster)]
+  const health = summarize({ cluster, placement, partitions, statuses, members, replicas, missing, down, seed }, [
     ...conflicts,
     ...memberFindings,
     ...goneNodes(missing, statuses, members, placement),
@@ -185,12 +192,15 @@ function assessFindings(
       : placementViolations(placement, partitions, joinFlags, missing.length > 0)),
     ...incompleteReplicas(partitions, cluster, placement.replicas),
     ...rebalanceProgress(statuses, cluster),
+    ...heldRepairs(statuses.map(({ status }) => status)),
     ...pausedRebalance(statuses.map(({ status }) => status)),
     ...announcedChange(statuses.map(({ status }) => status)),
     ...departingNodes(statuses),
+    ...absenceNotes(absent, aside),
     ...unfinishedUpgrade(working, working.length === members + missing.length),
     ...fewPartitions(placement)
   ])
+  return { ...health, ...(absent.length > 0 && { absent }), ...(aside.length > 0 && { aside }) }
 }
 
 /** Whether a member counts toward a majority. One that was not queried does, unless no queried member works. */

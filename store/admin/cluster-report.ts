@@ -5,6 +5,7 @@
 import { type Clock, delay } from '../../membership/environment/index.ts'
 import { decodeAgreedState } from '../protocol/agreed-state.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
+import { storesAside } from '../protocol/repair-controls.ts'
 import { isInTransition, type PartitionState, withoutHandovers } from './partition-states.ts'
 import { partitionStatesOf, disagreement, type Health, assessHealth, type NodeReport } from './cluster-health.ts'
 import { awaitedAddresses } from './quorum-loss.ts'
@@ -68,8 +69,9 @@ async function reportOnce(
   const byAddress = new Map([...queried.map(report => [report.node, report] as const), ...answered])
   const nodes = members.map(node => ({ ...byAddress.get(node)!, node }))
   const nonMembers = named.filter(report => 'status' in report && !members.includes(report.status.address))
-  const { placement, expect, abandoned, forced } = decodeAgreedState(view.state)
-  const cluster = { addresses: view.addresses, agents: view.agents, placement, expect, abandoned, forced }
+  const { placement, expect, abandoned, forced, ownership, controls } = decodeAgreedState(view.state)
+  const [{ addresses, agents }, aside] = [view, storesAside(controls)]
+  const cluster = { addresses, agents, placement, expect, abandoned, forced, ownership, aside }
   const partitionStates = withoutHandovers(earlier, partitionStatesOf(nodes, cluster))
   const all = [...nodes, ...nonMembers]
   all.push(...(await queryAwaited(all, query)))

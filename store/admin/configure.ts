@@ -7,6 +7,7 @@ import { StoreError } from '../base/errors.ts'
 import { refuseUnknownNames } from '../base/validation.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { ClusterChange, controlsAfter, encodeProposal, levelRefusal } from '../protocol/cluster-change.ts'
+import { storeToForget } from './absent-stores.ts'
 
 /** How often a change is proposed while competing changes win. */
 const PROPOSALS_MAX = 100
@@ -22,6 +23,7 @@ const { decode: decodeChange } = wire.codec(
 const STRICT_FIELDS: Partial<Record<ClusterChange['kind'], readonly string[]>> = Object.freeze({
   announce: ['nodes', 'leaving', 'timeoutMs'],
   endAnnouncement: ['epoch'],
+  holdRepairs: ['durationMs', 'until'],
   transferRate: ['bytesPerSecond']
 })
 
@@ -38,6 +40,17 @@ export function checkChange(change: ClusterChange): ClusterChange {
 
 type ConfiguredMembership = Pick<Membership<AgreedState>, 'state' | 'configuration' | 'confirm' | 'environment'>
 
+/** Fills in what only a node knows, once, so that every proposal of the change is the same. */
+function completed({ state, configuration, environment }: ConfiguredMembership, change: ClusterChange): ClusterChange {
+  if (change.kind === 'holdRepairs') {
+    const until = Math.max(0, Math.round(environment.clock.wallNow())) + change.durationMs
+    return { ...change, until: Math.min(until, change.until ?? Infinity) }
+  }
+  if (change.kind !== 'forget' || state.ownership === undefined) return change
+  const members = Object.fromEntries(configuration.members.map(({ storeId, address }) => [storeId, address]))
+  return { ...change, store: storeToForget(change.store, state.ownership, members) }
+}
+
 /**
  * Resolves when the change is in effect on this node. The caller must make one change at a time, because a member has
  * only one change tag.
@@ -48,9 +61,10 @@ type ConfiguredMembership = Pick<Membership<AgreedState>, 'state' | 'configurati
  */
 export async function configureCluster(
   membership: ConfiguredMembership,
-  change: ClusterChange,
+  requested: ClusterChange,
   propose: (tag: string) => Promise<void>
 ): Promise<void> {
+  const change = completed(membership, requested)
   for (let proposals = 0; proposals < PROPOSALS_MAX; proposals++) {
     const { state, configuration } = membership
     if (state.placement === undefined) {

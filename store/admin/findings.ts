@@ -84,6 +84,12 @@ export interface Finding {
     | 'moving'
     /** An operator has paused rebalancing. The nodes are the leaders whose handovers wait. */
     | 'paused'
+    /** An operator holds repairs. Always a note. */
+    | 'held'
+    /** Stores that are not members still own slots. Always a note. */
+    | 'absent'
+    /** Stores are set aside, because they were useless for minutes. Always a note. */
+    | 'aside'
     /** Joins and drains wait until an announced change is complete. */
     | 'announced'
     /** A node is draining, drained or leaving. */
@@ -114,7 +120,7 @@ export const problem = (kind: Finding['kind'], nodes: readonly string[], message
   next
 })
 
-const note = (kind: Finding['kind'], nodes: readonly string[], message: string): Finding => ({
+export const note = (kind: Finding['kind'], nodes: readonly string[], message: string): Finding => ({
   kind,
   severity: 'note',
   nodes,
@@ -417,7 +423,7 @@ export function rebalanceProgress(
 }
 
 /** The statuses of the highest epoch. The other nodes may not have seen the latest controls. */
-function newest<Status extends Pick<NodeStatus, 'epoch'>>(statuses: readonly Status[]): Status[] {
+export function newest<Status extends Pick<NodeStatus, 'epoch'>>(statuses: readonly Status[]): Status[] {
   const latest = Math.max(...statuses.map(({ epoch }) => epoch))
   return statuses.filter(({ epoch }) => epoch === latest)
 }

@@ -31,6 +31,8 @@ interface Departure {
   isReplaced: boolean
   /** True once another store has joined at the same address. */
   isAddressReused: boolean
+  /** True once an operator has said that the store will never return. It is then remembered only while it is needed. */
+  isForgotten?: true
 }
 
 export class FormerMembers {
@@ -59,11 +61,16 @@ export class FormerMembers {
     forget(this.#departures)
   }
 
+  forgetStore(store: StoreId): void {
+    const departure = this.#departures.get(store)
+    if (departure !== undefined) departure.isForgotten = true
+  }
+
   /** Stops reporting stores as missing if nothing depends on them any more. */
   forgetReplaced(isNeeded: (store: StoreId, wasDraining: boolean) => boolean): void {
     for (const [store, departure] of this.#departures) {
       departure.isReplaced ||= !isNeeded(store, departure.wasDraining)
-      if (departure.isReplaced && departure.wasDraining) this.#departures.delete(store)
+      if (departure.isReplaced && (departure.wasDraining || departure.isForgotten)) this.#departures.delete(store)
     }
   }
 

@@ -8,6 +8,7 @@
  */
 import type { StoreId } from '../../membership/model/index.ts'
 import type { Placement } from '../../ring/index.ts'
+import type { Ownership } from '../../ring/internal.ts'
 import type { Members } from './fault-tolerance.ts'
 import { type PlacementSlots, type PartitionState, computePartitionStates } from './partition-states.ts'
 import type { ReplicaSummary } from './replica-summary.ts'
@@ -34,6 +35,10 @@ export interface KnownCluster extends Members {
   readonly placement: KnownPlacement | undefined
   /** The stores that an operator has given up on. */
   readonly abandoned?: readonly StoreId[]
+  /** Who owns the slots. Absent below level 5, and with a custom placement strategy. */
+  readonly ownership?: Ownership | undefined
+  /** The stores that are set aside. */
+  readonly aside?: readonly StoreId[]
   /** The last forced recovery of each partition. */
   readonly forced?: ReadonlyMap<number, { readonly epoch: number; readonly store: string }>
 }

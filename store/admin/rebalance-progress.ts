@@ -34,6 +34,11 @@ export interface PendingHandovers {
    * one.
    */
   readonly graceLeftMs?: number
+  /**
+   * For each absent store that handovers wait for, their number, and the milliseconds until the first of them stops
+   * waiting. Absent if there is no such store.
+   */
+  readonly awaited?: readonly { readonly storeId: StoreId; readonly partitions: number; readonly leftMs: number }[]
 }
 
 /** The maximum number of stores that a status lists. */
@@ -57,6 +62,7 @@ export function pendingHandovers(now: number, replicas: Iterable<Replica>): Pend
   }
   const stores = new Set<StoreId>()
   const handovers: number[] = []
+  const awaited = new Map<StoreId, { storeId: StoreId; partitions: number; leftMs: number }>()
   let graceEnds = Infinity
   for (const { leader, view } of replicas) {
     const waits = leader?.handover.waitsFor(now)
@@ -65,13 +71,20 @@ export function pendingHandovers(now: number, replicas: Iterable<Replica>): Pend
     if (waits.state !== 'grace' && waits.state !== 'majority' && waits.state !== 'paused')
       handovers.push(view!.partition)
     for (const store of waits.stores) if (stores.size < STORES_MAX) stores.add(store)
-    if (waits.until !== undefined) graceEnds = Math.min(graceEnds, waits.until)
+    if (waits.until === undefined) continue
+    graceEnds = Math.min(graceEnds, waits.until)
+    for (const storeId of waits.stores) {
+      const { partitions = 0, leftMs = Infinity } = awaited.get(storeId) ?? {}
+      const ownMs = Math.max(0, Math.round(waits.until - now))
+      awaited.set(storeId, { storeId, partitions: partitions + 1, leftMs: Math.min(leftMs, ownMs) })
+    }
   }
   return {
     pending,
     handovers,
     stores: [...stores],
-    ...(graceEnds === Infinity ? {} : { graceLeftMs: Math.max(0, Math.round(graceEnds - now)) })
+    ...(graceEnds === Infinity ? {} : { graceLeftMs: Math.max(0, Math.round(graceEnds - now)) }),
+    ...(awaited.size === 0 ? {} : { awaited: [...awaited.values()] })
   }
 }
 

@@ -20,6 +20,7 @@ import type { DiskSpace } from '../partitions/disk-monitor.ts'
 import type { RebalanceStats, RebalanceCounts } from '../partitions/rebalance-stats.ts'
 import type { LevelRange } from '../protocol/levels.ts'
 import type { DiskTimes } from '../storage/wal/writer.ts'
+import type { RepairHoldStatus } from './repair-hold.ts'
 import type { ScrubStatus } from './scrub-status.ts'
 
 /** One node's share of one rebalance. */
@@ -119,6 +120,8 @@ export interface NodeStatus {
   readonly announcement?: AnnouncementStatus
   /** Present while an operator has paused rebalancing. */
   readonly rebalancePaused?: true
+  /** Present while an operator holds repairs. */
+  readonly repairHold?: RepairHoldStatus
   /** `waiting` means that the node has joined a cluster that has not reached its expected size yet. */
   readonly state: 'joining' | 'ready' | 'waiting' | 'failed' | 'closed'
   /** Whether the node votes on view changes; absent until it has joined. */
@@ -150,7 +153,7 @@ export interface NodeStatus {
   readonly missing: readonly MissingStore[]
   /**
    * Like `missing`, but a store also stays listed after it has been replaced, until 24 hours after it left, unless it
-   * was draining. A store is not listed once another has joined at its address.
+   * was draining or has been forgotten. A store is not listed once another has joined at its address.
    */
   readonly dead: readonly MissingStore[]
   /** A hash of the placement. All nodes in one epoch have the same digest. */

@@ -459,6 +459,12 @@ const FAMILIES: readonly Family[] = [
     type: 'gauge',
     help: 'Nodes that left without draining and have neither returned nor been replaced.',
     read: ({ missing }) => one(missing.length)
+  },
+  {
+    name: 'coterie_repair_hold_seconds',
+    type: 'gauge',
+    help: 'Time until the hold of repairs ends, or 0 if repairs are not held.',
+    read: ({ repairHold }) => one((repairHold?.leftMs ?? 0) / 1000)
   }
 ]
 

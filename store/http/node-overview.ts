@@ -5,6 +5,7 @@
  */
 import type { StoreId } from '../../membership/model/index.ts'
 import type { Placement } from '../../ring/index.ts'
+import { nameOf } from '../admin/absent-stores.ts'
 import type { Finding, Health } from '../admin/cluster-health.ts'
 import type { MemberStates } from '../admin/member-states.ts'
 import type { OperationStatus } from '../admin/operation-meter.ts'
@@ -21,6 +22,7 @@ export type NodeCondition =
   | 'stalled'
   | 'disk full'
   | 'slow'
+  | 'set aside'
   | 'leaving'
   | 'draining'
   | 'drained'
@@ -60,8 +62,8 @@ export interface DeadNode {
   readonly storeId: string
   readonly address: string
   readonly zone: string
-  /** The time since it was removed. */
-  readonly forMs: number
+  /** The time since it was removed. Unknown for an absent owner that no member remembers leaving. */
+  readonly forMs?: number
   /** True if the cluster no longer needs it. The cluster's health counts it only while this is false. */
   readonly isReplaced: boolean
   /** The partitions whose groups still include it. */
@@ -86,6 +88,7 @@ function conditionOf(store: StoreId, status: NodeStatus | undefined, { states, h
     health.findings.some(finding => finding.kind === kind && finding.nodes.includes(status.address))
   if (isNamedBy('stalled')) return 'stalled'
   if (status.space.full) return 'disk full'
+  if (health.aside?.some(({ storeId }) => storeId === store) === true) return 'set aside'
   if (status.slow?.state === 'slow') return 'slow'
   if (status.leaving !== undefined && status.leaving.state !== 'failed') return 'leaving'
   if (status.drain !== undefined && status.drain.state !== 'none')
@@ -136,13 +139,13 @@ export function nodeOverview(
   }
 }
 
-/** Lists each node that any member remembers as dead, most recent first. */
+/** Lists each node that any member remembers as dead, most recent first, and then the other absent owners. */
 export function deadNodes(
   statuses: readonly Pick<NodeStatus, 'dead'>[],
   addresses: Readonly<Record<string, string>>,
   placement: Placement | undefined,
   partitions: readonly PartitionState[],
-  { findings }: Health
+  { findings, absent: owners = [] }: Health
 ): DeadNode[] {
   const inUse = new Set(Object.values(addresses))
   const missing = new Set(findings.flatMap(({ kind, nodes }) => (kind === 'missing' ? nodes : [])))
@@ -153,12 +156,24 @@ export function deadNodes(
     if (dead.forMs > (byStore.get(dead.storeId)?.forMs ?? -1)) byStore.set(dead.storeId, dead)
   }
   const withAbsent = partitions.filter(({ absent }) => absent.length > 0)
-  return [...byStore.values()]
+  const partitionsOf = (store: string): number[] =>
+    withAbsent.filter(({ absent }) => absent.includes(store as StoreId)).map(({ partition }) => partition)
+  const remembered = [...byStore.values()]
     .sort((a, b) => a.forMs - b.forMs)
     .map(dead => ({
       ...dead,
       zone: placement?.zoneOf(dead.storeId) ?? '',
       isReplaced: !missing.has(dead.address),
-      partitions: withAbsent.filter(({ absent }) => absent.includes(dead.storeId)).map(({ partition }) => partition)
+      partitions: partitionsOf(dead.storeId)
     }))
+  const others = owners
+    .filter(({ storeId }) => !byStore.has(storeId as StoreId))
+    .map(owner => ({
+      storeId: owner.storeId,
+      address: nameOf(owner),
+      zone: owner.zone,
+      isReplaced: owner.lacking === 0,
+      partitions: partitionsOf(owner.storeId)
+    }))
+  return [...remembered, ...others]
 }

@@ -36,6 +36,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
   const stats = directory?.rebalanceStats ?? new RebalanceStats()
   const announcement = running?.announcement.status
   const burst = running?.placement.bursts.status(stats)
+  const repairHold = running?.placement.hold.status(clock.now())
   const hungDisk = host?.hungDisk
   return {
     storeId,
@@ -53,6 +54,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
       ? {}
       : { announcement: { ...announcement, heldWeights: heldWeightsOf(homeOf(view!.state)!, view!.configuration) } }),
     ...(view?.state.controls.isRebalancePaused === true ? { rebalancePaused: true } : {}),
+    ...(repairHold === undefined ? {} : { repairHold }),
     membership: membership?.status ?? 'idle',
     ...(waitsFor === undefined ? {} : { waitsFor }),
     ...(awaitsQuorum === undefined ? {} : { awaitsQuorum }),

@@ -14,19 +14,25 @@ const ASIDE_MAX = 64
 
 const storeId = wire.text(256, 1)
 
-const HOLD_FIELDS = {
+const holdDuration = wire.integer(HOLD_LIMITS.durationMsMin, HOLD_LIMITS.durationMsMax)
+
+const RepairHold = wire.object({
   /** When the hold ends, in milliseconds since 1970. Each node compares it with its own clock. */
   until: wire.natural(),
-  /** No node holds repairs for longer after it learns of the hold, whatever its clock says. From 1 second to 7 days. */
-  durationMs: wire.integer(HOLD_LIMITS.durationMsMin, HOLD_LIMITS.durationMsMax)
-}
+  /** No node holds repairs for longer after it learns of the hold, whatever its clock says. */
+  durationMs: holdDuration
+})
+export type RepairHold = wire.Infer<typeof RepairHold>
 
 export const REPAIR_CHANGES = {
-  /** Extends the grace period of absent stores, for planned maintenance. Needs level 5. */
-  holdRepairs: wire.object(HOLD_FIELDS),
+  /**
+   * Extends the grace period of absent stores for `durationMs`, from 1 second to 7 days. It replaces any earlier hold.
+   * The node sets `until` from its clock, unless an earlier end is given. Needs level 5.
+   */
+  holdRepairs: wire.object({ durationMs: holdDuration, until: wire.optional(wire.natural()) }),
   /** Ends the hold now. */
   resumeRepairs: wire.object({}),
-  /** Gives the slots of an absent store to its substitutes for good. Needs level 5. */
+  /** Gives the slots of an absent store to its substitutes for good. `store` is its ID or address. Needs level 5. */
   forget: wire.object({ store: storeId }),
   /** Rebuilds a useless store's replicas elsewhere, even while it is a member. Nodes propose this by themselves. */
   setAside: wire.object({ store: storeId }),
@@ -38,7 +44,7 @@ type RepairChange = wire.Infer<typeof RepairChange>
 
 export const REPAIR_CONTROLS = {
   /** The latest hold of repairs, which may be over. */
-  repairHold: wire.optional(wire.object(HOLD_FIELDS)),
+  repairHold: wire.optional(RepairHold),
   /** The store that was last forgotten, and the epoch in which that took effect. */
   forgotten: wire.optional(wire.object({ store: storeId, epoch: wire.natural() })),
   /** The IDs of the stores that are set aside. */
@@ -71,8 +77,10 @@ export function repairControlsAfter<Controls extends RepairControls>(
   ownership: Ownership | undefined,
   { epoch, members }: Configuration
 ): Controls | string {
-  if (change.kind === 'holdRepairs')
-    return { ...controls, repairHold: { until: change.until, durationMs: change.durationMs } }
+  if (change.kind === 'holdRepairs') {
+    const { until, durationMs } = change
+    return until === undefined ? 'a hold needs an end' : { ...controls, repairHold: { until, durationMs } }
+  }
   if (change.kind === 'resumeRepairs') {
     const { repairHold: _ended, ...rest } = controls
     return rest as Controls

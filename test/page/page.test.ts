@@ -327,6 +327,15 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     expect(Math.max(...traffic.writes)).toBeGreaterThanOrEqual(Math.max(...before.writes))
   })
 
+  test('shows a node as absent while a hold waits for it', async () => {
+    await nodes[0]!.configure({ kind: 'holdRepairs', durationMs: 3 * 3600_000 })
+    await shows('#members tr.node').toMatch(/zone 3 absent Removed .* The repair of \d+ partitions starts in 3 h/)
+    await shows('#health').toContain('Repairs are held for another 3 h')
+    await shows('#summary').toMatch(/^Nodes3 of 41 absent.*Held/)
+    await nodes[0]!.configure({ kind: 'resumeRepairs' })
+    await shows('#members tr.node').toContain('zone 3 dead')
+  })
+
   test('shows a replaced node as dead, also on a node that joined after its death', async () => {
     const later = await browser.newPage()
     await later.goto(`http://${(await start()).address}/`)

@@ -4,6 +4,7 @@
 import { createSystemClock } from '../../../membership/environment/index.ts'
 import { traitsOf } from '../../base/error-traits.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
+import { nameOf } from '../../admin/absent-stores.ts'
 import { disagreement, type Finding, type Health, type NodeReport } from '../../admin/cluster-health.ts'
 import { STATUS_TIMEOUT_MS, plainReport, reportCluster } from '../../admin/cluster-report.ts'
 import { silentIn, withWitness } from '../../admin/reach.ts'
@@ -28,6 +29,9 @@ import { jsonLine } from '../text.ts'
 
 /** In larger clusters, ready nodes are listed only if `--node` names them or `--all` is set. */
 const LISTED_MAX = 20
+
+/** The findings that are never the reason why a wait times out. */
+const NEVER_OBSTACLES: readonly Finding['kind'][] = ['few-partitions', 'failure-domain', 'held', 'absent', 'aside']
 
 /** Fetches the cluster view from the node with the highest epoch. Returns undefined if no member responds. */
 async function viewOf(answers: readonly NodeReport[], target: ClusterTarget): Promise<ClusterView | undefined> {
@@ -75,10 +79,7 @@ async function waitFor(goal: string, target: ClusterTarget, timeoutMs: number): 
       if (absent !== undefined && 'error' in absent && absent.error.code !== 'STORE_DEADLINE_EXCEEDED')
         throw absent.error
       if (obstacle === undefined || clock.now() < endsAt) return
-      // The partition count and the layout are never the reason for a timeout.
-      const cause = health.findings.find(
-        ({ kind, next }) => next !== undefined && kind !== 'few-partitions' && kind !== 'failure-domain'
-      )
+      const cause = health.findings.find(({ kind, next }) => next !== undefined && !NEVER_OBSTACLES.includes(kind))
       const advice = cause?.next ?? 'wait longer with --deadline'
       throw withAdvice(waitTimeout(goal, timeoutMs, obstacle), advice)
     }
@@ -170,7 +171,7 @@ const LEGEND: readonly (readonly [string, string])[] = [
   ['machine', 'the nodes that advertise one host. Containers have their own hosts, and so can hide a shared machine']
 ]
 
-function row(answer: NodeReport, verbose: boolean): string[] {
+function row(answer: NodeReport, verbose: boolean, health: Health): string[] {
   if ('error' in answer)
     return [
       answer.node,
@@ -186,7 +187,7 @@ function row(answer: NodeReport, verbose: boolean): string[] {
   const moving = transfers.handoversLeft === 0 ? '' : String(transfers.handoversLeft)
   const row = [
     answer.node,
-    stateOf(status),
+    stateOf(status) === 'ready' && isAside(answer, health) ? 'set aside' : stateOf(status),
     String(replicas),
     String(leading),
     ...spaceCells(status.space),
@@ -197,6 +198,9 @@ function row(answer: NodeReport, verbose: boolean): string[] {
   const counts = [epoch, members, settled, leftovers, unavailable, operationsInFlight]
   return [...row, membership, ...counts.map(String), waits(transfers), progress(transfers), storeId]
 }
+
+const isAside = ({ node }: NodeReport, { aside = [] }: Health): boolean =>
+  aside.some(({ address, isMember }) => isMember && address === node)
 
 const isReady = (answer: NodeReport): boolean => 'status' in answer && stateOf(answer.status) === 'ready'
 
@@ -232,7 +236,9 @@ function printText({ named, all, health }: Inspection, terminal: Terminal, listA
   if (faultTolerance !== undefined) terminal.out(`fault tolerance: ${faultTolerance.summary}`)
   const nodes = new Set(named.map(answer => ('status' in answer ? answer.status.address : answer.node)))
   const listed =
-    listAll || all.length <= LISTED_MAX ? all : all.filter(answer => nodes.has(answer.node) || !isReady(answer))
+    listAll || all.length <= LISTED_MAX
+      ? all
+      : all.filter(answer => nodes.has(answer.node) || !isReady(answer) || isAside(answer, health))
   const statuses = statusesIn(all)
   const missing = statuses.flatMap(status => status.missing ?? [])
   const gone = [...new Map(missing.map(store => [store.storeId, store])).values()]
@@ -240,8 +246,11 @@ function printText({ named, all, health }: Inspection, terminal: Terminal, listA
       ({ address }) => verbose || findings.some(({ kind, nodes }) => kind === 'missing' && nodes.includes(address))
     )
     .map(({ address, forMs }) => [address, `missing for ${duration(forMs)}`])
+  const absent = (health.absent ?? [])
+    .filter(({ address }) => !gone.some(([missing]) => missing === address))
+    .map(store => [nameOf(store), 'absent'])
   terminal.out('')
-  const rows = [...listed.map(answer => row(answer, verbose)), ...gone]
+  const rows = [...listed.map(answer => row(answer, verbose, health)), ...gone, ...absent]
   for (const line of table(verbose ? [...HEAD, ...VERBOSE_HEAD] : HEAD, rows, terminal.columns)) terminal.out(line)
   if (listed.length < all.length)
     terminal.out(`${count(all.length - listed.length, 'ready node')} not shown; use --all to list every node`)

@@ -17,6 +17,7 @@ const TONES: Readonly<Record<NodeCondition, Tone>> = Object.freeze({
   stalled: 'bad',
   'disk full': 'bad',
   slow: 'warn',
+  'set aside': 'warn',
   leaving: 'move',
   draining: 'move',
   drained: 'move',
@@ -98,9 +99,17 @@ const compareText = new Intl.Collator('en', { numeric: true }).compare
 
 export const toneOf = ({ condition }: NodeOverview): Tone => TONES[condition]
 
-function rowsOf({ nodes, dead }: Overview): Row[] {
+/** True for a node that a hold of repairs waits for. It is not shown as dead, because its absence is planned. */
+export const isHeld = ({ storeId }: DeadNode, { health: { findings, absent = [] } }: Overview): boolean =>
+  findings.some(({ kind }) => kind === 'held') && absent.some(store => store.storeId === storeId && store.waiting > 0)
+
+function rowsOf(overview: Overview): Row[] {
+  const { nodes, dead } = overview
   return [
-    ...dead.map((node): Row => ({ ...node, state: 'dead', tone: node.isReplaced ? 'gone' : 'bad', dead: node })),
+    ...dead.map((node): Row => {
+      const tone = node.isReplaced ? 'gone' : isHeld(node, overview) ? 'warn' : 'bad'
+      return { ...node, state: tone === 'warn' ? 'absent' : 'dead', tone, dead: node }
+    }),
     ...nodes.map((node): Row => ({ ...node, state: node.condition, tone: toneOf(node), member: node }))
   ]
 }
@@ -111,12 +120,15 @@ function cellText({ value, format }: Column, row: Row): string {
 }
 
 /** Replaces the figures of a node that has none. */
-function absenceText({ dead }: Row): string {
+function absenceText({ dead }: Row, { health }: Overview): string {
   if (dead === undefined) return 'Still a member, but it does not respond.'
   const outcome = dead.isReplaced
     ? 'Other nodes have replaced its replicas.'
     : 'Its replicas have not been replaced yet.'
-  return `Removed ${duration(dead.forMs)} ago. ${outcome}`
+  const { waiting = 0, leftMs } = health.absent?.find(({ storeId }) => storeId === dead.storeId) ?? {}
+  const wait =
+    leftMs === undefined ? '' : ` The repair of ${count(waiting, 'partition')} starts in ${duration(leftMs)}.`
+  return `${dead.forMs === undefined ? '' : `Removed ${duration(dead.forMs)} ago. `}${outcome}${wait}`
 }
 
 /** The findings that name a node or, if a failing node has none, the cluster's most severe problem. */
@@ -199,6 +211,10 @@ export class MemberTable {
       storeId === filter ||
       [address, zone, state, member?.status?.role, member?.status?.version].join(' ').toLowerCase().includes(filter)
     const rows = all.filter(matches).sort(this.#compare)
+    const tally = (state: string): string => {
+      const nodes = all.filter(row => row.state === state).length
+      return nodes === 0 ? '' : `, ${number(nodes)} ${state}`
+    }
     const onInput = ({ target }: Event): void => {
       this.#filter = (target as HTMLInputElement).value
       this.#render()
@@ -206,7 +222,7 @@ export class MemberTable {
     render(
       html`
       <div class="heading">
-        <h2>Nodes <small>${count(overview.nodes.length, 'member')}${overview.dead.length === 0 ? '' : `, ${number(overview.dead.length)} dead`}</small></h2>
+        <h2>Nodes <small>${count(overview.nodes.length, 'member')}${['absent', 'dead'].map(tally)}</small></h2>
         ${all.length <= UNFILTERED_MAX && filter === '' ? nothing : html`<input type="search" placeholder="Address, zone or state" aria-label="Filter the nodes" .value=${this.#filter} @input=${onInput}>`}
       </div>
       <div class="scroll"><table>
@@ -248,7 +264,7 @@ export class MemberTable {
                 column =>
                   html`<td class=${column.format === undefined ? '' : 'n'} data-label=${column.name}>${cellText(column, row)}</td>`
               )
-            : html`<td class="note" colspan=${rest.length}>${absenceText(row)}</td>`
+            : html`<td class="note" colspan=${rest.length}>${absenceText(row, overview)}</td>`
         }
       </tr>
       ${isOpen ? details(row, overview) : nothing}`

@@ -12,12 +12,14 @@ export interface RebalanceSummary {
 }
 
 const PAUSED: RebalanceSummary = { value: 'Paused', note: 'an operator has paused rebalancing', tone: 'warn' }
+const HELD: RebalanceSummary = { value: 'Held', note: 'an operator holds repairs', tone: 'warn' }
 
 /** Describes the overview's `activity`, for both the summary and the panel. */
 export function rebalanceSummary({ activity, moving, stalled, rebalance, stuck, health }: Overview): RebalanceSummary {
   const { planned = 0, done = 0, superseded = 0 } = rebalance ?? {}
   const left = planned - done - superseded
   const progress = left > 0 ? `${Math.floor((100 * done) / (done + left))}%` : 'Running'
+  const isHeld = health.findings.some(({ kind }) => kind === 'held')
   switch (activity) {
     case 'moving':
       return { value: progress, note: `${count(moving.length, 'partition')} moving`, tone: 'move' }
@@ -28,7 +30,7 @@ export function rebalanceSummary({ activity, moving, stalled, rebalance, stuck, 
     case 'paused':
       return PAUSED
     case 'grace':
-      return { value: 'Waiting', note: 'a missing node may return', tone: 'warn' }
+      return isHeld ? HELD : { value: 'Waiting', note: 'a missing node may return', tone: 'warn' }
     case 'quorum':
       return { value: 'Waiting', note: 'a quorum is missing', tone: 'bad' }
     case 'idle':

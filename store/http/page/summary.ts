@@ -2,6 +2,7 @@
 import { html, type TemplateResult } from 'lit-html'
 import type { Overview } from '../overview.ts'
 import { binarySize, count, latency, number, rate, sum, UNKNOWN } from './format.ts'
+import { isHeld } from './members.ts'
 import { rebalanceSummary } from './rebalance.ts'
 
 type Tone = '' | 'bad' | 'warn' | 'move'
@@ -9,12 +10,15 @@ type Tone = '' | 'bad' | 'warn' | 'move'
 const tile = (name: string, value: string, unit: string, note: string, tone: Tone = ''): TemplateResult =>
   html`<div><dt>${name}</dt><dd><b>${value}</b> ${unit}<small class=${tone}>${note}</small></dd></div>`
 
-function nodesTile({ health: { nodes }, dead }: Overview): TemplateResult {
+function nodesTile(overview: Overview): TemplateResult {
+  const [{ nodes }, dead] = [overview.health, overview.dead]
+  const held = dead.filter(node => !node.isReplaced && isHeld(node, overview)).length
   const replaced = dead.filter(({ isReplaced }) => isReplaced).length
   const missing = dead.length - replaced
   const others = nodes.total - nodes.present - missing
   const notes = [
-    missing > 0 && `${number(missing)} dead`,
+    held > 0 && `${number(held)} absent`,
+    missing > held && `${number(missing - held)} dead`,
     others > 0 && `${number(others)} not serving`,
     replaced > 0 && `${number(replaced)} dead and replaced`
   ].filter(note => note !== false)

@@ -77,8 +77,10 @@ export interface ReplicaOptions extends LogOptions {
 export interface Absence {
   /** The first epoch without the store. */
   readonly epoch: number
-  /** When this process learned of the departure, on its monotonic clock. */
+  /** When this process learned of the departure, on its monotonic clock. -Infinity if only a hold protects the store. */
   readonly since: number
+  /** The end of the hold that extends the store's grace period (rule S33), on the same clock. */
+  readonly heldUntil?: number
   /** True if the store keeps its slots, which are only lent (rule R4). */
   readonly isOwner?: boolean
 }

@@ -10,6 +10,8 @@
  * early when it is replaced or forgotten. For any other absent store, every store that is new to the cluster ends the
  * grace period, because it is usually the replacement, and otherwise causes a rebalance anyway.
  *
+ * An operator's hold extends the grace period to the end of the hold (rule S33). It also ends by each leader's clock.
+ *
  * Pure.
  */
 import { majorityOf, type StoreId } from '../../../membership/model/index.ts'
@@ -49,6 +51,7 @@ export class Absences {
    * @param departures for each absent store, the first epoch without it
    * @param hasNewStore true if a store joined that is new to the cluster
    * @param owners the absent stores that still own their slots
+   * @param hold the end of the current hold, and whether it protects only owners
    * @returns the absent stores that are still within their grace period
    */
   changeView(
@@ -56,7 +59,8 @@ export class Absences {
     epoch: number,
     departures: ReadonlyMap<StoreId, number>,
     hasNewStore = false,
-    owners: ReadonlySet<StoreId> = new Set()
+    owners: ReadonlySet<StoreId> = new Set(),
+    hold?: { readonly until: number; readonly ownersOnly: boolean }
   ): Map<StoreId, Absence> {
     this.#arrivals.push({ epoch, at: now })
     while (this.#arrivals.length > EPOCHS_MAX || now - this.#arrivals[0]!.at > this.#graceMs)
@@ -68,9 +72,16 @@ export class Absences {
     const absences = new Map<StoreId, Absence>()
     for (const [store, departed] of departures) {
       const isOwner = owners.has(store)
-      if (departed <= this.#expired || (!isOwner && (departed <= this.#replaced || this.#owners.has(store)))) continue
-      const since = this.#arrivals.find(arrival => arrival.epoch >= departed)!.at
-      absences.set(store, { epoch: departed, since, ...(isOwner && { isOwner }) })
+      if (!isOwner && (departed <= this.#replaced || this.#owners.has(store))) continue
+      const isHeld = hold !== undefined && (isOwner || !hold.ownersOnly)
+      if (departed <= this.#expired && !isHeld) continue
+      const since = departed <= this.#expired ? -Infinity : this.#arrivals.find(({ epoch }) => epoch >= departed)!.at
+      absences.set(store, {
+        epoch: departed,
+        since,
+        ...(isOwner && { isOwner }),
+        ...(isHeld && { heldUntil: hold.until })
+      })
     }
     return absences
   }
@@ -90,7 +101,8 @@ interface Grace {
  *
  * It counts from the first departure, so later departures and view changes do not extend it. There is no grace period
  * if several members are absent and one more failure would stop the partition, because that is not an ordinary restart.
- * A group that has already lost its majority cannot change, so its substitutes wait in any case.
+ * A group that has already lost its majority cannot change, so its substitutes wait in any case. So do those of a
+ * group whose absent members are all held, because the operator has planned their absence.
  */
 export function graceOf(
   now: number,
@@ -100,10 +112,15 @@ export function graceOf(
 ): Grace | undefined {
   const missing = members.filter(member => !live.has(member))
   if (missing.length === 0 && loans.length === 0) return undefined
-  const endOf = (store: StoreId): number => (departed.get(store)?.since ?? -Infinity) + rereplicateAfterMs
+  // Only repairs are held. A join or a drain does not wait for a store that has no replica of this partition.
+  const holdOf = (store: StoreId): number =>
+    missing.includes(store) ? (departed.get(store)?.heldUntil ?? -Infinity) : -Infinity
+  const endOf = (store: StoreId): number =>
+    Math.max((departed.get(store)?.since ?? -Infinity) + rereplicateAfterMs, holdOf(store))
   const isAwaited = (store: StoreId): boolean => now < endOf(store)
   const spare = members.length - missing.length - majorityOf(members.length)
-  const isUrgent = !missing.every(isAwaited) || (missing.length > 1 && spare <= 0)
+  const urgentAt = missing.length > 1 && spare <= 0 ? Math.min(...missing.map(holdOf)) : Infinity
+  const isUrgent = !missing.every(isAwaited) || now >= urgentAt
   if (isUrgent && spare >= 0) return undefined
   const chains = loans.filter(chain => !members.includes(chain.at(-1)!) && chain.some(isAwaited))
   const awaitedMembers = isUrgent ? [] : missing
@@ -116,5 +133,5 @@ export function graceOf(
     (store, index) =>
       !members.includes(store) && (slotEpochs[index]! >= since || chains.some(chain => chain.at(-1) === store))
   )
-  return { until: Math.min(...awaited.map(endOf)), awaited, waiting }
+  return { until: Math.min(isUrgent ? Infinity : urgentAt, ...awaited.map(endOf)), awaited, waiting }
 }

@@ -19,6 +19,7 @@ import { OVERLOAD_MUTANTS } from './overload.ts'
 import { OWNERSHIP_MUTANTS } from './ownership.ts'
 import { PARTITION_COUNT_MUTANTS } from './partition-count.ts'
 import { PAST_WRITER_MUTANTS } from './past-writers.ts'
+import { HOLD_MUTANTS } from './holds.ts'
 import { PAUSE_MUTANTS } from './pauses.ts'
 import { QUEUE_MUTANTS } from './queues.ts'
 import { RECORD_MUTANTS } from './records.ts'
@@ -55,6 +56,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...OWNERSHIP_MUTANTS,
   ...PARTITION_COUNT_MUTANTS,
   ...PAST_WRITER_MUTANTS,
+  ...HOLD_MUTANTS,
   ...PAUSE_MUTANTS,
   ...QUEUE_MUTANTS,
   ...RECORD_MUTANTS,

@@ -178,12 +178,57 @@ test('status reports a pause, during which the cluster stays healthy', async () 
   await expect.poll(() => nodes[0]!.status().partitions.replicas).toBe(12)
 })
 
+test('status names an absent node and its hold, until the node is forgotten', async () => {
+  const { nodes, coterie } = await formed(4)
+  const json = async (...args: string[]): Promise<unknown> => JSON.parse((await coterie(...args, '--json')).text)
+  const text = async (...args: string[]): Promise<string> => (await coterie(...args)).text
+  const { address, storeId } = nodes[3]!
+  expect(await text('rebalance', 'hold', '--for', '3h')).toMatch(/^repairs are held for another 3 h, until 2.* UTC\n/)
+  expect(await json('rebalance')).toMatchObject({ paused: false, repairHold: { until: expect.any(Number) as number } })
+  expect(await text('status')).toMatch(/^healthy.*\nRepairs are held for another 3 h/)
+  expect(await text('rebalance', 'forget', address)).toContain(`${address} is a member`)
+
+  await nodes[3]!.leave({ drain: false })
+  await expect
+    .poll(() => text('status'))
+    .toContain(`${address} is absent: the repair of 12 replicas waits another 3 h for it to return.`)
+  const absent = { storeId, address, slots: 12 }
+  expect(await json('status')).toMatchObject({ health: { state: 'degraded', absent: [{ ...absent, lacking: 12 }] } })
+  const mistyped = await coterie('rebalance', 'forget', address, '10.9.9.9:7000')
+  expect(mistyped).toMatchObject({ code: 1, text: expect.stringContaining(`Absent: ${address}`) as string })
+  expect(nodes[0]!.membership.state.controls.forgotten).toBeUndefined()
+
+  expect(await text('rebalance', 'hold', '--end')).toMatch(/^repairs are not held\n/)
+  expect(await json('rebalance', 'forget', address)).toMatchObject({ ok: true, forgotten: [{ storeId, address }] })
+  expect((await coterie('rebalance', 'forget', storeId)).code).toBe(0)
+  expect(await text('status', '--wait', 'balanced')).not.toContain(address)
+})
+
+test('status names a node that is set aside', async () => {
+  const { nodes, coterie } = await formed(4)
+  const { address, storeId } = nodes[3]!
+  await nodes[0]!.configure({ kind: 'setAside', store: storeId })
+  await expect
+    .poll(async () => (await coterie('status')).text)
+    .toMatch(new RegExp(`^healthy[^]*${address} is set aside[^]*${address} +set aside`))
+})
+
 test.each([
   'announce',
   'announce --nodes 0',
   'announce --nodes 4 --timeout 2d',
   'announce --end --leaving 1',
   'rebalance stop',
+  'rebalance pause now',
+  'rebalance pause --for 1h',
+  'rebalance --end',
+  'rebalance hold',
+  'rebalance hold 2h',
+  'rebalance hold --for 0',
+  'rebalance hold --for 8d',
+  'rebalance hold --for soon',
+  'rebalance hold --for 1h --end',
+  'rebalance forget',
   'rebalance --rate 0',
   'rebalance --rate 20Mbit',
   'rebalance --rate 3GiB'
