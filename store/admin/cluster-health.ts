@@ -186,7 +186,7 @@ function assessFindings(
     ...scrubFindings(statuses),
     ...fullDisks(statuses),
     ...stuckLocks(statuses),
-    ...slowNodes(statuses),
+    ...slowNodes(statuses, cluster.aside),
     ...(isDevNode
       ? singleNode(placement, joinFlags)
       : placementViolations(placement, partitions, joinFlags, missing.length > 0)),

@@ -200,10 +200,16 @@ export function joiningNodes(statuses: readonly StatusReport[], members: MemberS
 }
 
 /** Members that do not respond, have failed, or are cut off. */
-export function unhealthyMembers(states: MemberStates, { addresses }: KnownCluster, missing: number): Finding[] {
+export function unhealthyMembers(
+  states: MemberStates,
+  { addresses, aside = [] }: KnownCluster,
+  missing: number
+): Finding[] {
   const members = Object.keys(addresses).length
   const sorted = (stores: readonly StoreId[]): string[] => stores.map(store => addresses[store]!).sort()
-  const [silent, failed, isolated] = [sorted(states.silent), sorted(states.failed), sorted(states.cutOff)]
+  const [silent, failed] = [sorted(states.silent), sorted(states.failed)]
+  // A hung disk keeps a node in an old view, whose members it loses as they restart.
+  const isolated = sorted(states.cutOff.filter(store => !aside.includes(store)))
   const findings: Finding[] = []
   if (silent.length > 0) {
     const message = `${number(silent.length)} of ${count(members + missing, 'node')} ${silent.length === 1 ? 'does' : 'do'} not respond: ${list(silent)}`
@@ -256,12 +262,14 @@ export function fullDisks(statuses: readonly StatusReport[]): Finding[] {
 
 /**
  * A node that only stalls now and then is a note: it has all its data, and other nodes lead, so there is nothing that
- * `waitFor` should wait for.
+ * `waitFor` should wait for. So is a node that is set aside, because no partition needs it once it has been replaced.
  */
-export function slowNodes(statuses: readonly StatusReport[]): Finding[] {
-  return statuses.flatMap(({ node, status: { slow, hungDisk } }): Finding[] => {
+export function slowNodes(statuses: readonly StatusReport[], aside: readonly string[] = []): Finding[] {
+  return statuses.flatMap(({ node, status: { storeId, slow, hungDisk } }): Finding[] => {
+    const isAside = aside.includes(storeId)
     if (hungDisk !== undefined) {
       const message = `The disk of ${node} ${describeHungDisk(hungDisk)}`
+      if (isAside) return [{ ...note('slow', [node], message), next: SLOW_CAUSES.disk.advice }]
       return [problem('slow', [node], message, `${SLOW_CAUSES.disk.advice}; do not stop another node meanwhile`)]
     }
     if (slow === undefined) return []
@@ -273,7 +281,7 @@ export function slowNodes(statuses: readonly StatusReport[]): Finding[] {
       return [note('slow', [node], slow.cause === undefined ? message : `${message} (cause: ${cause})`)]
     }
     const next = `${advice}; other nodes lead its partitions meanwhile, where they can`
-    if (cause !== 'cpu') return [{ ...note('slow', [node], `${node} is slow: ${symptom}`), next }]
+    if (cause !== 'cpu' || isAside) return [{ ...note('slow', [node], `${node} is slow: ${symptom}`), next }]
     const message = `${node} is slow: its event loop delay is ${number(slow.delayMs)} ms, against ${number(slow.peersDelayMs)} ms on its peers`
     return [problem('slow', [node], message, next)]
   })

@@ -31,7 +31,9 @@ const PHRASES: Readonly<Record<Kind, readonly [singular: string, plural?: string
   removed: ['was removed', 'were removed'],
   returned: ['returned'],
   reweighted: ['changed weight'],
-  rezoned: ['changed zone']
+  rezoned: ['changed zone'],
+  setAside: ['was set aside', 'were set aside'],
+  takenBack: ['was taken back', 'were taken back']
 })
 const KINDS = Object.freeze(Object.keys(PHRASES) as Kind[])
 
@@ -43,19 +45,24 @@ function grouped(changes: readonly NodeChange[], replicas?: number): Causes {
   return { ...Object.fromEntries(lists), ...(replicas === undefined ? {} : { replicas }) }
 }
 
-/** @param weightless the stores whose weight 0 in `before` was their own, and not the effect of an announcement */
+/**
+ * @param weightless the stores whose weight 0 in `before` was their own, and not the effect of an announcement
+ * @param aside the stores that are set aside in each of the two placements
+ */
 export function causesBetween(
   before: PlacementTable,
   after: PlacementTable,
   { configuration, removed }: Pick<ViewChange<unknown>, 'configuration' | 'removed'>,
-  weightless: ReadonlySet<StoreId>
+  weightless: ReadonlySet<StoreId>,
+  aside: Readonly<Record<'before' | 'after', readonly StoreId[]>> = { before: [], after: [] }
 ): Causes {
   const [departed, present] = [before.departures, new Set(after.stores)]
   const kindOf = (store: StoreId): Kind | undefined => {
     const [from, to] = [before.weightOf(store), after.weightOf(store)]
     if (!present.has(store)) return before.partitionsOf(store).length > 0 ? 'removed' : undefined
     if (from === to) return to > 0 && before.zoneOf(store) !== after.zoneOf(store) ? 'rezoned' : undefined
-    if (to === 0) return 'draining'
+    if (to === 0) return aside.after.includes(store) ? 'setAside' : 'draining'
+    if (aside.before.includes(store)) return 'takenBack'
     if (from > 0 || weightless.has(store)) return 'reweighted'
     return departed.has(store) ? 'returned' : 'joined'
   }

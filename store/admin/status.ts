@@ -44,6 +44,8 @@ export interface RebalanceStatus extends RebalanceCounts {
     readonly returned?: readonly string[]
     readonly reweighted?: readonly string[]
     readonly rezoned?: readonly string[]
+    readonly setAside?: readonly string[]
+    readonly takenBack?: readonly string[]
     readonly replicas?: number
   }
 }

@@ -16,6 +16,7 @@ import type { PartitionIndex } from '../../ring/index.ts'
 import { StoreError } from '../base/errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { stoppingStores } from '../protocol/leave-tag.ts'
+import { storesAside } from '../protocol/repair-controls.ts'
 import { withShrinkAdvice } from './remaining-nodes.ts'
 
 /** No data moves until this long after the latest member began to stop, because all the others may follow. */
@@ -150,8 +151,8 @@ export class StopCheck {
   }
 
   /** If too many members stop, those with the highest store IDs keep their weight, so that the others can leave. */
-  #mustStay({ configuration, state: { placement } }: StopView, stopping: ReadonlySet<StoreId>): boolean {
-    const holders = configuration.members.filter(({ metadata }) => metadata.weight > 0).map(({ storeId }) => storeId)
+  #mustStay(view: StopView, stopping: ReadonlySet<StoreId>): boolean {
+    const [{ placement }, holders] = [view.state, holdersIn(view)]
     if (placement === undefined || !holders.includes(this.#self)) return false
     const staying = holders.filter(store => !stopping.has(store) || store > this.#self)
     return staying.length < majorityOf(placement.seats(0 as PartitionIndex).length)
@@ -162,9 +163,7 @@ export class StopCheck {
     if (!view.hasQuorum) return 'it cannot reach a majority of the voters'
     if (!stopping.has(this.#self)) return view.refusal ?? 'a majority of the voters did not respond'
     if (this.#mustStay(view, stopping)) {
-      const staying = view.configuration.members.filter(
-        ({ storeId, metadata }) => metadata.weight > 0 && !stopping.has(storeId)
-      )
+      const staying = holdersIn(view).filter(store => !stopping.has(store))
       const reason = 'too few nodes would remain for a majority of the replicas'
       return withShrinkAdvice(reason, staying.length, placement!.replicas)
     }
@@ -174,6 +173,12 @@ export class StopCheck {
     return this.#obstacle ?? `it has made no progress for ${PATIENCE_MS / 1000} s`
   }
 }
+
+/** The members that can take replicas. */
+const holdersIn = ({ configuration, state }: StopView): StoreId[] =>
+  configuration.members
+    .filter(({ storeId, metadata }) => metadata.weight > 0 && !storesAside(state.controls).includes(storeId))
+    .map(({ storeId }) => storeId)
 
 /** Returns the number of stores that were new to the set. */
 function addAll(set: Set<StoreId>, stores: Iterable<StoreId>): number {

@@ -76,7 +76,8 @@ function obstacleTo(goal: WaitGoal, { named, all, epoch, health }: Inspection): 
   if (absent !== undefined) return `${absent.node} is not ready`
   if (goal === 'available') return undefined
   // Just after a join, the old view looks complete, and a leader that has not heard of the new one has nothing to move.
-  const epochs = statusesIn([...named, ...all]).map(status => status.epoch)
+  // A hung disk keeps a node in an old view. The cluster is healthy, so that node is set aside.
+  const epochs = statusesIn([...named, ...all]).flatMap(status => (status.hungDisk === undefined ? status.epoch : []))
   if (epochs.some(own => own > epoch || (own < epoch && goal === 'balanced')))
     return 'The latest view change has not reached every node yet'
   if (goal === 'healthy') return undefined

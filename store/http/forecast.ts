@@ -11,6 +11,7 @@ import { drainShortage } from '../admin/remaining-nodes.ts'
 import { heldWeightsIn } from '../admin/announcement-timer.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import { decodeAgreedState } from '../protocol/agreed-state.ts'
+import { homeOf } from '../protocol/cluster-change.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
 import { forecastSpace, type NodeSpace } from '../node/space-forecast.ts'
 import { HttpError, requireParameters } from './responses.ts'
@@ -80,7 +81,7 @@ export function forecast(
     drain: named('drain'),
     weights: new Map([
       ...heldWeightsIn(statuses, placement),
-      ...named('double').map(store => [store, Math.min(1000, 2 * placement.weightOf(store))] as const)
+      ...named('double').map(store => [store, Math.min(1000, 2 * homeOf(state)!.weightOf(store))] as const)
     ])
   }
   const strategy = strategyOf(placement)

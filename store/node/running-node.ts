@@ -36,6 +36,7 @@ import { OwnWeight, type SendWeight } from '../admin/own-weight.ts'
 import { isDissolution } from '../admin/remaining-nodes.ts'
 import { LeaveController } from '../admin/leave.ts'
 import { ProgressReporter } from '../admin/rebalance-progress.ts'
+import { SickStores } from '../admin/sick-stores.ts'
 import { nodeExplanation, type NodeStatus } from '../admin/status.ts'
 import type { Commands } from '../commands/command.ts'
 import { StoreError } from '../base/errors.ts'
@@ -114,6 +115,7 @@ export class RunningNode {
   readonly levelRecorder: LevelRecorder
   readonly #formation: FormationNotice
   readonly #layout: LayoutNotice
+  readonly #sick: SickStores
   readonly #weight: OwnWeight
   /** Cluster changes take effect in the order of their calls. */
   readonly #configuring = new Semaphore(1)
@@ -158,7 +160,10 @@ export class RunningNode {
           MemberTags.of(node!.membership).setLater(EPOCH_TAG, String(after))
         },
         probes: () => node!.membership.counters,
-        slowStoresChanged: stores => clients?.slowStoresChanged(stores),
+        slowStoresChanged: stores => {
+          clients?.slowStoresChanged(stores)
+          if (node !== undefined) node.#sick.wake()
+        },
         failed: owner.fail
       },
       options.replication
@@ -227,6 +232,15 @@ export class RunningNode {
       log: environment.log,
       configure: change => this.configure(change)
     })
+    this.#sick = new SickStores(
+      {
+        environment,
+        host,
+        areRepairsHeld: () => this.placement.hold.status(clock.now()) !== undefined,
+        configure: change => this.configure(change)
+      },
+      options.replication.rereplicateAfterMs
+    )
     this.#formation = new FormationNotice(environment, () => membership.heldCount)
     this.#layout = new LayoutNotice(environment, () => this.placement.missingStores().length > 0)
     const announceDamage = (): void => {
@@ -259,6 +273,7 @@ export class RunningNode {
     })
     this.#components.directory.marks.changeView(configuration.recovery?.epoch ?? 0, state.abandoned)
     this.clients.changeView(configuration, state)
+    this.#sick.changeView(change)
     const rebalance = this.placement.changeView(change)
     this.#weight.changeView()
     if (state.placement === undefined) {
@@ -333,10 +348,11 @@ export class RunningNode {
     if (typeof result === 'string') throw new StoreError('STORE_CHANGE_REFUSED', result)
   }
 
-  /** Stops the `progress` events, an announcement's timer, and the log messages of a cluster that is still forming. */
+  /** Stops the `progress` events, the timers that propose changes, and the log messages of a cluster that is forming. */
   stopReporting(): void {
     this.progress.stop()
     this.announcement.stop()
+    this.#sick.stop()
     this.#formation.stop()
   }
 

@@ -61,16 +61,19 @@ export function withWeightsOf({ data }: PlacementTable, configuration: Configura
 /**
  * True if the announced change is complete, or if partitions lack replicas that a waiting store could hold.
  * @param previous the placement of the previous configuration
+ * @param aside the stores that have weight, but hold nothing
  */
 export function endsAnnouncement(
   { nodes = 0, leaving = 0 }: Pick<Announcement, 'nodes' | 'leaving'>,
   previous: PlacementTable,
   replicas: number,
-  configuration: Configuration
+  configuration: Configuration,
+  aside: readonly StoreId[] = []
 ): boolean {
   const { members } = configuration
   if (members.length >= nodes && countDraining(configuration) >= leaving) return true
   const held = withWeightsOf(previous, configuration).members
   const isWaiting = members.some(({ metadata }, index) => metadata.weight > 0 && held[index]!.metadata.weight === 0)
-  return isWaiting && members.length - countDraining({ members: held }) < replicas
+  const holders = held.filter(({ storeId, metadata }) => metadata.weight > 0 && !aside.includes(storeId))
+  return isWaiting && holders.length < replicas
 }

@@ -19,7 +19,7 @@ import type { Ownership } from '../../ring/internal.ts'
 import { ANNOUNCED_FIELDS, Announcement, endsAnnouncement } from './announcement.ts'
 import { RESERVED_TAGS } from './force-order.ts'
 import { featureRefusal, FIRST_LEVEL, orderLevel, OWNERSHIP_LEVEL } from './levels.ts'
-import { REPAIR_CHANGES, REPAIR_CONTROLS, repairControlsAfter } from './repair-controls.ts'
+import { REPAIR_CHANGES, REPAIR_CONTROLS, repairControlsAfter, storesAside } from './repair-controls.ts'
 import { type ForcedEras, RESTORE_CHANGES, restoreAfter, RestoreState } from './restore-state.ts'
 
 /** The tag that holds a member's latest proposal, as JSON. Membership limits a tag to 512 characters. */
@@ -138,7 +138,8 @@ function withField<Name extends 'announcement' | 'isRebalancePaused' | 'transfer
 function withoutEnded(controls: Controls, state: ControlledState, configuration: Configuration): Controls {
   const placement = homeOf(state)!
   const { announcement, replicas = placement.replicas } = controls
-  return announcement !== undefined && endsAnnouncement(announcement, placement, replicas, configuration)
+  return announcement !== undefined &&
+    endsAnnouncement(announcement, placement, replicas, configuration, storesAside(controls))
     ? withField(controls, 'announcement', undefined)
     : controls
 }

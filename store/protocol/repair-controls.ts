@@ -11,6 +11,7 @@ import type { Ownership } from '../../ring/internal.ts'
 export const HOLD_LIMITS = Object.freeze({ durationMsMin: 1000, durationMsMax: 7 * 24 * 3600_000 })
 /** Only one of them is a member. The others are absent, and stay aside if they return. */
 const ASIDE_MAX = 64
+const TAKEN_BACK_MAX = 16
 
 const storeId = wire.text(256, 1)
 
@@ -48,12 +49,17 @@ export const REPAIR_CONTROLS = {
   /** The store that was last forgotten, and the epoch in which that took effect. */
   forgotten: wire.optional(wire.object({ store: storeId, epoch: wire.natural() })),
   /** The IDs of the stores that are set aside. */
-  aside: wire.optional<readonly string[] | undefined>(wire.list(storeId, ASIDE_MAX))
+  aside: wire.optional<readonly string[] | undefined>(wire.list(storeId, ASIDE_MAX)),
+  /** The IDs of the stores that were last taken back, once for each time. A store that relapses stays aside longer. */
+  takenBack: wire.optional<readonly string[] | undefined>(wire.list(storeId, TAKEN_BACK_MAX))
 }
 const RepairControls = wire.object(REPAIR_CONTROLS)
 type RepairControls = wire.Infer<typeof RepairControls>
 
 export const storesAside = ({ aside = [] }: RepairControls): readonly StoreId[] => aside as readonly StoreId[]
+
+export const timesTakenBack = ({ takenBack = [] }: RepairControls, store: StoreId): number =>
+  takenBack.filter(other => other === store).length
 
 /** The store that the configuration of this epoch forgets, if any. */
 export const forgottenIn = ({ forgotten }: RepairControls, epoch: number): StoreId[] =>
@@ -102,7 +108,10 @@ export function repairControlsAfter<Controls extends RepairControls>(
       if (others.length < home.replicas) return 'too few other stores remain'
       return { ...controls, aside: [...aside, store] }
     }
-    case 'takeBack':
-      return keepingAside(controls, other => other !== store)
+    case 'takeBack': {
+      if (!aside.includes(store)) return controls
+      const takenBack = [...(controls.takenBack ?? []), store].slice(-TAKEN_BACK_MAX)
+      return { ...keepingAside(controls, other => other !== store), takenBack }
+    }
   }
 }

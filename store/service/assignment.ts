@@ -1,5 +1,5 @@
 /**
- * Assigns the partitions of a service to its instances, as a function of the configuration alone (rule T1).
+ * Assigns the partitions of a service to its instances, as a function of what the cluster has agreed on (rule T1).
  *
  * A member announces its instance in a metadata tag. Every process, even a process that has just joined, therefore
  * computes the same owners without exchanging messages. Adding or removing a member moves little more than that
@@ -8,7 +8,7 @@
  * Pure.
  */
 import type { Address } from '../../membership/environment/index.ts'
-import { type Configuration, hash32, type MemberId } from '../../membership/model/index.ts'
+import { type Configuration, hash32, type MemberId, type StoreId } from '../../membership/model/index.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
 import { assign, type WeightedStore } from './rendezvous.ts'
 
@@ -38,7 +38,7 @@ export interface Assignment {
   readonly instances: ReadonlyMap<string, Instance>
   /** The instances that grant leases (rule T3). */
   readonly granters: readonly Instance[]
-  /** All members, whether or not they run the service. */
+  /** All members, whether or not they run the service, except those whose instances are set aside. */
   readonly members: ReadonlySet<MemberId>
   /**
    * True if most instances have a different partition count than this process. The owners are then unknown, and
@@ -93,15 +93,22 @@ function mostCommonPartitionCount(instances: readonly Instance[]): number | unde
   return [...counts].sort(([a, x], [b, y]) => y - x || a - b)[0]?.[0]
 }
 
+/**
+ * @param aside the stores that are set aside (rule S32). Their instances count as removed while any other is open,
+ * because a member whose disk hangs cannot enter this configuration, and so gets no lease and hands nothing over.
+ */
 export function computeAssignment(
   configuration: Pick<Configuration, 'epoch' | 'members'>,
   tag: string,
-  partitions: number
+  partitions: number,
+  aside: readonly StoreId[] = []
 ): Assignment {
   const announced = instancesOf(configuration, tag)
   const hasPartitionMismatch = (mostCommonPartitionCount(announced) ?? partitions) !== partitions
   const instances = hasPartitionMismatch ? [] : announced.filter(instance => instance.partitions === partitions)
-  const open = instances.filter(({ isClosing }) => !isClosing)
+  const willing = instances.filter(({ isClosing }) => !isClosing)
+  const excluded = willing.every(({ storeId }) => aside.includes(storeId)) ? [] : aside
+  const open = willing.filter(({ storeId }) => !excluded.includes(storeId))
   const byStore = new Map(open.map(instance => [instance.storeId, instance]))
   const ranked = (open.length > 0 ? open : instances)
     .map(instance => ({ instance, rank: hash32(instance.member, 0n) }))
@@ -112,7 +119,7 @@ export function computeAssignment(
     owners: assign(partitions, open).map(storeId => (storeId === undefined ? undefined : byStore.get(storeId))),
     instances: new Map(instances.map(instance => [instance.id, instance])),
     granters: ranked.slice(0, GRANTERS).map(({ instance }) => instance),
-    members: new Set(configuration.members.map(({ id }) => id)),
+    members: new Set(configuration.members.flatMap(({ id, storeId }) => (excluded.includes(storeId) ? [] : id))),
     hasPartitionMismatch,
     longestLeaseMs: Math.max(0, ...leases),
     shortestLeaseMs: Math.min(...leases)

@@ -11,6 +11,7 @@ import { StoreError } from '../base/errors.ts'
 import type { StoreNode } from '../node/node.ts'
 import { ServiceRouter } from '../node/service-router.ts'
 import { NODE_SERVICE_TAGS } from '../node/member-tags.ts'
+import { storesAside } from '../protocol/repair-controls.ts'
 import { type ResolvedServiceOptions, resolveServiceOptions, type ServiceOptions } from './options.ts'
 import type { ServiceMembership } from './ownership-driver.ts'
 import { Service } from './service.ts'
@@ -119,7 +120,8 @@ async function onNode<Held, Message, Answer>(
         tag: NODE_SERVICE_TAGS + name,
         client,
         ownsClient,
-        epochOffset: () => membership.state.controls.restore?.epochOffset ?? 0
+        epochOffset: () => membership.state.controls.restore?.epochOffset ?? 0,
+        storesAside: () => storesAside(membership.state.controls)
       },
       options
     )

@@ -43,6 +43,7 @@ interface OwnershipDriverComponents {
   readonly states: StateStore | undefined
   /** Returns the `epochOffset` of the cluster's latest restore, or 0. */
   readonly epochOffset: () => number
+  readonly storesAside: () => readonly StoreId[]
   readonly runUserCode: (effect: UserCodeEffect) => void
   /** Called when the owners have changed or a lease has been renewed. */
   readonly ownershipChanged: () => void
@@ -280,7 +281,7 @@ export class OwnershipDriver {
     this.#addresses = new Map(configuration.members.map(({ storeId, address }) => [storeId, address]))
     const present = new Set(this.#addresses.values())
     for (const address of before.values()) if (!present.has(address)) memberLeft(address)
-    const assignment = computeAssignment(configuration, tag, this.#options.partitions)
+    const assignment = computeAssignment(configuration, tag, this.#options.partitions, this.#components.storesAside())
     this.#apply({
       kind: 'view',
       assignment,

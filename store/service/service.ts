@@ -8,6 +8,7 @@
  */
 import { plainCount } from '../../membership/base/index.ts'
 import { type Address, type Remote, silentLog } from '../../membership/environment/index.ts'
+import type { StoreId } from '../../membership/model/index.ts'
 import { partitionOf } from '../../ring/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import type { AnyClient } from '../client/client.ts'
@@ -44,6 +45,8 @@ interface ServiceComponents {
   readonly ownsClient?: boolean
   /** Returns the `epochOffset` of the cluster's latest restore. Absent if the service does not run on a node. */
   readonly epochOffset?: () => number
+  /** Returns the stores that are set aside. Absent if the service does not run on a node. */
+  readonly storesAside?: () => readonly StoreId[]
 }
 
 /** `close` aborts the signals of user code that is still running after this many leases. */
@@ -108,6 +111,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
         tag,
         states: client === undefined ? undefined : new StateStore(client, port.clock, name, partitions),
         epochOffset: components.epochOffset ?? (() => 0),
+        storesAside: components.storesAside ?? (() => []),
         runUserCode: effect => {
           this.#runUserCode(effect)
         },

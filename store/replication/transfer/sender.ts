@@ -394,8 +394,9 @@ export class TransferSender implements ScheduledTransfer {
   get #isPaused(): boolean {
     const { group, view } = this.#term
     if (!this.#state.transfers.isPaused() || group.members.includes(this.target)) return false
-    const live = group.members.filter(member => view.live.has(member))
-    return live.length >= view.slots.length || this.#graceEnd !== undefined
+    return (
+      group.members.filter(member => this.#isOfUse(member)).length >= view.slots.length || this.#graceEnd !== undefined
+    )
   }
 
   get #graceEnd(): number | undefined {
@@ -410,8 +411,14 @@ export class TransferSender implements ScheduledTransfer {
 
   /** Number of live members that are not lagging: the replicas that remain if this transfer fails. */
   get #liveMembers(): number {
-    const { group, view } = this.#term
-    return group.members.filter(member => view.live.has(member) && !this.#term.members.isLagging(member)).length
+    const { group, members } = this.#term
+    return group.members.filter(member => this.#isOfUse(member) && !members.isLagging(member)).length
+  }
+
+  /** A live store that has lent its slot is set aside, and is replaced as urgently as a dead one (rule S32). */
+  #isOfUse(member: StoreId): boolean {
+    const { live, slots, loans = [] } = this.#term.view
+    return live.has(member) && (slots.includes(member) || !loans.some(chain => chain.includes(member)))
   }
 
   /** Asks the receiver for its progress. */

@@ -28,6 +28,7 @@ import { REPLICATION_MUTANTS } from './replication.ts'
 import { SCAN_MUTANTS } from './scans.ts'
 import { SCRUB_MUTANTS } from './scrub.ts'
 import { SERVICE_MUTANTS } from './service.ts'
+import { SICK_STORE_MUTANTS } from './sick-stores.ts'
 import { SNAPSHOT_MUTANTS } from './snapshots.ts'
 import { STORAGE_MUTANTS } from './storage.ts'
 import { TRANSACTION_MUTANTS } from './transactions.ts'
@@ -65,6 +66,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...SCAN_MUTANTS,
   ...SCRUB_MUTANTS,
   ...SERVICE_MUTANTS,
+  ...SICK_STORE_MUTANTS,
   ...SNAPSHOT_MUTANTS,
   ...STORAGE_MUTANTS,
   ...TRANSACTION_MUTANTS,

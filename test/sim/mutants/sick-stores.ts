@@ -1,0 +1,63 @@
+/** Mutants of the code that sets sick stores aside. */
+import type { Mutant } from './mutant.ts'
+
+const SICK = { rule: 'S32', test: 'test/sim/store/sick-stores.test.ts' } as const
+
+export const SICK_STORE_MUTANTS: readonly Mutant[] = [
+  {
+    ...SICK,
+    name: 'sick stores: slowness alone counts',
+    file: 'store/admin/sick-stores.ts',
+    find: 'this.#suspects().filter(isStuck)',
+    replace: 'this.#suspects()'
+  },
+  {
+    ...SICK,
+    name: 'sick stores: an orderly stop counts as a crash',
+    file: 'store/admin/sick-stores.ts',
+    find: 'host.mayHaveClosed(storeId)',
+    replace: 'false'
+  },
+  {
+    ...SICK,
+    name: 'sick stores: a hold is ignored',
+    file: 'store/admin/sick-stores.ts',
+    find: 'if (areRepairsHeld())',
+    replace: 'if (false)'
+  },
+  {
+    ...SICK,
+    name: 'sick stores: one crash is a loop',
+    file: 'store/admin/store-debts.ts',
+    find: 'CRASHES_MIN = 4',
+    replace: 'CRASHES_MIN = 1'
+  },
+  {
+    ...SICK,
+    name: 'sick stores: a relapse does not prolong the wait',
+    file: 'store/admin/store-debts.ts',
+    find: '4 ** relapses',
+    replace: '1'
+  },
+  {
+    ...SICK,
+    name: 'sick stores: several members are set aside',
+    file: 'store/protocol/repair-controls.ts',
+    find: 'others.some(member => aside.includes(member.storeId))',
+    replace: 'false'
+  },
+  {
+    ...SICK,
+    name: 'sick stores: a pause holds back the replacement',
+    file: 'store/replication/transfer/sender.ts',
+    find: '!loans.some(chain => chain.includes(member))',
+    replace: 'true'
+  },
+  {
+    ...SICK,
+    name: 'sick stores: a hung store keeps its service partitions',
+    file: 'store/service/assignment.ts',
+    find: '? [] : aside',
+    replace: '? [] : []'
+  }
+]
