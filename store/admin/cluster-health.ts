@@ -123,7 +123,9 @@ export function assessHealth(
   const layout = { ...cluster, placement: cluster.placement }
   const states = classifyMembers(reports, cluster)
   // While a node is missing, the layout is temporary, and the advice is to bring that node back.
-  const notes = health.findings.some(({ kind }) => kind === 'missing') ? [] : failureDomains(layout)
+  const isTemporary =
+    health.findings.some(({ kind }) => kind === 'missing') || health.absent?.some(({ waiting }) => waiting > 0) === true
+  const notes = isTemporary ? [] : failureDomains(layout)
   return {
     ...health,
     findings: [...health.findings, ...notes],

@@ -1,14 +1,16 @@
 /** `coterie rebalance`: pauses or resumes rebalancing, sets its rate, holds repairs, and forgets absent stores. */
 import { binarySize } from '../../../membership/base/index.ts'
+import { createSystemClock } from '../../../membership/environment/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
 import { nameOf, storeToForget } from '../../admin/absent-stores.ts'
-import { describeHold } from '../../admin/repair-hold.ts'
+import { describeHold, HoldTimer, type RepairHoldStatus } from '../../admin/repair-hold.ts'
+import type { NodeStatus } from '../../admin/status.ts'
 import { decodeAgreedState } from '../../protocol/agreed-state.ts'
 import { type ClusterChange, TRANSFER_RATE_LIMITS } from '../../protocol/cluster-change.ts'
-import { HOLD_LIMITS } from '../../protocol/repair-controls.ts'
+import { HOLD_LIMITS, type RepairHold } from '../../protocol/repair-controls.ts'
 import { configure, fetchState, oneNodeOf } from '../cluster-controls.ts'
 import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
-import { type ClusterTarget, fetchView, parseTarget, requireStatuses } from '../connection.ts'
+import { type ClusterTarget, fetchView, parseTarget } from '../connection.ts'
 import { parseBytesPerSecond } from '../options/rate.ts'
 import type { Warn } from '../options/values.ts'
 import { jsonLine } from '../text.ts'
@@ -81,6 +83,12 @@ async function forget(node: ClusterTarget, names: readonly string[]): Promise<{ 
   })
 }
 
+function holdNow(latest: RepairHold | undefined): RepairHoldStatus | undefined {
+  const [clock, timer] = [createSystemClock(), new HoldTimer()]
+  timer.changeView(clock, latest)
+  return timer.status(clock.now())
+}
+
 export const rebalanceCommand: CliCommand = {
   name: 'rebalance',
   usage: '[pause|resume|hold|forget <node>...]',
@@ -114,10 +122,11 @@ export const rebalanceCommand: CliCommand = {
     const [action, ...names] = given.positionals
     const node = await oneNodeOf(parseTarget(given, terminal))
     const forgotten = action === 'forget' ? await forget(node, names) : undefined
-    for (const change of changes) await configure(node, change)
+    let status: NodeStatus | undefined
+    for (const change of changes) status = await configure(node, change)
     const { isRebalancePaused: paused = false, transferRate, repairHold: latest } = (await fetchState(node)).controls
-    // Only the node's clock tells whether the latest hold is over.
-    const repairHold = latest && (await requireStatuses(node))[0]!.repairHold
+    // Without a change, the token may lack the permission for a status, so this machine's clock has to do.
+    const repairHold = status === undefined ? holdNow(latest) : status.repairHold
     if (given.flag('json')) {
       terminal.out(jsonLine({ ok: true, paused, bytesPerSecond: transferRate ?? null, repairHold, forgotten }))
       return EXIT.ok

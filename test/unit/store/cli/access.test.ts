@@ -64,6 +64,17 @@ test('revoke refuses a name, is logged with the name of the admin, and can be un
   expect(await coterie(['status', '--token', app])).toMatchObject({ code: 0 })
 })
 
+test('only an admin changes a hold, and any token can read the settings', async () => {
+  const ops = ['--token', cluster.token('ops', { admin: true })]
+  const others = ['--token', cluster.token('others', { monitor: true, write: [''] })]
+  expect((await coterie(['rebalance', 'hold', '--for', '3h', ...ops])).out).toContain('repairs are held')
+  for (const args of [['--for', '1h'], ['--end']])
+    expect((await coterie(['rebalance', 'hold', ...args, ...others])).errors).toMatch(/^STORE_FORBIDDEN/)
+  const reader = ['--token', cluster.token('reader', { read: ['p/'] })]
+  expect((await coterie(['rebalance', ...reader])).out).toContain('repairs are held for another 3 h')
+  expect((await coterie(['rebalance', 'hold', '--end', ...ops])).out).toContain('repairs are not held')
+})
+
 test('an admin cannot lock out the holder of the secret, even with the names in the log', async () => {
   const ops = ['--token', cluster.token('ops', { admin: true })]
   await coterie(['revoke', 'unused', '--undo', ...withSecret])

@@ -27,6 +27,16 @@ describe('the absence of a store', () => {
     }
   })
 
+  test('is held under another placement strategy, until a new store joins (S33)', () => {
+    const absences = new Absences(GRACE_MS)
+    const [absent, hold] = [departures({ A: 1 }), { until: 9000, ownersOnly: false }]
+    absences.changeView(0, 1, absent)
+    expect([...absences.changeView(5000, 2, absent, false, new Set(), hold).values()]).toMatchObject([
+      { heldUntil: 9000 }
+    ])
+    expect(absences.changeView(6000, 3, absent, true, new Set(), hold).size).toBe(0)
+  })
+
   test('starts over if the store returns and leaves again', () => {
     const absences = new Absences(GRACE_MS)
     absences.changeView(0, 1, departures({}))
