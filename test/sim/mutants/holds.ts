@@ -27,7 +27,7 @@ export const HOLD_MUTANTS: readonly Mutant[] = [
   },
   {
     ...HOLDS,
-    name: 'holds: a leader sleeps through the end of a hold',
+    name: 'holds: a leader expects two of five to wait beyond the hold',
     file: 'store/replication/transfer/grace-period.ts',
     find: 'isUrgent ? Infinity : urgentAt, ',
     replace: ''

@@ -163,6 +163,8 @@ describe('S33: a hold', () => {
     await scene.hold(HOLD_MS / 2)
     await scene.crash(2, 5)
     await scene.expectNoCopies(GRACE_MS)
+    const waitsMs = scene.statuses.map(({ transfers }) => transfers.graceLeftMs ?? Infinity)
+    expect(Math.min(...waitsMs)).toBeLessThan(HOLD_MS / 2)
     await scene.cluster.simulation.runFor(HOLD_MS / 2)
     expect(scene.copies).toBeGreaterThan(0)
   })
