@@ -47,6 +47,8 @@ const BACKLOG = 1024
 const CHECKING_INTERVAL_MS = 1000
 /** Minimum time between two log messages about refused connections. */
 const FULL_LOG_INTERVAL_MS = 300_000
+/** How long a socket for which there is no room may take to send its request. */
+const EXCESS_WAIT_MS = 250
 /** The timeout for a whole request, including its body. */
 const REQUEST_TIMEOUT_MS = 300_000
 /** A socket without any traffic for this time is closed while it serves a request. */
@@ -149,6 +151,11 @@ export class Listener {
   /** Maximum number of sockets, including the sockets that this process dialled. */
   readonly #socketsMax: number
   /** When refused connections were last logged. */
+  /**
+   * The latest socket for which there was no room. It is refused once its request has arrived, or the next such socket.
+   * The HTTP client of Node.js 26 does not read a response that precedes its request.
+   */
+  #excess: AcceptedSocket | undefined
   #fullLoggedAtMs = -Infinity
   #closed = false
   /** Plain HTTP requests in progress. */
@@ -259,8 +266,10 @@ export class Listener {
     if (evicted !== undefined) this.#logFull()
     if (evicted === key) {
       // A client that expects TLS could not read a plaintext response.
-      if (this.#options.tls === undefined) refuse(socket, this.#fullRefusal())
-      else socket.destroy()
+      if (this.#options.tls !== undefined) return void socket.destroy()
+      this.#refuseExcess()
+      const cancelTimeout = setIoTimeout(this.#options.clock, EXCESS_WAIT_MS, () => this.#refuseExcess())
+      this.#excess = { socket: socket.once('close', cancelTimeout), cancelTimeout }
       return
     }
     if (evicted !== undefined) this.#accepted.get(evicted)?.socket.destroy()
@@ -276,6 +285,13 @@ export class Listener {
       this.#accepted.delete(key)
       this.#admission.remove(key)
     })
+  }
+
+  #refuseExcess(): void {
+    if (this.#excess === undefined) return
+    this.#excess.cancelTimeout()
+    refuse(this.#excess.socket, this.#fullRefusal())
+    this.#excess = undefined
   }
 
   #addUnauthenticated(accepted: AcceptedSocket): void {
@@ -318,6 +334,7 @@ export class Listener {
 
   /** Serves a plain HTTP request, unless it must be rejected. */
   #serve(request: IncomingMessage, response: ServerResponse): void {
+    if (request.socket === this.#excess?.socket) return this.#refuseExcess()
     const accepted = this.#accepted.get(keyOf(request.socket))
     for (const [name, value] of Object.entries(this.#guard.corsHeaders(request))) response.setHeader(name, value)
     const refusal =
@@ -371,6 +388,7 @@ export class Listener {
   #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
     // The socket has no other error handler until the WebSocket takes it over.
     socket.on('error', error => this.#log.debug({ error }, 'a connection failed'))
+    if (socket === this.#excess?.socket) return this.#refuseExcess()
     const key = keyOf(socket)
     const accepted = this.#accepted.get(key)
     if (this.#closed || accepted === undefined) {
@@ -461,6 +479,7 @@ export class Listener {
 
   #destroySockets(): void {
     for (const { socket } of this.#accepted.values()) socket.destroy()
+    this.#excess?.socket.destroy()
   }
 }
 

@@ -82,8 +82,8 @@ describe('the encoding', () => {
   )
 
   test('cuts a load at its limit, keeps the marker of a restore, and lets no write keep the whole load alive', () => {
-    const operations = [{ kind: 'put', key: new Uint8Array(1), value: new Uint8Array(10_000).fill(7) }] as const
-    const requests = Array.from({ length: 250 }, (_, index) => ({ ...writeOf(index, operations), restore: 5 }))
+    const operations = [{ kind: 'put', key: new Uint8Array(1), value: new Uint8Array(40_000).fill(7) }] as const
+    const requests = Array.from({ length: 62 }, (_, index) => ({ ...writeOf(index, operations), restore: 5 }))
     const sent = encoded(requests, Symbol('load'))
     expect(sent.map(({ length }) => length <= LOAD_BYTES_MAX)).toEqual([true, true, true])
     const received = sent.flatMap(bytes => requestsIn(decodeMessage(bytes)))
@@ -91,7 +91,7 @@ describe('the encoding', () => {
     expect(Buffer.compare(encodeMessage((received.at(-1) as WriteRequest).operations), encodeMessage(operations))).toBe(
       0
     )
-    expect((received[0] as WriteRequest).operations[0]!.key.buffer.byteLength).toBe(10_001)
+    expect((received[0] as WriteRequest).operations[0]!.key.buffer.byteLength).toBe(40_001)
   })
 
   test.each<[string, unknown, unknown]>([
