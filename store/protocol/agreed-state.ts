@@ -467,7 +467,7 @@ export function decodeAgreedState(bytes: Uint8Array): AgreedState {
       // The states that earlier releases stored may end here.
       keyBytesMax?: unknown,
       controls?: unknown,
-      ownership?: EncodedOwnership
+      ownership?: unknown
     ]
     const [version, partitions, replicas, expect, first, placement, abandoned, recoveries, limit, stored, owned] =
       packr.unpack(bytes) as Fields
@@ -481,7 +481,9 @@ export function decodeAgreedState(bytes: Uint8Array): AgreedState {
         : encodedChecks.integer(limit, 'the key limit', 1, WIRE_LIMITS.keyBytesMax)
     const controls = stored === undefined ? INITIAL_CONTROLS : controlsCodec.decode(stored)
     const table = decode(placement)
-    const ownership = owned === undefined ? undefined : decodeOwnership(table ?? fail('loans need a placement'), owned)
+    const ownership = Array.isArray(owned)
+      ? decodeOwnership(table ?? fail('loans need a placement'), owned as unknown as EncodedOwnership)
+      : undefined
     return stateOf(
       settings,
       decode(first),

@@ -40,8 +40,7 @@ export const REPAIR_CHANGES = {
   /** Gives a store that was set aside its slots back. Nodes propose this by themselves. */
   takeBack: wire.object({ store: storeId })
 }
-const RepairChange = wire.union(REPAIR_CHANGES)
-type RepairChange = wire.Infer<typeof RepairChange>
+type RepairChange = wire.Infer<ReturnType<typeof wire.union<typeof REPAIR_CHANGES>>>
 
 export const REPAIR_CONTROLS = {
   /** The latest hold of repairs, which may be over. */
@@ -53,8 +52,7 @@ export const REPAIR_CONTROLS = {
   /** The IDs of the stores that were last taken back, once for each time. A store that relapses stays aside longer. */
   takenBack: wire.optional<readonly string[] | undefined>(wire.list(storeId, TAKEN_BACK_MAX))
 }
-const RepairControls = wire.object(REPAIR_CONTROLS)
-type RepairControls = wire.Infer<typeof RepairControls>
+type RepairControls = wire.Infer<ReturnType<typeof wire.object<typeof REPAIR_CONTROLS>>>
 
 export const storesAside = ({ aside = [] }: RepairControls): readonly StoreId[] => aside as readonly StoreId[]
 

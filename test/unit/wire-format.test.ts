@@ -27,7 +27,7 @@ import { SCHEMAS } from './formats/schemas.ts'
 const RELEASED_LEVEL = 4
 
 /** The hints that were added since that release (rule U2). The fixtures of the next level will record them. */
-const NEW_HINTS: string[] = ['watch request kind watchUpdate worker? hasFailed?: true']
+const NEW_HINTS: string[] = []
 
 /** The recorded kinds without fields that have gained hints since. */
 const ONCE_EMPTY = ['envelope d? kind ask', 'envelope d? kind slow']

@@ -26,7 +26,7 @@ export const ORDER_MUTANTS: readonly Mutant[] = [
   planned(
     'an announcement holds nothing back',
     'store/protocol/agreed-state.ts',
-    'withWeightsOf(placement, configuration)',
+    'withWeightsOf(homeOf(before)!, configuration)',
     'configuration'
   ),
   planned(

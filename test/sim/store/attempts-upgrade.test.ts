@@ -36,6 +36,10 @@ test('level 2 stores no new record, and a running worker takes up level 3', asyn
   await cluster.install(2, LEVELS)
   await simulation.settle(cluster.nodes.get(0)!.upgrade())
   await cluster.rest()
+  await simulation.run({
+    untilMs: simulation.nowMs + 5000,
+    until: () => db.view!.epoch === cluster.nodes.get(0)!.status().epoch
+  })
   await add('hopeless too', 2)
   await simulation.runFor(5000)
   expect(runs['hopeless too']).toEqual([1])

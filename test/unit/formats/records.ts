@@ -278,15 +278,27 @@ const CUTS: readonly Cut[] = [
   }
 ]
 const first = foundingConfiguration('c' as ClusterId, 'n', { partitions: 8, replicas: 2, expect: 3 }, member('a', 'x'))
-const configurations = CUTS.reduce<Configuration[]>(
-  (all, cut) => [...all, nextConfiguration(all.at(-1)!, cut)],
-  [first]
+const historyOf = (start: Configuration, cuts: readonly Cut[]): Configuration[] =>
+  cuts.reduce<Configuration[]>((all, cut) => [...all, nextConfiguration(all.at(-1)!, cut)], [start])
+const configurations = historyOf(first, CUTS)
+
+const owner = (name: string): Member => member(name, name[0], levelTags({ min: 1, max: 5 }, 5))
+/** Owners and a substitute leave, one is replaced, one returns, and a node joins a full zone. */
+const withLoans = historyOf(
+  foundingConfiguration('c' as ClusterId, 'n', { partitions: 16, replicas: 3, expect: 8 }, owner('x1')),
+  [
+    { ...NO_CHANGE, joins: ['x2', 'x3', 'y1', 'y2', 'y3', 'z1', 'z2'].map(owner) },
+    { ...NO_CHANGE, removals: [owner('x1').id, owner('y1').id] },
+    { ...NO_CHANGE, removals: [owner('x2').id, owner('y2').id] },
+    { ...NO_CHANGE, joins: [owner('y4'), { ...owner('x2'), id: owner('x2 again').id, incarnation: 2 }] },
+    { ...NO_CHANGE, joins: [owner('z3')] }
+  ]
 )
 
 /** Rule U7: every release computes the same state, and so the same placement, from these configurations. */
-function agreedState(strategy: PlacementStrategy<PlacementTable>): Sample {
+function agreedState(strategy: PlacementStrategy<PlacementTable>, history = configurations): Sample {
   const fold = createAgreedStateFold(strategy)
-  const state = configurations.slice(1).reduce((state, next) => fold.next(state, next), fold.initial(first))
+  const state = history.slice(1).reduce((state, next) => fold.next(state, next), fold.initial(history[0]!))
   return sample(
     encodeAgreedState(state),
     bytes => bytes,
@@ -394,5 +406,6 @@ export const RECORDS: Readonly<Record<string, Sample>> = {
     (tags: object) => ordersOf({ members: [member('a', '', tags)] })
   ),
   'agreed state': agreedState(foldPlacement),
-  'agreed state with a token ring': agreedState(tokenRing)
+  'agreed state with a token ring': agreedState(tokenRing),
+  'agreed state with lent slots': agreedState(foldPlacement, withLoans)
 }
