@@ -288,6 +288,26 @@ tests:
         exp_samples:
           - { value: 1, labels: '{alertname="CoterieDiskFull", severity="critical", instance="a:7000"}' }
 
+  - name: a repair does not fit on a disk
+    interval: 1m
+    input_series:
+      - series: coterie_disk_missing_bytes{job="coterie", instance="a:7000"}
+        values: 0x9 2048x40
+    promql_expr_test:
+      - { eval_time: 11m, expr: *firing }
+      - eval_time: 12m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieNoRoomForReplicas", severity="warning", instance="a:7000"}' }
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: CoterieNoRoomForReplicas
+        exp_alerts:
+          - exp_labels: { job: coterie, severity: warning, instance: 'a:7000' }
+            exp_annotations:
+              summary: a:7000 lacks at least 2kiB of disk space for its replicas.
+              description: Add disk space or nodes. coterie status lists the partitions that stay short of a replica.
+
   - name: fsync becomes slow
     interval: 1m
     input_series:

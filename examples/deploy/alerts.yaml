@@ -135,6 +135,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk space left.'
           description: Delete keys, add disk space or add nodes.
+      - alert: CoterieNoRoomForReplicas
+        expr: coterie_disk_missing_bytes > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} lacks at least {{ $value | humanize1024 }}B of disk space for its replicas.'
+          description: Add disk space or nodes. coterie status lists the partitions that stay short of a replica.
       - alert: CoterieDiskSlow
         expr: >-
           histogram_quantile(0.99,

@@ -30,6 +30,7 @@ import {
   placementViolations,
   problem,
   rebalanceProgress,
+  refusedReplicas,
   singleNode,
   slowNodes,
   stuckLocks,
@@ -187,6 +188,7 @@ function assessFindings(
     ...goneNodes(missing, statuses, members, placement),
     ...scrubFindings(statuses),
     ...fullDisks(statuses),
+    ...refusedReplicas(statuses, partitions, replicas),
     ...stuckLocks(statuses),
     ...slowNodes(statuses, cluster.aside),
     ...(isDevNode

@@ -17,7 +17,7 @@ import {
 import type { StoreId } from '../../membership/model/index.ts'
 import { recoveryOf } from '../protocol/disk-reserve.ts'
 import { describeHungDisk, SLOW_CAUSES } from '../protocol/slow-status.ts'
-import type { PartitionState } from './partition-states.ts'
+import { isUnderReplicated, type PartitionState } from './partition-states.ts'
 import type {
   KnownCluster,
   KnownPlacement,
@@ -70,6 +70,8 @@ export interface Finding {
     | 'slow'
     /** Nodes are nearly out of disk space, and reject new data. */
     | 'disk-full'
+    /** A node has no room for replicas that it is assigned. */
+    | 'no-room'
     /** Scrubbing has found damage that is not repaired yet. */
     | 'damaged'
     /** Damage on a node was repaired within the last day. */
@@ -251,6 +253,9 @@ export function goneNodes(
   return [problem('missing', nodes, message, restartAdvice(nodes.length) + alternative)]
 }
 
+/** A node's status has all of them. */
+const PARTITIONS_LISTED_MAX = 16
+
 export function fullDisks(statuses: readonly StatusReport[]): Finding[] {
   const full = statuses.filter(({ status }) => status.space.full)
   if (full.length === 0) return []
@@ -258,6 +263,30 @@ export function fullDisks(statuses: readonly StatusReport[]): Finding[] {
   const disks = full.map(({ node, status }) => `${node} (${binarySize(status.space.freeBytes ?? 0)} free)`)
   const next = `delete keys, free or add disk space, or add nodes; a node accepts new data again when ${binarySize(recoveryBytes)} are free`
   return [problem('disk-full', addressesOf(full), `The disk is nearly full on ${list(disks)}`, next)]
+}
+
+/** Replicas that do not fit on their nodes, and the partitions that therefore lack one (rule S31). */
+export function refusedReplicas(
+  statuses: readonly StatusReport[],
+  partitions: readonly PartitionState[],
+  replicas: number
+): Finding[] {
+  return statuses.flatMap(({ node, status: { space } }): Finding[] => {
+    if (space.refused === undefined) return []
+    const refused = new Set(space.refused.partitions)
+    const short = partitions
+      .filter(state => refused.has(state.partition) && isUnderReplicated(state, replicas))
+      .map(({ partition }) => String(partition))
+    const effect =
+      short.length === 0
+        ? 'the data stays on its current nodes'
+        : short.length === 1
+          ? `partition ${short[0]!} stays short of a replica`
+          : `partitions ${list(short, PARTITIONS_LISTED_MAX)} stay short of a replica`
+    const message = `${node} lacks at least ${binarySize(space.refused.missingBytes)} of disk space for ${count(refused.size, 'new replica')}, so ${effect}`
+    const next = 'free or add disk space there, add nodes, or lower its weight; the transfers resume automatically'
+    return [problem('no-room', [node], message, next)]
+  })
 }
 
 /**
@@ -388,7 +417,7 @@ export function incompleteReplicas(
 /** Why a handover is stalled, by `HandoverState`. */
 const STALL_REASONS: Readonly<Record<string, string>> = Object.freeze({
   majority: 'more than half of its replicas are gone',
-  space: 'a node that should receive a replica is nearly out of disk space',
+  space: 'a node that should receive a replica has no room for it',
   place: 'a node is at its limit of concurrent transfers',
   rate: 'a node is at its transfer rate limit',
   silent: 'a node that should receive a replica does not respond',

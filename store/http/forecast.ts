@@ -6,6 +6,7 @@
 import type { StoreId } from '../../membership/model/index.ts'
 import { type RosterEntry, strategyOf } from '../../ring/index.ts'
 import { type FaultTolerance, toleranceAfter } from '../admin/fault-tolerance.ts'
+import { describeLoss, forecastLosses } from '../node/loss-forecast.ts'
 import { previewChange } from '../admin/preview.ts'
 import { drainShortage } from '../admin/remaining-nodes.ts'
 import { heldWeightsIn } from '../admin/announcement-timer.ts'
@@ -33,6 +34,8 @@ export interface Forecast {
   readonly bytes?: number
   /** Addresses of the nodes that would run out of disk space. */
   readonly withoutRoom: readonly string[]
+  /** Describes the losses of a node or zone after the change whose repair would not fit. Absent if there is none. */
+  readonly lossWarnings?: readonly string[]
   /** Why the drain would be refused. Absent if it would not. */
   readonly drainRefusal?: string
 }
@@ -92,7 +95,8 @@ export function forecast(
       `This cluster uses the custom placement strategy ${placement.data.strategy}, which cannot be previewed here.`
     )
   }
-  const { after, plan, fewestLiveReplicas, withoutMajority } = previewChange(state, change, strategy)
+  const { after, plan, fewestLiveReplicas, withoutMajority, state: next } = previewChange(state, change, strategy)
+  const lossWarnings = forecastLosses(next, strategy, nodes).map(loss => describeLoss(loss, view.addresses))
   const { bytes, shortages } = forecastSpace(plan.moves, nodes)
   const drainRefusal =
     change.drain.length === 0 ? undefined : drainShortage({ placement: after, announcement: controls.announcement })
@@ -105,6 +109,7 @@ export function forecast(
     faultTolerance: toleranceAfter({ ...view, placement }, after).faultTolerance,
     ...(bytes === undefined ? {} : { bytes }),
     withoutRoom: shortages.map(({ storeId }) => view.addresses[storeId] ?? storeId),
+    ...(lossWarnings.length === 0 ? {} : { lossWarnings }),
     ...(drainRefusal === undefined ? {} : { drainRefusal })
   }
 }

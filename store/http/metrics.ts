@@ -350,6 +350,18 @@ const FAMILIES: readonly Family[] = [
     read: ({ space }) => one(Number(space.full))
   },
   {
+    name: 'coterie_replicas_refused',
+    type: 'gauge',
+    help: 'Replicas that are assigned to this node, but do not fit on its disk.',
+    read: ({ space }) => one(space.refused?.partitions.length ?? 0)
+  },
+  {
+    name: 'coterie_disk_missing_bytes',
+    type: 'gauge',
+    help: 'Estimated disk space that the node lacks for the replicas that it refuses.',
+    read: ({ space }) => one(space.refused?.missingBytes ?? 0)
+  },
+  {
     name: 'coterie_disk_write_duration_seconds',
     type: 'histogram',
     help: 'Latency of log and data writes, in seconds. synced="true": with fsync. synced="false": without fsync.',

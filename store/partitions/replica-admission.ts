@@ -9,20 +9,28 @@
  * replica is *refused* only if the next measurement confirms the shortage. Its leader then stops sending, until a later
  * measurement finds room. A refused partial copy is deleted after `KEEP_MS`.
  *
- * A member of a group is never refused, because its partition may need it for a quorum. Nor is a replica that this node
- * still stores and can update from the log. If it needs a full transfer, the second copy may use most of the margin.
+ * A node may use the margin to take back a replica that it still stores, but not all of it: what it has missed may be
+ * large. A member of a group is never refused if it has data, or if its partition may need it for a quorum.
  *
  * Pure.
  */
-import type { GroupMessage } from '../replication/protocol/messages.ts'
 import { WRITE_AMPLIFICATION } from '../replication/state/disk-quotas.ts'
 
 /** How long a refused partial copy is kept, in case a checkpoint or a deletion is about to make room for the rest. */
 export const KEEP_MS = 10_000
-/** The share of the margin that even the replacement of a stored replica leaves free. The new copy may be larger. */
-const REPLACEMENT_MARGIN_SHARE = 1 / 4
+/** The share of the margin that stays free even when the node takes back a stored replica. */
+const STORED_MARGIN_SHARE = 1 / 4
+/** An update need leave no more than this multiple of its size free, so that small ones fit until the disk is full. */
+const UPDATES_LEFT = 16
 
-/** A replica for which this node has a slot, although it is not a member of the group yet. */
+/** The data in one message of a transfer. */
+export interface Part {
+  /** The `first`, a `later` or the `only` chunk of a full transfer, or an `update` of a stored replica from the log. */
+  readonly kind: 'first' | 'later' | 'only' | 'update'
+  readonly bytes: number
+}
+
+/** A replica that this node is assigned, and may refuse. */
 export interface Candidate {
   /** True if the node stores an earlier copy. */
   readonly isStored: boolean
@@ -45,7 +53,7 @@ export interface RefusedReplicas {
 }
 
 export interface ReplicaAdmissionComponents {
-  /** Returns undefined if this node is a member of the partition's group, or has no slot in it. */
+  /** Returns undefined if this node must not refuse the partition's replica, or has no slot in it. */
   readonly candidate: (partition: number) => Candidate | undefined
   /** Deletes a partial copy. */
   readonly discard: (partition: number) => void
@@ -53,16 +61,14 @@ export interface ReplicaAdmissionComponents {
 
 interface Copy {
   receivedBytes: number
-  /** The size of the latest chunk, whether it was accepted or not. */
-  chunkBytes: number
-  /** True if that chunk is the whole replica. */
-  isWhole: boolean
+  /** The latest part, whether it was accepted or not. */
+  part: Part
   /**
    * The room that another attempt needs. It exceeds what deleting the partial copy has freed, or the node would copy and
    * delete the same data forever.
    */
   retryBytes: number
-  /** True from a dropped chunk until a measurement finds room for it. */
+  /** True from a dropped part until a measurement finds room for it. */
   isWaiting: boolean
   /** When a measurement first confirmed the wait. Invariant: undefined unless `isWaiting`. */
   refusedAt: number | undefined
@@ -88,17 +94,16 @@ export class ReplicaAdmission {
     return [...this.#copies.values()].some(copy => isOverdue(copy, now))
   }
 
-  /** Returns false if the chunk must be dropped. */
-  admits(partition: number, candidate: Candidate, chunk: GroupMessage & { kind: 'chunk' }, room: Room): boolean {
+  /** Returns false if the part must be dropped. */
+  admits(partition: number, candidate: Candidate, part: Part, room: Room): boolean {
     const copy = this.#copies.get(partition) ?? newCopy()
     this.#copies.set(partition, copy)
     if (copy.isWaiting) return false
-    copy.chunkBytes = chunk.items.length + chunk.retries.length
-    copy.isWhole = chunk.after === null && chunk.done
+    copy.part = part
     const promisedBytes = candidate.isPartial ? 0 : this.#promisedBytes()
-    copy.isWaiting = this.#neededBytes(copy, candidate) + promisedBytes > spareBytes(room, candidate)
+    copy.isWaiting = this.#neededBytes(copy, candidate) + promisedBytes > spareBytes(room, candidate, copy)
     if (copy.isWaiting) return false
-    copy.receivedBytes = (chunk.after === null ? 0 : copy.receivedBytes) + copy.chunkBytes
+    copy.receivedBytes = (part.kind === 'later' ? copy.receivedBytes : 0) + part.bytes
     return true
   }
 
@@ -118,18 +123,18 @@ export class ReplicaAdmission {
       if (candidate.isPartial) partialBytes += copy.receivedBytes
       else copy.receivedBytes = 0
       // Other writes may have used the room, and the leader of a nearly full store sends no chunk that would show it.
-      copy.isWaiting ||= candidate.isPartial && spareBytes(room, candidate) < 0
+      copy.isWaiting ||= candidate.isPartial && spareBytes(room, candidate, copy) < 0
       if (copy.isWaiting) waiting.push({ partition, copy, candidate })
     }
     this.#replicaBytes = stored.replicas === 0 ? 0 : Math.max(0, stored.liveBytes - partialBytes) / stored.replicas
     let promisedBytes = this.#promisedBytes()
     for (const { partition, copy, candidate } of waiting.sort((a, b) => b.copy.receivedBytes - a.copy.receivedBytes)) {
       const neededBytes = this.#neededBytes(copy, candidate)
-      copy.isWaiting = neededBytes + (candidate.isPartial ? 0 : promisedBytes) > spareBytes(room, candidate)
+      copy.isWaiting = neededBytes + (candidate.isPartial ? 0 : promisedBytes) > spareBytes(room, candidate, copy)
       copy.refusedAt = copy.isWaiting ? (copy.refusedAt ?? now) : undefined
       if (!copy.isWaiting) promisedBytes += Math.max(neededBytes, this.#bytesLeft(copy))
       else if (candidate.isPartial && isOverdue(copy, now)) {
-        copy.retryBytes = Math.max(copy.retryBytes, WRITE_AMPLIFICATION * (copy.receivedBytes + copy.chunkBytes))
+        copy.retryBytes = Math.max(copy.retryBytes, WRITE_AMPLIFICATION * (copy.receivedBytes + copy.part.bytes))
         copy.receivedBytes = 0
         this.#components.discard(partition)
       }
@@ -142,9 +147,9 @@ export class ReplicaAdmission {
     let startBytes = 0
     for (const partition of partitions) {
       const copy = this.#copies.get(partition) ?? newCopy()
-      const leftBytes = Math.max(copy.chunkBytes, this.#bytesLeft({ ...copy, retryBytes: 0 }))
+      const leftBytes = Math.max(copy.part.bytes, this.#bytesLeft({ ...copy, retryBytes: 0 }))
       bytes += leftBytes
-      startBytes = Math.max(startBytes, Math.max(copy.retryBytes, WRITE_AMPLIFICATION * copy.chunkBytes) - leftBytes)
+      startBytes = Math.max(startBytes, Math.max(copy.retryBytes, WRITE_AMPLIFICATION * copy.part.bytes) - leftBytes)
     }
     const missingBytes = Math.max(1, Math.ceil(bytes + startBytes + marginBytes - headroomBytes))
     return { partitions: [...partitions].sort((a, b) => a - b), missingBytes }
@@ -152,11 +157,13 @@ export class ReplicaAdmission {
 
   /** The room that a partial copy needs for its next chunk, or that another copy needs to start. */
   #neededBytes(copy: Copy, { isPartial }: Candidate): number {
-    return Math.max(WRITE_AMPLIFICATION * copy.chunkBytes, isPartial ? 0 : this.#bytesLeft(copy))
+    return Math.max(WRITE_AMPLIFICATION * copy.part.bytes, isPartial ? 0 : this.#bytesLeft(copy))
   }
 
-  #bytesLeft({ isWhole, chunkBytes, retryBytes, receivedBytes }: Copy): number {
-    return isWhole ? chunkBytes : Math.max(0, Math.max(this.#replicaBytes, retryBytes) - receivedBytes)
+  #bytesLeft({ part, retryBytes, receivedBytes }: Copy): number {
+    return part.kind === 'only' || part.kind === 'update'
+      ? part.bytes
+      : Math.max(0, Math.max(this.#replicaBytes, retryBytes) - receivedBytes)
   }
 
   /** The bytes that the copies under way are still expected to bring. */
@@ -170,8 +177,7 @@ export class ReplicaAdmission {
 
 const newCopy = (): Copy => ({
   receivedBytes: 0,
-  chunkBytes: 0,
-  isWhole: false,
+  part: { kind: 'first', bytes: 0 },
   retryBytes: 0,
   isWaiting: false,
   refusedAt: undefined
@@ -179,6 +185,11 @@ const newCopy = (): Copy => ({
 
 const isOverdue = ({ refusedAt }: Copy, now: number): boolean => refusedAt !== undefined && now - refusedAt >= KEEP_MS
 
-/** The bytes that copies may still take. Negative if the node is within its margin. */
-const spareBytes = ({ headroomBytes, marginBytes }: Room, { isStored }: Candidate): number =>
-  headroomBytes - (isStored ? REPLACEMENT_MARGIN_SHARE : 1) * marginBytes
+/** The bytes that a copy may still take. Negative if the node has less free than it must leave. */
+function spareBytes({ headroomBytes, marginBytes }: Room, { isStored }: Candidate, { part }: Copy): number {
+  if (!isStored) return headroomBytes - marginBytes
+  return (
+    headroomBytes -
+    Math.min(STORED_MARGIN_SHARE * marginBytes, part.kind === 'update' ? UPDATES_LEFT * part.bytes : Infinity)
+  )
+}

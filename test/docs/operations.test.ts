@@ -171,6 +171,8 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
     `at least ${size(store('protocol/disk-reserve', 'RESERVE_BYTES_MIN'))}`,
     `at most ${size(store('protocol/disk-reserve', 'RESERVE_BYTES_MAX'))}`,
     `${store('protocol/disk-reserve', 'RECOVERY_FACTOR')} times the reserve`,
+    `${100 * store('protocol/disk-reserve', 'MARGIN_SHARE')}% of the node's room`,
+    `at most ${store('protocol/disk-reserve', 'MARGIN_RESERVES_MAX')} times the reserve`,
     `Within ${size(store('replication/state/disk-quotas', 'AMPLE_HEADROOM_BYTES'))}`
   ],
   'operations/backup': () => [`exits with ${EXIT.incomplete}`],

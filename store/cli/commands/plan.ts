@@ -11,6 +11,7 @@ import type { ClusterView } from '../../protocol/client-messages.ts'
 import { StoreError } from '../../base/errors.ts'
 import { heldWeightsIn } from '../../admin/announcement-timer.ts'
 import { toleranceAfter } from '../../admin/fault-tolerance.ts'
+import { describeLoss, forecastLosses } from '../../node/loss-forecast.ts'
 import { partitionShortage } from '../../admin/partition-advice.ts'
 import { drainShortage } from '../../admin/remaining-nodes.ts'
 import { decodeAgreedState } from '../../protocol/agreed-state.ts'
@@ -136,11 +137,13 @@ export const planCommand: CliCommand = {
       plan,
       load,
       fewestLiveReplicas,
-      withoutMajority
+      withoutMajority,
+      state
     } = previewChange(decodeAgreedState(view.state), change, strategy)
     const { faultTolerance, warning: layoutWarning } = toleranceAfter({ ...view, placement }, next)
     const nodes = statuses.map(({ storeId, partitions, space }) => ({ storeId, replicas: partitions.seats, space }))
     const { bytes, incomingBytes, shortages } = forecastSpace(plan.moves, nodes)
+    const lossShortages = forecastLosses(state, strategy, nodes)
     const stores = load.map(({ store, replicas: after, leaders }) => ({
       storeId: store,
       address: view.addresses[store] ?? null,
@@ -168,6 +171,7 @@ export const planCommand: CliCommand = {
           withoutMajority: withoutMajority.length,
           bytes: bytes ?? null,
           shortages,
+          lossShortages,
           stores,
           advice,
           faultTolerance,
@@ -207,6 +211,7 @@ export const planCommand: CliCommand = {
         `warning: ${view.addresses[storeId]!} would receive about ${binarySize(neededBytes)} but only has room for ${binarySize(roomBytes)}: its handovers would wait for disk space`
       )
     }
+    for (const loss of lossShortages) terminal.out(`warning: afterwards, ${describeLoss(loss, view.addresses)}`)
     terminal.out(`fault tolerance afterwards: ${faultTolerance.summary}`)
     if (join.length > 0 && faultTolerance.machine === true)
       terminal.out('this assumes that each new node is a voter, and has its own machine')

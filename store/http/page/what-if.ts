@@ -109,7 +109,7 @@ export class WhatIfPanel {
       withoutRoom.length === 0
         ? nothing
         : html`<p class="problem">Not enough disk space on ${list(withoutRoom)}: the handovers would wait.</p>`
-    }${
+    }${(forecast.lossWarnings ?? []).map(warning => html`<p class="problem">Afterwards, ${warning}.</p>`)}${
       forecast.drainRefusal === undefined
         ? nothing
         : html`<p class="problem">The drain would be refused: ${forecast.drainRefusal}.</p>`

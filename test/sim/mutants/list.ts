@@ -9,6 +9,7 @@ import { DISTANCE_MUTANTS } from './distance.ts'
 import { FITNESS_MUTANTS } from './fitness.ts'
 import { JOIN_MUTANTS } from './join.ts'
 import { LINK_MUTANTS } from './links.ts'
+import { MARGIN_MUTANTS } from './margin.ts'
 import { MEMBERSHIP_MUTANTS } from './membership.ts'
 import type { Mutant } from './mutant.ts'
 import { MOVE_MUTANTS } from './moves.ts'
@@ -48,6 +49,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...FITNESS_MUTANTS,
   ...JOIN_MUTANTS,
   ...LINK_MUTANTS,
+  ...MARGIN_MUTANTS,
   ...MEMBERSHIP_MUTANTS,
   ...MOVE_MUTANTS,
   ...NODE_MUTANTS,

@@ -159,6 +159,17 @@ test('a nearly full disk degrades the cluster, and the node stays ready', () => 
   expect(readiness(full.status).ok).toBe(true)
 })
 
+test('names the space that refused replicas lack, and does not call complete partitions short', () => {
+  const space = { liveBytes: 0, full: false, refused: { partitions: [3, 5], missingBytes: 3 * 2 ** 20 } }
+  const reports = [...'acd'].map(name => up(name, 'abcd')).concat(up('b', 'abcd', { space }))
+  expect(assessHealth(reports, cluster(placed(3, 'abcd'), 'abcd')).findings[0]).toMatchObject({
+    kind: 'no-room',
+    severity: 'problem',
+    message:
+      '127.0.0.1:7001 lacks at least 3.0 MiB of disk space for 2 new replicas, so the data stays on its current nodes'
+  })
+})
+
 test('assumes that nodes which were not queried are running', () => {
   expect(assessHealth([up('a', 'abc')], cluster(placed(3, 'abc'), 'abc')).summary).toBe(
     'healthy, 3 of 3 nodes, 64 partitions on 3 replicas'
