@@ -33,7 +33,8 @@
  * | not reading    | ack that needs a chunk                               | due                                    |
  * | due, throttled | the entries that the chunk must reflect are applied  | reading, or throttled by a rate limit  |
  * | due, throttled | incomplete ack, but the transfer gets no permit      | none                                   |
- * | reading        | the chunk is outdated, or exceeds the rate limit     | due, or none if admission is complete  |
+ * | reading        | the chunk is outdated, or exceeds the rate limit     | due                                    |
+ * | reading        | the read ends, and admission is complete             | none                                   |
  * | reading        | the chunk is sent, damaged, or too large for a push  | none                                   |
  * | any            | the sender is stopped                                | none                                   |
  *
@@ -671,6 +672,8 @@ export class TransferSender implements ScheduledTransfer {
   #sendChunk(read: ChunkRead, { items, done, retries }: TransferChunk, coversUpTo: number, ballot?: Ballot): void {
     this.#chunk = { kind: 'none' }
     const { now, transfers, peers } = this.#state
+    // During the read, the receiver has reported a replica that the log can update.
+    if (this.#isComplete) return this.#continue(now)
     const { log } = this.#term.data
     const { after, start, entryBytes } = read
     const first = after === null
@@ -686,7 +689,7 @@ export class TransferSender implements ScheduledTransfer {
     const isOutdated = first && start < log.valuesCompactedIndex
     // The chunk is read again instead of being kept, because its turn may be minutes away.
     if (!transfers.admit(this, now, isOutdated ? 0 : bytes + entryBytes) || isOutdated)
-      return this.#isComplete ? this.#continue(now) : this.#sendChunksAfter(now, after)
+      return this.#sendChunksAfter(now, after)
     const round = this.#beginRound(now)
     if (first) this.#catchUp.pause()
     this.#catchUp.prepaidBytes += entryBytes

@@ -80,6 +80,21 @@ describe('a small replica', () => {
     expect([membersOf(net), compared.includes('C')]).toEqual(['ABC', true])
   })
 
+  test('is not sent if its receiver reports a usable replica while the chunk is being read', () => {
+    const net = formed()
+    net.lost = of('release')
+    net.view(2, 'ABCD', 'ABD')
+    net.pass(500)
+    net.sent.length = 0
+    net.view(3, 'ABCD', 'ABC')
+    const reads = net.store('A').reads.splice(0)
+    expect(reads).toMatchObject([{ kind: 'readChunk' }])
+    net.settle()
+    net.store('A').reads.push(...reads)
+    net.pass(500)
+    expect([membersOf(net), net.data('C'), net.sent.filter(of('chunk'))]).toEqual(['ABC', { k0: 'v' }, []])
+  })
+
   test('is compared again if its chunk had to be read again', () => {
     const net = formed()
     const start = vi.spyOn(Verification.prototype, 'start')
