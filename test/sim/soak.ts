@@ -1,5 +1,5 @@
 /**
- * Runs many seeds of the store's five scenarios, on all cores, and prints what happened:
+ * Runs many seeds of the store's six scenarios, on all cores, and prints what happened:
  * `npm run soak -- --seeds 1000`.
  *
  *     --seeds N       how many seeds (100)
@@ -8,7 +8,7 @@
  *     --duration MS   virtual time under faults, per seed (20000)
  *     --workers W     processes (one per core)
  *     --durability D  sync, or os: acknowledges before it syncs, and loses power (sync)
- *     --scenario S    store, transactions, both of those, queues, links, liveness, or all (all)
+ *     --scenario S    store, transactions, both of those, queues, links, restarts, liveness, or all (all)
  *     --json          the result as one JSON line
  *
  * For `--scenario liveness`:
@@ -30,6 +30,7 @@ import { LASTING_FAULTS, type LastingFault } from './store/lasting-faults.ts'
 import { type LinkScenarioResult, runLinkScenario } from './store/link-scenario.ts'
 import { type LivenessOptions, runLivenessScenario } from './store/liveness-scenario.ts'
 import { type QueueScenarioResult, runQueueScenario } from './store/queue-scenario.ts'
+import { runRestartScenario } from './store/restart-scenario.ts'
 import { runStoreScenario, type ScenarioResult } from './store/scenario.ts'
 import { runTransactionScenario, type TransactionScenarioResult } from './store/transaction-scenario.ts'
 
@@ -67,6 +68,7 @@ const SCENARIOS = {
   transactions: runTransactionScenario,
   queues: runQueueScenario,
   links: (seed: number, _durationMs: number, durability?: Durability) => runLinkScenario(seed, durability),
+  restarts: runRestartScenario,
   liveness: (seed: number, durationMs: number, durability: Durability = 'sync', options?: LivenessOptions) =>
     runLivenessScenario(seed, { durationMs, durability, ...options })
 }
@@ -191,7 +193,7 @@ async function main(): Promise<number> {
   )
   if (scenarios.length === 0)
     throw new UsageError(
-      `--scenario must be store, transactions, queues, links, liveness or all, not '${values.scenario}'`
+      `--scenario must be store, transactions, queues, links, restarts, liveness or all, not '${values.scenario}'`
     )
   const runs = scenarios.flatMap(scenario => livenessRuns(values).map(liveness => ({ scenario, liveness })))
   const one = values.seed === undefined ? undefined : positiveInteger('seed', values.seed)
@@ -208,6 +210,7 @@ async function main(): Promise<number> {
   const totals = { seeds: 0, failed: 0, ...sums }
   const faults: Record<string, number> = {}
   const moves: Record<string, number> = {}
+  const copies: Record<string, number> = {}
   const onReport = (report: Report): void => {
     totals.seeds++
     if ('error' in report) {
@@ -221,11 +224,12 @@ async function main(): Promise<number> {
     for (const name of SUMMED) totals[name] += result[name] ?? 0
     for (const [name, count] of Object.entries(result.faults ?? {})) faults[name] = (faults[name] ?? 0) + count
     for (const [name, count] of Object.entries(result.moves ?? {})) moves[name] = (moves[name] ?? 0) + count
+    for (const [name, count] of Object.entries(result.copies ?? {})) copies[name] = (copies[name] ?? 0) + count
     if (!values.json && totals.seeds % 10 === 0)
       process.stdout.write(`${totals.seeds} of ${seeds.length * runs.length} runs, ${totals.failed} failed\n`)
   }
   for (const run of runs) await runAll(seeds, { ...run, durationMs, durability }, workers, onReport)
-  const summary = { ...totals, faults, moves, wallMs: Math.round(clock.now() - started) }
+  const summary = { ...totals, faults, moves, copies, wallMs: Math.round(clock.now() - started) }
   if (values.json) process.stdout.write(`${JSON.stringify(summary)}\n`)
   else
     process.stdout.write(

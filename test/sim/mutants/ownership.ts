@@ -5,6 +5,8 @@ const mutant = mutantsOf('ownership')
 const ring = (file: string) => ({ rule: 'R4', file: `ring/${file}.ts`, test: 'test/unit/ring/ownership.test.ts' })
 const store = (file: string) => ({ rule: 'S34', file: `store/${file}.ts`, test: 'test/sim/store/restarts.test.ts' })
 const grace = store('replication/transfer/grace-period')
+const waste = (file: string) => ({ rule: 'S34', file: `${file}.ts`, test: 'test/sim/store/waste.test.ts' })
+const wasteInGrace = waste('store/replication/transfer/grace-period')
 
 export const OWNERSHIP_MUTANTS: readonly Mutant[] = [
   mutant(
@@ -28,5 +30,32 @@ export const OWNERSHIP_MUTANTS: readonly Mutant[] = [
   mutant('the first store of a zone restores it', ring('substitutes'), '2 * present.length >= all.length', 'true'),
   mutant('addresses match nothing', ring('heirs'), 'addresses.get(store) === address', 'false'),
   mutant('a new store replaces one of a needed zone', ring('heirs'), 'zoneCount > replicas', 'zoneCount > 0'),
-  mutant('substitutes inherit nothing', ring('heirs'), 'if (!row.includes(heir))', 'if (false)')
+  mutant('substitutes inherit nothing', ring('heirs'), 'if (!row.includes(heir))', 'if (false)'),
+  mutant('waste: a removal ends ownership', waste('ring/ownership'), 'remaining.map(', 'remaining.slice(0, 0).map('),
+  mutant('waste: no substitute waits', wasteInGrace, 'chains.some(chain => chain.at(-1) === store)', 'false'),
+  mutant(
+    'waste: half the grace period',
+    wasteInGrace,
+    '-Infinity) + rereplicateAfterMs',
+    '-Infinity) + rereplicateAfterMs / 2'
+  ),
+  mutant('waste: only owners are awaited', wasteInGrace, '&& chain.some(isAwaited)', '&& isAwaited(chain[0]!)'),
+  mutant(
+    'waste: a returning store gets a full transfer',
+    waste('store/replication/transfer/sender'),
+    'if (complete && canContinue) {',
+    `this.#admission = { kind: 'accepted' }
+    if (complete && this.#delivery === 'none' && this.#acquirePermit()) return this.#sendChunksAfter(now, null)
+    if (complete && canContinue) {`
+  ),
+  mutant(
+    'a pushed chunk is sent although its receiver has reported a replica',
+    {
+      rule: 'S20',
+      file: 'store/replication/transfer/sender.ts',
+      test: 'test/unit/store/replication/transfer/push.test.ts'
+    },
+    'if (this.#isComplete) return this.#continue(now)',
+    ''
+  )
 ]

@@ -3,6 +3,7 @@
  *
  * Owns its nodes, its clients and the oracle.
  */
+import type { ViewChange } from '../../../membership/index.ts'
 import type { StoreId } from '../../../membership/model/configuration.ts'
 import type { Environment } from '../../../membership/environment/environment.ts'
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
@@ -12,6 +13,7 @@ import { StoreNode } from '../../../store/node/node.ts'
 import type { NodeOptions } from '../../../store/node/options.ts'
 import type { NodeComponents } from '../../../store/node/plugins.ts'
 import type { DiskGauge } from '../../../store/partitions/disk-monitor.ts'
+import type { AgreedState } from '../../../store/protocol/agreed-state.ts'
 import { type LevelRange, LEVELS } from '../../../store/protocol/levels.ts'
 import type { Disk } from '../../../store/testing/world/disk.ts'
 import type { CrashOptions, SimulatedHost } from '../../../store/testing/world/host.ts'
@@ -67,6 +69,12 @@ export interface StoreClusterOptions extends SimulationOptions {
   readonly gauge?: (index: number) => DiskGauge
 }
 
+/** Hears of every node's view changes, and of every replica message before it is sent. */
+export interface ClusterObserver {
+  viewChanged(change: ViewChange<AgreedState>): void
+  sent(node: StoreNode, to: string, partition: number, message: GroupMessage): void
+}
+
 /** A node's address, unless it has moved. */
 export const addressOf = (index: number): string => `10.1.0.${index + 1}:7000`
 
@@ -103,6 +111,7 @@ export class StoreCluster {
   onMessage: (index: number, message: GroupMessage) => void = () => {}
   /** The same, with the message's destination. */
   onSent: (to: string, partition: number, message: GroupMessage) => void = () => {}
+  readonly observers: ClusterObserver[] = []
   /** Number of runs that nodes have sent in blocks. */
   runsSent = 0
   /** The nodes that the test expects to fail. Any other failure ends the simulation. */
@@ -186,6 +195,7 @@ export class StoreCluster {
       if (isRun && message.kind === 'append') this.runsSent++
       try {
         this.oracle.sent(partition, node.storeId, message, isRun)
+        for (const observer of this.observers) observer.sent(node, to, partition, message)
       } catch (error) {
         // Fail the simulation directly, or the sender would treat this as its own error.
         this.#failures.push(error as Error)
@@ -227,6 +237,7 @@ export class StoreCluster {
       try {
         this.#views.saw(change)
         this.oracle.replicasByEpoch.set(change.configuration.epoch, change.state.replicas)
+        for (const observer of this.observers) observer.viewChanged(change)
       } catch (error) {
         // Fail the simulation directly, or the node would treat this as a listener's error.
         this.#failures.push(error as Error)

@@ -1,17 +1,23 @@
 /**
  * The cluster level of a random run. Most seeds run at the highest level. Of every 13 seeds, two stay at an old
- * level, and three are upgraded in the middle of the faults.
+ * level, and three are upgraded in the middle of the faults. For one of each kind, the old level is the previous one.
  */
 import { FIRST_LEVEL, LEVELS } from '../../../store/protocol/levels.ts'
 import type { StoreCluster } from './cluster.ts'
 import { formWithPast } from './past.ts'
 import type { Victims } from './victims.ts'
 
-export type LevelPlanKind = 'highest' | 'first' | 'upgraded'
+export type LevelPlanKind = 'highest' | 'old' | 'upgraded'
 
 export function levelPlanOf(seed: number): LevelPlanKind {
-  if ([5, 11].includes(seed % 13)) return 'first'
+  if ([5, 11].includes(seed % 13)) return 'old'
   return [4, 7, 12].includes(seed % 13) ? 'upgraded' : 'highest'
+}
+
+/** The level at which a run starts. */
+export function startLevelOf(seed: number, oldLevel = FIRST_LEVEL): number {
+  if (levelPlanOf(seed) === 'highest') return LEVELS.max
+  return [11, 12].includes(seed % 13) ? LEVELS.max - 1 : oldLevel
 }
 
 /** The part of the time under faults in which the upgrade is first requested. */
@@ -26,7 +32,7 @@ export class LevelPlan {
   #upgradeAtMs = Infinity
 
   constructor(cluster: StoreCluster, victims: Victims, oldLevel = FIRST_LEVEL) {
-    this.#oldLevel = oldLevel
+    this.#oldLevel = startLevelOf(cluster.options.seed, oldLevel)
     this.#cluster = cluster
     this.#victims = victims
     this.#kind = levelPlanOf(cluster.options.seed)
@@ -72,7 +78,7 @@ export class LevelPlan {
       await simulation.settle([...nodes.values()][0]!.upgrade())
       await cluster.rest()
     }
-    const planned = this.#kind === 'first' ? this.#oldLevel : LEVELS.max
+    const planned = this.#kind === 'old' ? this.#oldLevel : LEVELS.max
     const levels = [...nodes.values()].map(node => node.status().level)
     if (levels.some(level => level !== planned))
       throw new Error(`the nodes are at levels ${levels.join(', ')}, not ${planned}\n${simulation.failureReport()}`)

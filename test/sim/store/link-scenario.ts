@@ -13,6 +13,7 @@ import { StoreCluster } from './cluster.ts'
 import { formWithPast } from './past.ts'
 import { drawScale, drawSites } from './sites.ts'
 import { TrafficOracle } from './traffic-oracle.ts'
+import { type Copies, WasteOracle } from './waste-oracle.ts'
 
 export interface LinkScenarioResult {
   readonly virtualMs: number
@@ -22,6 +23,7 @@ export interface LinkScenarioResult {
   readonly failedIndefinite: number
   readonly payloadBytes: number
   readonly repeatedBytes: number
+  readonly copies: Copies
 }
 
 const CHANGES = ['join', 'return', 'replace', 'return late'] as const
@@ -65,6 +67,7 @@ class LinkScenario {
   async run(): Promise<LinkScenarioResult> {
     const cluster = this.#cluster
     const { simulation } = cluster
+    const waste = new WasteOracle(cluster)
     await formWithPast(cluster)
     const client = await cluster.connect()
     await cluster.rest()
@@ -90,7 +93,8 @@ class LinkScenario {
     await cluster.rest()
     await cluster.compareData()
     const { sentBytes: payloadBytes, repeatedBytes } = oracle
-    return { virtualMs: simulation.nowMs, events: simulation.eventCount, ...this.#writes, payloadBytes, repeatedBytes }
+    const { nowMs: virtualMs, eventCount: events } = simulation
+    return { virtualMs, events, ...this.#writes, payloadBytes, repeatedBytes, copies: waste.check() }
   }
 
   async #fill(client: Client): Promise<void> {

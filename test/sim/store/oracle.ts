@@ -95,6 +95,16 @@ export class StoreOracle {
     return this.#memory(partition).chain.at(-1)
   }
 
+  /** All committed groups of a partition, by generation. */
+  groupsOf(partition: number): readonly Group[] {
+    return this.#memory(partition).chain
+  }
+
+  /** True if a store's disk has a replica that is marked as damaged. */
+  isDamaged(partition: number, store: StoreId): boolean {
+    return this.#disks.state(partition, store)?.isDamaged === true
+  }
+
   /** Called when a node reads its clock. Replicas take the time as an argument, so they change only after that. */
   runs(node: StoreNode): void {
     this.#idleLeaders.delete(node)

@@ -13,7 +13,7 @@ import type { Durability } from '../../../store/replication/protocol/effects.ts'
 import { Actor } from './actor.ts'
 import { StoreCluster } from './cluster.ts'
 import { StoreFaults } from './faults.ts'
-import { logLengthsOf } from './scenario-options.ts'
+import { graceMsOf, logLengthsOf, zonesOf } from './scenario-options.ts'
 import { maybeDrawSites } from './sites.ts'
 import { FenceWorkload } from './fence-workload.ts'
 import { checkHealthyQueues } from './healthy-oracle.ts'
@@ -21,12 +21,14 @@ import { JobWorkload } from './job-workload.ts'
 import { LevelPlan } from './level-plan.ts'
 import { PresenceWorkload } from './presence-workload.ts'
 import { type State, TrueState } from './true-state.ts'
+import { type Copies, WasteOracle } from './waste-oracle.ts'
 
 export interface QueueScenarioResult {
   readonly traceDigest: string
   readonly virtualMs: number
   readonly events: number
   readonly faults: Readonly<Record<string, number>>
+  readonly copies: Copies
   /** The number of jobs that completed, and of those that did so in `job.transaction`. */
   readonly completed: number
   readonly effects: number
@@ -61,6 +63,7 @@ class QueueScenario {
       seed,
       size: 3 + (seed % 3),
       partitions: seed % 5 === 0 ? 2 : 4,
+      zones: zonesOf(seed),
       durability,
       driftPercent: 4,
       segmentFiles: seed % 7 < 5,
@@ -76,7 +79,7 @@ class QueueScenario {
       replication: {
         logEntriesMax: seed % 2 === 0 ? 50 : 400,
         chunkBytes: 4096,
-        rereplicateAfterMs: [0, 1000, 6000][Math.floor(seed / 3) % 3]!,
+        rereplicateAfterMs: graceMsOf(seed),
         leaseReadsMin: 1,
         leaseMs: [0, 1000, 3000][Math.floor(seed / 4) % 3]!
       }
@@ -111,6 +114,7 @@ class QueueScenario {
     const { simulation } = cluster
     const { random } = simulation
     const { victims } = this.#faults
+    const waste = new WasteOracle(cluster)
     const levels = new LevelPlan(cluster, victims, WAKES_LEVEL - 1)
     await levels.form(durationMs)
     for (let count = 0; count < ACTORS; count++) this.#startActor()
@@ -150,6 +154,7 @@ class QueueScenario {
       virtualMs: simulation.nowMs,
       events: simulation.eventCount,
       faults: victims.counts,
+      copies: waste.check(),
       ...this.#jobs.counts,
       fencedWrites: this.#fences.fencedWrites,
       reaped: this.#presence.reaped

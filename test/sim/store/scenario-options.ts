@@ -14,6 +14,12 @@ function sizeOf(seed: number): number {
 export const logLengthsOf = (seed: number, shortest: number): readonly number[] | undefined =>
   Math.floor(seed / 5) % 3 === 2 ? [shortest, 4 * shortest, 8 * shortest] : undefined
 
+/** Every node has its own zone, or they share fewer, as many or more zones than there are replicas. */
+export const zonesOf = (seed: number): number => [1000, 3, 2, 3, 1000, 4, 3, 1][Math.floor(seed / 2) % 8]!
+
+/** Re-replication starts immediately, about when a store returns, or after it has returned. */
+export const graceMsOf = (seed: number): number => [0, 6000, 1000, 6000, 12_000][(seed + Math.floor(seed / 5)) % 5]!
+
 export function clusterOptionsOf(seed: number, durability: Durability): StoreClusterOptions {
   const size = sizeOf(seed)
   // Small limits, so that compaction, windows and snapshot chunks all occur with little data.
@@ -21,7 +27,7 @@ export function clusterOptionsOf(seed: number, durability: Durability): StoreClu
     seed,
     size,
     partitions: size < SIZE_LARGE ? 1 << (seed % 4) : 16,
-    zones: seed % 3 === 0 ? 3 : 1000,
+    zones: zonesOf(seed),
     durability,
     segmentFiles: seed % 7 < 5,
     disk: {
@@ -40,8 +46,7 @@ export function clusterOptionsOf(seed: number, durability: Durability): StoreClu
       expiryBatchMax: 2,
       expiryStampMs: 300,
       ...(seed % 2 === 0 ? {} : { patienceMs: 500 }),
-      // Re-replication starts immediately, about when the store returns, or after it has returned.
-      rereplicateAfterMs: [0, 1000, 6000][seed % 3]!,
+      rereplicateAfterMs: graceMsOf(seed),
       // Three runs in four have little or no log memory, so entries are constantly evicted and read back.
       logMemoryBytesMax: [64 * 1024 * 1024, 0, 4000, 20_000][Math.floor(seed / 2) % 4]!,
       // Segments end after a few frames, or rarely; with the lower budgets the collector runs all the time.

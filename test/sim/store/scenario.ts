@@ -5,7 +5,7 @@
  * During the run, the oracle checks its invariants after every event. Afterwards the cluster must come to rest, each
  * key's history must be linearizable, each scan page must reflect one moment, versions must increase, every
  * acknowledged write must be readable, every replica must equal the replayed history, and no transfer may have run
- * twice.
+ * twice or without a reason.
  */
 import { checkHistory } from '../../../store/testing/verify/checker.ts'
 import type { HistoryOperation } from '../../../store/testing/verify/history.ts'
@@ -22,11 +22,14 @@ import { SimulatedBank } from './simulated-bank.ts'
 import { SimulatedMirror } from './simulated-mirror.ts'
 import { SimulatedWatch } from './simulated-watch.ts'
 import { StoreCluster } from './cluster.ts'
+import { DiskSizes } from './disk-sizes.ts'
 import { clusterOptionsOf, SIZE_LARGE } from './scenario-options.ts'
 import { StoreFaults } from './faults.ts'
 import { maybeDrawSites } from './sites.ts'
 import { LevelPlan } from './level-plan.ts'
 import { hasOverlaps } from './overlaps.ts'
+import { runOutage } from './outages.ts'
+import { type Copies, WasteOracle } from './waste-oracle.ts'
 import { CoordinationWorkload } from '../../../store/testing/verify/coordination-workload.ts'
 import { runWorkload } from '../../../store/testing/verify/workload.ts'
 import { workloadKey } from '../../../store/testing/verify/workload-steps.ts'
@@ -37,6 +40,7 @@ export interface ScenarioResult {
   readonly virtualMs: number
   readonly events: number
   readonly faults: Readonly<Record<string, number>>
+  readonly copies: Copies
   readonly operations: number
   readonly failedDefinite: number
   readonly failedIndefinite: number
@@ -91,6 +95,7 @@ class Scenario {
   readonly cluster: StoreCluster
   readonly seed: number
   readonly #faults: StoreFaults
+  readonly #disks: DiskSizes
   /** Session and stale reads that were checked. */
   #localReads = 0
 
@@ -100,7 +105,9 @@ class Scenario {
     this.#extras = extras
     this.seed = seed
     const options = clusterOptionsOf(seed, durability)
-    this.cluster = new StoreCluster({ ...options, replication: { ...options.replication, ...extras.replication } })
+    const replication = { ...options.replication, ...extras.replication }
+    this.#disks = new DiskSizes(seed)
+    this.cluster = new StoreCluster({ ...options, ...this.#disks.options, replication })
     maybeDrawSites(this.cluster)
     this.#faults = new StoreFaults(this.cluster)
   }
@@ -110,6 +117,7 @@ class Scenario {
     const { simulation } = cluster
     const { random } = simulation
     const { victims } = this.#faults
+    const waste = new WasteOracle(cluster)
     const levels = new LevelPlan(cluster, victims)
     await levels.form(durationMs)
     const clients = [cluster.client(), cluster.client(3000)]
@@ -173,6 +181,7 @@ class Scenario {
       simulation.trace('test', `coordination went wrong: ${String(error)}`)
     })
     if (hasOverlaps(this.seed)) this.#faults.startOverlaps()
+    this.#disks.areCrowded = true
     const end = simulation.nowMs + durationMs
     while (simulation.nowMs < end) {
       await simulation.runFor(
@@ -185,6 +194,7 @@ class Scenario {
       checkHealth(cluster)
     }
     this.#faults.heal()
+    this.#disks.areCrowded = false
     // Clients continue while the cluster comes to rest, so that the final rebalances also run under load.
     await simulation.runFor(3000)
     stopped = true
@@ -199,6 +209,7 @@ class Scenario {
     await levels.finish()
     await this.#extras.atRest?.(cluster)
     await this.#restartAtRest(clients[0]!)
+    await runOutage(cluster, victims)
     const reads = await this.#readAll(clients[0]!)
     const check = checkHistory([...result.history, ...reads])
     if (!check.ok) {
@@ -223,13 +234,16 @@ class Scenario {
     const transfers = banks.reduce((sum, { made }) => sum + made, 0)
     return {
       ...this.#result(result),
+      copies: waste.check(),
       transfers,
       locks: team.locks,
       watched: watches.reduce((sum, watch) => sum + watch.delivered, 0)
     }
   }
 
-  #result(result: Awaited<ReturnType<typeof runWorkload>>): Omit<ScenarioResult, 'watched' | 'transfers' | 'locks'> {
+  #result(
+    result: Awaited<ReturnType<typeof runWorkload>>
+  ): Omit<ScenarioResult, 'copies' | 'watched' | 'transfers' | 'locks'> {
     const { cluster } = this
     const moves = { planned: 0, done: 0, superseded: 0, restarted: 0 }
     let epoch = 0

@@ -12,19 +12,23 @@ import { isRecordKey } from '../../../store/protocol/transaction-records.ts'
 import type { Durability } from '../../../store/replication/protocol/effects.ts'
 import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
 import { StoreCluster } from './cluster.ts'
+import { DiskSizes } from './disk-sizes.ts'
 import { StoreFaults } from './faults.ts'
-import { logLengthsOf } from './scenario-options.ts'
+import { graceMsOf, logLengthsOf, zonesOf } from './scenario-options.ts'
 import { maybeDrawSites } from './sites.ts'
 import { LevelPlan } from './level-plan.ts'
 import { SimulatedWatch } from './simulated-watch.ts'
 import { PREFIX, TransactionWorkload } from './transaction-workload.ts'
 import { TrueState } from './true-state.ts'
+import { runOutage } from './outages.ts'
+import { type Copies, WasteOracle } from './waste-oracle.ts'
 
 export interface TransactionScenarioResult {
   readonly traceDigest: string
   readonly virtualMs: number
   readonly events: number
   readonly faults: Readonly<Record<string, number>>
+  readonly copies: Copies
   readonly operations: number
   readonly failedDefinite: number
   readonly failedIndefinite: number
@@ -51,6 +55,7 @@ const changesRecord = (message: GroupMessage): boolean =>
 class TransactionScenario {
   readonly #cluster: StoreCluster
   readonly #faults: StoreFaults
+  readonly #disks: DiskSizes
   readonly #truth: TrueState
   readonly #workload: TransactionWorkload
   /** The number of appends with a record that may pass before their sender crashes. */
@@ -59,10 +64,13 @@ class TransactionScenario {
   #error: Error | undefined
 
   constructor(seed: number, durability: Durability) {
+    this.#disks = new DiskSizes(seed)
     const cluster = (this.#cluster = new StoreCluster({
       seed,
       size: 3 + (seed % 3),
       partitions: seed % 5 === 0 ? 2 : 4,
+      zones: zonesOf(seed),
+      ...this.#disks.options,
       durability,
       segmentFiles: seed % 7 < 5,
       engineSnapshots: seed % 11 < 6,
@@ -76,7 +84,7 @@ class TransactionScenario {
         chunkBytes: 256,
         expiryBatchMax: 2,
         expiryStampMs: 300,
-        rereplicateAfterMs: [0, 1000, 6000][Math.floor(seed / 3) % 3]!,
+        rereplicateAfterMs: graceMsOf(seed),
         logMemoryBytesMax: [64 * 1024 * 1024, 0, 20_000][Math.floor(seed / 2) % 3]!,
         leaseReadsMin: 1,
         leaseMs: [0, 1000, 3000][Math.floor(seed / 4) % 3]!
@@ -102,6 +110,7 @@ class TransactionScenario {
     const { simulation } = cluster
     const { random } = simulation
     const { victims } = this.#faults
+    const waste = new WasteOracle(cluster)
     const levels = new LevelPlan(cluster, victims)
     await levels.form(durationMs)
     const client = await cluster.connect()
@@ -116,6 +125,7 @@ class TransactionScenario {
       const faults = { lossProbability: some(), duplicateProbability: some(), reorderProbability: some() }
       simulation.network.faults.setEverywhere(faults)
     }
+    this.#disks.areCrowded = true
     for (const end = simulation.nowMs + durationMs; simulation.nowMs < end; ) {
       await simulation.runFor(random.between(100, 1200))
       levels.beforeFault()
@@ -129,6 +139,7 @@ class TransactionScenario {
       else this.#faults.disturb()
     }
     this.#faults.heal()
+    this.#disks.areCrowded = false
     await simulation.runFor(2000)
     this.#isStopped = true
     await simulation.settle(Promise.all([working, snapshots, ...chases, ...mortals.map(({ done }) => done)]))
@@ -136,6 +147,7 @@ class TransactionScenario {
     await cluster.rest()
     if (victims.unexpected !== undefined) throw victims.unexpected
     await levels.finish()
+    await runOutage(cluster, victims)
     await this.#checkAtRest(client)
     // A watch on a node that was silent retries after a few seconds.
     await simulation.runFor(12_000)
@@ -149,6 +161,7 @@ class TransactionScenario {
       virtualMs: simulation.nowMs,
       events: simulation.eventCount,
       faults: victims.counts,
+      copies: waste.check(),
       operations: this.#workload.count('ok'),
       failedDefinite: this.#workload.count('failed'),
       failedIndefinite: this.#workload.count('unknown'),
