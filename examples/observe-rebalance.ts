@@ -1,9 +1,11 @@
 /**
  * Observes a rebalance: why the cluster changed, what has to move, and each node's progress.
  *
- * Three nodes hold 2,000 keys. A fourth node joins, and then one crashes. Each node emits `view-change` with the reason
- * for the change and `rebalance` with the plan, which is the same on every node. `waitFor` follows the progress, and
- * `node.status()` reports how many of its moves a node has completed.
+ * Three nodes hold 2,000 keys. A fourth node joins, one restarts, and one is replaced after a crash. Each node emits
+ * `view-change` with the reason for the change and `rebalance` with the plan, which is the same on every node. `waitFor`
+ * follows the progress, and `node.status()` reports how many of its moves a node has completed.
+ *
+ * The restart has a plan too, but its moves wait for the grace period. The node returns in time, so nothing is copied.
  *
  * Run it: npm run example -- observe-rebalance
  */
@@ -22,13 +24,10 @@ const names = new Map<string, string>()
 
 /** Starts a node, and prints its events if `observed` is true. */
 async function start(name: string, observed: boolean, options: Partial<NodeOptions>): Promise<CoterieNode> {
-  // By default, nodes wait a minute for a crashed node to return before re-replicating its data. Skip that here.
-  const replication = { rereplicateAfterMs: 0 }
   const node = createNode({
     directory: join(workspace.directory, name),
     clusterName: 'observe-rebalance',
     partitions: PARTITIONS,
-    replication,
     ...options
   })
   nodes.set(name, workspace.addNode(node))
@@ -76,6 +75,25 @@ async function followRebalance(node: CoterieNode): Promise<void> {
   }
 }
 
+/** Kills a node, and waits until the observer has seen its removal. */
+async function crash(name: string, observer: CoterieNode): Promise<void> {
+  const node = nodes.get(name)!
+  nodes.delete(name)
+  const removal = new Promise<void>(resolve => {
+    observer.on('view-change', ({ removed }) => {
+      if (removed.some(({ storeId }) => storeId === node.storeId)) resolve()
+    })
+  })
+  await node.kill()
+  await removal
+}
+
+/** Counts the replicas that the nodes have received in full since an epoch. */
+function copiesAfter(epoch: number): number {
+  const rebalances = [...nodes.values()].flatMap(node => node.status().rebalances)
+  return rebalances.reduce((sum, rebalance) => sum + (rebalance.epoch > epoch ? rebalance.snapshots : 0), 0)
+}
+
 async function main(): Promise<void> {
   const first = await start('a', true, { found: true, expect: 3 })
   const seeds = [first.address]
@@ -91,11 +109,20 @@ async function main(): Promise<void> {
     await start('d', false, { seeds })
     await followRebalance(first)
 
-    console.log('\nnow b crashes')
-    const crashed = nodes.get('b')!
-    nodes.delete('b')
-    await crashed.kill()
+    console.log('\nnow c crashes, and restarts with its directory')
+    const beforeRestart = first.status().epoch
+    await crash('c', first)
+    await start('c', false, { seeds })
     await followRebalance(first)
+    console.log(`  the restart copied ${copiesAfter(beforeRestart)} replicas`)
+
+    // Without a replacement, the other nodes would rebuild b's replicas after the grace period of a minute.
+    console.log('\nnow b crashes, and e replaces it')
+    const beforeReplacement = first.status().epoch
+    await crash('b', first)
+    await start('e', false, { seeds })
+    await followRebalance(first)
+    console.log(`  the replacement copied ${copiesAfter(beforeReplacement)} replicas`)
 
     const values = await db.getMany(Array.from({ length: KEYS }, (_, index) => `key ${index}`))
     const kept = values.filter(value => value !== undefined).length

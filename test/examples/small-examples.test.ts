@@ -20,6 +20,8 @@ const EXAMPLES: Readonly<Record<string, readonly (string | RegExp)[]>> = {
     /d: (\d+) of \1 moves done, \d+ bytes received, 0 moves done twice/,
     'configuration 4 has 3 members',
     /remove \w+: \d+ alerts?/,
+    'the restart copied 0 replicas',
+    'the replacement copied 48 replicas',
     '2000 of 2000 keys are still there'
   ],
   'membership-only': [
