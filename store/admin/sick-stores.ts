@@ -125,7 +125,7 @@ export class SickStores {
     const isStuck = (store: StoreId): boolean =>
       leaders.some(({ members, handover }) => members.health(store) === 'stalled' || handover.isSilent(now, store))
     const turn = configuration.members.findIndex(({ storeId }) => storeId === host.self)
-    const sick = this.#debts.sample(now, new Set(this.#suspects().filter(isStuck)), host.partners().size, turn)
+    const sick = this.#debts.sample(now, new Set(this.#suspects().filter(isStuck)), host.partners(), turn)
     this.#refused = new Set([...this.#refused].filter(store => sick.has(store)))
     for (const [store, sickness] of sick) {
       const change = { kind: 'setAside', store } as const

@@ -76,17 +76,23 @@ export class StoreDebts {
   /**
    * Returns the stores that should be set aside now. It counts samples and not their distance, so that a pause of this
    * process adds nothing (rule S29).
-   * @param partners the number of stores whose crashes this node would notice
+   * @param partners the stores whose crashes this node would notice
    * @param turn this node's position among the members
    */
-  sample(now: number, stuck: ReadonlySet<StoreId>, partners: number, turn: number): Map<StoreId, Sickness> {
+  sample(
+    now: number,
+    stuck: ReadonlySet<StoreId>,
+    partners: ReadonlySet<StoreId>,
+    turn: number
+  ): Map<StoreId, Sickness> {
     for (const store of stuck) this.#debtOf(store)
     for (const [store, debt] of this.#debts)
       debt.stuckMs = this.#bounded(debt.stuckMs + (stuck.has(store) ? SAMPLE_MS : -SAMPLE_MS))
     this.#countDowntime(now)
     const limitMs = this.#limitMs + (turn % TURNS) * SAMPLE_MS
     // Many stores that crash together have a common cause, which moving their data would not cure.
-    const areFew = 2 * [...this.#debts.values()].filter(({ downMs }) => downMs > 0).length < partners
+    const crashing = [...this.#debts].flatMap(([store, { downMs }]) => (downMs > 0 ? store : []))
+    const areFew = 2 * crashing.length < new Set([...partners, ...crashing]).size
     const sick = new Map<StoreId, Sickness>()
     for (const [store, { stuckMs, downMs, crashes, downUntil }] of this.#debts) {
       if (stuck.has(store) && stuckMs >= limitMs) sick.set(store, 'stuck')
