@@ -72,7 +72,8 @@ test.each([
     seed: 5,
     size: 4,
     partitions: PARTITIONS,
-    replication: { transfersMax: 1 }
+    // With this grace period, the store is not set aside.
+    replication: { transfersMax: 1, rereplicateAfterMs: 3_600_000 }
   })
   const { simulation } = cluster
   const client = await cluster.connect()
