@@ -126,9 +126,14 @@ export async function applyQuorumRecovery(
     configuration.members.every(({ storeId }) => surviving.has(storeId) || order.abandoned.includes(storeId)) &&
     order.survivors.every(({ partition, store }) => partition < state.partitions && surviving.has(store))
   if (state.placement === undefined || !isConsistent) return refuse('the order does not fit this cluster')
+  const { ownership } = state
+  const placement = skipTo(state.placement, epoch - 1, members)
+  const skipped = (table: PlacementTable): PlacementTable =>
+    table === state.placement ? placement : skipTo(table, epoch - 1, members)
   const before = {
     ...state,
-    placement: skipTo(state.placement, epoch - 1, members),
+    placement,
+    ownership: ownership && { ...ownership, placement, home: skipped(ownership.home) },
     abandoned: [...new Set([...state.abandoned, ...order.abandoned])].sort(),
     forced: forcedPartitions(state, order, epoch)
   }

@@ -1,15 +1,19 @@
 /** Leaving when too few nodes remain for a drain: a node takes its replicas along, but no majority (rule C3). */
 import { expect, test } from 'vitest'
+import { LEVELS } from '../../../store/protocol/levels.ts'
 import { StoreCluster } from './cluster.ts'
 
 const REFUSED = { code: 'STORE_TOO_FEW_STORES', definite: false }
+/** At level 5 the spare node inherits the slot of the node that leaves, and so waits for no grace period. */
+const WITH_WAIT = { min: 1, max: 4 }
 
 /** A cluster with one partition. A crashed member of its group is replaced after 20 s. */
-async function formed(size: number) {
+async function formed(size: number, levels = LEVELS) {
   const cluster = await StoreCluster.formed({
     seed: 1,
     size,
     partitions: 1,
+    levels,
     replication: { rereplicateAfterMs: 20_000 }
   })
   const { simulation, nodes } = cluster
@@ -53,7 +57,7 @@ test('a node waits until a crashed member of its group has been replaced', async
 })
 
 test('a waiting node is drained after all if another node joins', async () => {
-  const { cluster, simulation, third, members, leave, lose } = await formed(4)
+  const { cluster, simulation, third, members, leave, lose } = await formed(4, WITH_WAIT)
   await lose(third)
   const left = leave()
   await simulation.runFor(1000)
@@ -74,7 +78,7 @@ test('while rebalancing is paused, a waiting node leaves as soon as the crashed 
 })
 
 test('a waiting node stays if another crash makes it indispensable', async () => {
-  const { cluster, simulation, leader, leaver, third, leave, lose } = await formed(4)
+  const { cluster, simulation, leader, leaver, third, leave, lose } = await formed(4, WITH_WAIT)
   await lose(third)
   const refused = expect(leave()).rejects.toMatchObject(REFUSED)
   await simulation.runFor(1000)
