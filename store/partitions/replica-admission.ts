@@ -64,8 +64,8 @@ interface Copy {
   /** The latest part, whether it was accepted or not. */
   part: Part
   /**
-   * The room that another attempt needs. It exceeds what deleting the partial copy has freed, or the node would copy and
-   * delete the same data forever.
+   * The room that another attempt needs. It exceeds what deleting the partial copy has freed, or the node would copy
+   * and delete the same data forever.
    */
   retryBytes: number
   /** True from a dropped part until a measurement finds room for it. */
@@ -141,17 +141,23 @@ export class ReplicaAdmission {
     }
   }
 
-  /** Estimates the space that is missing for these replicas. */
-  shortageOf(partitions: readonly number[], { headroomBytes, marginBytes }: Room): RefusedReplicas {
+  /** Estimates the space that is missing for these replicas, all of which must be candidates. */
+  shortageOf(partitions: readonly number[], room: Room): RefusedReplicas {
     let bytes = this.#promisedBytes()
-    let startBytes = 0
+    /** The most that one copy needs only for a while, or must leave free. */
+    let extraBytes = 0
     for (const partition of partitions) {
       const copy = this.#copies.get(partition) ?? newCopy()
-      const leftBytes = Math.max(copy.part.bytes, this.#bytesLeft({ ...copy, retryBytes: 0 }))
-      bytes += leftBytes
-      startBytes = Math.max(startBytes, Math.max(copy.retryBytes, WRITE_AMPLIFICATION * copy.part.bytes) - leftBytes)
+      const candidate = this.#components.candidate(partition)!
+      // A stored replica gives its space back.
+      const lastingBytes = candidate.isStored
+        ? 0
+        : Math.max(copy.part.bytes, this.#bytesLeft({ ...copy, retryBytes: 0 }))
+      const floorBytes = room.headroomBytes - spareBytes(room, candidate, copy)
+      bytes += lastingBytes
+      extraBytes = Math.max(extraBytes, floorBytes + Math.max(0, this.#neededBytes(copy, candidate) - lastingBytes))
     }
-    const missingBytes = Math.max(1, Math.ceil(bytes + startBytes + marginBytes - headroomBytes))
+    const missingBytes = Math.max(1, Math.ceil(bytes + extraBytes - room.headroomBytes))
     return { partitions: [...partitions].sort((a, b) => a - b), missingBytes }
   }
 

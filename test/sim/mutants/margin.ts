@@ -37,6 +37,7 @@ export const MARGIN_MUTANTS: readonly Mutant[] = [
     'this.receiver.refuse()',
     ''
   ),
+  mutant('garbage keeps a replica out', MANAGER, 'REFUSING_GARBAGE_SHARE * headroomBytes', 'headroomBytes'),
   mutant('a leader ignores refusals', HANDOVER, '|| quotas.refuses(store, view.partition)', ''),
   mutant('copies under way are not counted', ADMISSION, 'candidate.isPartial ? 0 : this.#promisedBytes()', '0'),
   mutant(

@@ -50,13 +50,13 @@ class Fleet {
     }
   }
 
-  static async filled(options: Partial<StoreClusterOptions> = {}, rooms: number[] = []): Promise<Fleet> {
+  static async filled(options: Partial<StoreClusterOptions> = {}, rooms: number[] = [], value = VALUE): Promise<Fleet> {
     const fleet = new Fleet(options)
     fleet.rooms.push(...rooms)
     await fleet.cluster.form()
     await fleet.cluster.rest()
     fleet.client = await fleet.cluster.connect()
-    await fleet.cluster.fill(fleet.client, KEYS, VALUE)
+    await fleet.cluster.fill(fleet.client, KEYS, value)
     // After half a minute, the log's segments are collected.
     await fleet.run(40_000)
     return fleet
@@ -109,8 +109,12 @@ class Fleet {
 
   /** Expects that a node refuses all the replicas that it lacks, has no partial copy, and is sent nothing. */
   async expectRefusal(index: number): Promise<readonly number[]> {
-    const before = this.chunksSent
-    await this.write(4000)
+    // Each collection of garbage may allow another attempt, but the attempts must end.
+    let before = -1
+    for (let round = 0; round < 10 && this.chunksSent > before; round++) {
+      before = this.chunksSent
+      await this.write(KEEP_MS + 4000)
+    }
     const replicas = [...this.cluster.nodes.get(index)!.replicas]
     const lacking = replicas.filter(([, { data }]) => data === undefined).map(([partition]) => partition)
     expect(this.status(index).space.refused?.partitions).toEqual(lacking.sort((a, b) => a - b))
@@ -135,7 +139,7 @@ test.each(seedsToRun(2))(
     const fleet = await Fleet.filled({ ...ZONED, seed })
     await fleet.limit(2, 1.3)
     fleet.cluster.crash(5)
-    await fleet.write(30_000)
+    await fleet.write(12_000)
     const lacking = await fleet.expectRefusal(2)
     expect(lacking.length, 'it has taken those that fit').toBeLessThan(8)
     const { marginBytes, refused } = fleet.status(2).space
@@ -149,9 +153,9 @@ test.each(seedsToRun(2))(
   }
 )
 
-test.each(seedsToRun(2))('seed %i: a repair that fits with a fifth of the room to spare finishes', async seed => {
+test.each(seedsToRun(2))('seed %i: a repair that fits with 15 percent of the room to spare finishes', async seed => {
   const fleet = await Fleet.filled({ ...ZONED, seed })
-  fleet.rooms[2] = (OVERHEAD * KEYS * VALUE.length) / 0.8
+  fleet.rooms[2] = (OVERHEAD * KEYS * VALUE.length) / 0.85
   await fleet.run(10_000)
   fleet.cluster.crash(5)
   await fleet.write(16_000)
@@ -166,7 +170,7 @@ test.each(seedsToRun(2))('seed %i: a joiner deletes the partial copies that it c
   await fleet.write(6000)
   const usedAtPeak = fleet.used(3)
   expect(usedAtPeak).toBeLessThan(0.95 * fleet.rooms[3])
-  await fleet.write(KEEP_MS + 34_000)
+  await fleet.write(30_000)
   await fleet.expectRefusal(3)
   expect(fleet.used(3)).toBeLessThan(usedAtPeak / 2)
   fleet.rooms.length = 0
@@ -181,7 +185,7 @@ test('a store that has joined without its data refuses it too, until a partition
   while (joiner.status().partitions.seats === 0) await fleet.run(1)
   fleet.disk(3).stall(20_000)
   await fleet.run(20_000)
-  await fleet.write(60_000)
+  await fleet.write(30_000)
   const [partition] = await fleet.expectRefusal(3)
   const replica = joiner.replicas.get(partition!)!
   expect(replica.isMember).toBe(true)
@@ -192,22 +196,26 @@ test('a store that has joined without its data refuses it too, until a partition
 })
 
 test.each([
-  { name: 'from the log', rewrites: 0 },
-  { name: 'in full', rewrites: 2 }
-])('a node within its margin takes back the replicas that it still stores, $name', async ({ rewrites }) => {
-  const fleet = await Fleet.filled({ size: 4, partitions: 32, replication: { ...REPLICATION, chunkBytes: 1024 } })
+  { name: 'from the log', writes: 0 },
+  { name: 'in full', writes: 60 }
+])('a node within its margin takes back the replicas that it still stores, $name', async ({ writes }) => {
+  // With larger values, the margin is not used up by the records that any handover writes.
+  const fleet = await Fleet.filled({ size: 4, partitions: 32 }, [], VALUE.repeat(4))
   const { cluster, client } = fleet
   const { replicas } = fleet.status(3).partitions
-  await fleet.limit(3, 1 / 0.905)
+  // A node that is short of space collects its garbage, which makes room again.
+  for (let round = 0; round < 4; round++) await fleet.limit(3, 1 / 0.905)
+  expect(fleet.rooms[3]! - fleet.used(3)).toBeLessThan(fleet.status(3).space.marginBytes!)
   cluster.crash(3)
   await cluster.rest()
-  for (let round = 0; round < 20 * rewrites; round++)
-    await cluster.simulation.settle(Promise.all(Array.from({ length: 100 }, (_, key) => client.del(`none ${key}`))))
+  // The logs of two partitions no longer reach back.
+  for (let write = 0; write < writes; write++)
+    await cluster.simulation.settle(Promise.all([client.del(`{a}${write}`), client.del(`{b}${write}`)]))
   await fleet.run(5000)
   const before = fleet.chunksSent
   cluster.start(3)
   await fleet.finish()
-  expect([fleet.status(3).partitions.replicas, fleet.chunksSent > before]).toEqual([replicas, rewrites > 0])
+  expect([fleet.status(3).partitions.replicas, fleet.chunksSent > before]).toEqual([replicas, writes > 0])
 })
 
 test('a cluster on a crowded disk forms and grows', async () => {
