@@ -100,6 +100,11 @@ export class StoreOracle {
     return this.#memory(partition).chain
   }
 
+  /** An entry of a replica's log, from memory or from its disk. It may have lost its values, or its keys too. */
+  entryOf(partition: number, { self, data }: Replica, seq: number): Entry {
+    return data!.log.entry(seq) ?? this.#disks.entry(partition, self, data!.id, seq)
+  }
+
   /** True if a store's disk has a replica that is marked as damaged. */
   isDamaged(partition: number, store: StoreId): boolean {
     return this.#disks.state(partition, store)?.isDamaged === true

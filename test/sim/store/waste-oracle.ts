@@ -114,7 +114,8 @@ export class WasteOracle implements ClusterObserver {
     if (ack.position >= log.valuesCompactedIndex) return 'a usable replica'
     let deltaBytes = 0
     for (let seq = ack.position + 1; seq <= commit; seq++) {
-      const entry = oracle.history(partition).entryAt(seq) ?? log.entry(seq)!
+      // A leader that got its own replica in a full transfer does not know the keys of earlier entries.
+      const entry = oracle.entryOf(partition, leader, seq)
       deltaBytes += keysOnlyBytes(entry) + (changedKeysOf(entry)?.bytes ?? Infinity)
     }
     return deltaBytes > DELTA_CHUNKS_MAX * leader.state.options.chunkBytes ? 'log too short' : 'a usable replica'
