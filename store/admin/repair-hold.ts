@@ -10,15 +10,7 @@ import { duration } from '../../membership/base/index.ts'
 import type { Clock } from '../../membership/environment/index.ts'
 import type { RepairHold } from '../protocol/repair-controls.ts'
 import { type Finding, newest, note } from './findings.ts'
-import type { NodeStatus } from './status.ts'
-
-/** A hold of repairs that has not ended yet. */
-export interface RepairHoldStatus {
-  /** When it ends, in milliseconds since 1970. */
-  readonly until: number
-  /** The time until then, as counted by this node. */
-  readonly leftMs: number
-}
+import type { NodeStatus, RepairHoldStatus } from './status.ts'
 
 export class HoldTimer {
   #current: (RepairHold & { readonly endsAt: number }) | undefined

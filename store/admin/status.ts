@@ -20,7 +20,6 @@ import type { DiskSpace } from '../partitions/disk-monitor.ts'
 import type { RebalanceStats, RebalanceCounts } from '../partitions/rebalance-stats.ts'
 import type { LevelRange } from '../protocol/levels.ts'
 import type { DiskTimes } from '../storage/wal/writer.ts'
-import type { RepairHoldStatus } from './repair-hold.ts'
 import type { ScrubStatus } from './scrub-status.ts'
 
 /** One node's share of one rebalance. */
@@ -301,4 +300,12 @@ export function nodeExplanation(
     addresses: { ...former.addresses(), ...Object.fromEntries(members.map(({ id, address }) => [id, address])) },
     nowMs: now
   }
+}
+
+/** A hold of repairs that has not ended yet. */
+export interface RepairHoldStatus {
+  /** When it ends, in milliseconds since 1970. */
+  readonly until: number
+  /** The time until then, as counted by this node. */
+  readonly leftMs: number
 }

@@ -107,6 +107,7 @@ const MEMBERSHIP_ENTRIES = [
 
 /** The files that assess a cluster from the status of its nodes. The client needs them for `waitFor`. */
 const HEALTH_CHECKS = [
+  'absent-stores',
   'burst',
   'cluster-health',
   'cluster-report',
@@ -117,6 +118,7 @@ const HEALTH_CHECKS = [
   'partition-states',
   'quorum-loss',
   'reach',
+  'repair-hold',
   'replica-summary',
   'scrub-status',
   'status',
