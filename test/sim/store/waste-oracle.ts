@@ -9,7 +9,7 @@
 import type { Address } from '../../../membership/environment/environment.ts'
 import type { ViewChange } from '../../../membership/index.ts'
 import { majorityOf, type StoreId } from '../../../membership/model/index.ts'
-import { changedKeysOf, type Group, keysOnlyBytes } from '../../../store/log/entries.ts'
+import { changedKeysOf, type Group, keysOnlyBytes, withoutValues } from '../../../store/log/entries.ts'
 import type { StoreNode } from '../../../store/node/node.ts'
 import type { AgreedState } from '../../../store/protocol/agreed-state.ts'
 import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
@@ -115,7 +115,9 @@ export class WasteOracle implements ClusterObserver {
     let deltaBytes = 0
     for (let seq = ack.position + 1; seq <= commit; seq++) {
       // A leader that got its own replica in a full transfer does not know the keys of earlier entries.
-      const entry = oracle.entryOf(partition, leader, seq)
+      const stored = oracle.entryOf(partition, leader, seq)
+      // Entries are read from disk without their values, and then keep no more than 512 bytes of keys.
+      const entry = seq <= log.archivedIndex ? withoutValues(stored) : stored
       deltaBytes += keysOnlyBytes(entry) + (changedKeysOf(entry)?.bytes ?? Infinity)
     }
     return deltaBytes > DELTA_CHUNKS_MAX * leader.state.options.chunkBytes ? 'log too short' : 'a usable replica'
