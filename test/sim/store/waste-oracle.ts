@@ -165,13 +165,27 @@ export class WasteOracle implements ClusterObserver {
     const { partition, store } = offer
     const owns = ({ home }: Epoch): boolean => seatsOf(home, partition).includes(store)
     const grant = owns(epoch) ? since(epoch, owns) : undefined
-    if (grant?.cause === undefined) return this.#reasonForSubstitute(offer, epoch)
+    if (grant?.cause === undefined) return this.#reasonForLoan(offer, epoch)
     const groups = this.#groupsUpTo(offer)
     const last = groups.findLastIndex(({ members }) => members.includes(store))
     const without = last === -1 ? undefined : groups[last + 1]
     if (without === undefined || without.epoch < grant.number) return grant.cause
     const successors = without.members.filter(member => !groups[last]!.members.includes(member))
     return successors.every(hadReason) ? 'return after a rebuild' : undefined
+  }
+
+  /** A later absence of other stores does not void the reason for which a substitute got its slot. */
+  #reasonForLoan(offer: Offer, epoch: Epoch): Reason | undefined {
+    const { partition, store } = offer
+    for (let at: Epoch | undefined = epoch; at !== undefined; at = at.previous) {
+      if (at.absent.has(store)) continue
+      if (!seatsOf(at.placement, partition).includes(store) && at !== epoch) break
+      // A store that has returned since was not absent for long.
+      const absent = new Map([...at.absent].filter(([other, { number }]) => epoch.absent.get(other)?.number === number))
+      const reason = this.#reasonForSubstitute(offer, { ...at, absent })
+      if (reason !== undefined) return reason
+    }
+    return undefined
   }
 
   #reasonForSubstitute(
@@ -211,12 +225,22 @@ export class WasteOracle implements ClusterObserver {
       return other.slice(0, 4) + (left === undefined ? '' : ` (absent for ${Math.round(atMs - left.atMs)} ms)`)
     }
     const names = (stores: readonly StoreId[]): string => stores.map(name).join(', ')
+    const short = (stores: readonly StoreId[]): string => stores.map(other => other.slice(0, 4)).join(' ')
+    const history: string[] = []
+    for (let past: Epoch | undefined = epoch; past !== undefined && history.length < 16; past = past.previous) {
+      const [slots, owners] = [past.placement, past.home].map(placement => short(seatsOf(placement, partition)))
+      const groups = this.#cluster.oracle.groupsOf(partition).filter(one => one.epoch === past.number)
+      history.unshift(
+        `  epoch ${past.number} at ${Math.round(past.atMs)} ms: slots ${slots}; owners ${owners}; ` +
+          `absent ${short([...past.absent.keys()])}; ${past.cause ?? 'unplanned'}` +
+          `${groups.map(({ members }) => `; group ${short(members)}`).join('')}\n`
+      )
+    }
     return (
       `needless copy of partition ${partition} to ${name(store)} at ${address}, which had ${had}, ` +
       `at ${Math.round(atMs)} ms in epoch ${epoch.number}\n` +
       `  members of generation ${group.generation}: ${names(group.members)}\n` +
-      `  slots: ${names(seatsOf(epoch.placement, partition))}\n` +
-      `  owners: ${names(seatsOf(epoch.home, partition))}\n` +
+      history.join('') +
       `  grace period: ${graceMs} ms\n${this.#cluster.simulation.failureReport()}`
     )
   }
