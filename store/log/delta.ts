@@ -62,7 +62,8 @@ export function planDelta(
   const keys = new Map<string, Uint8Array>()
   let [bytes, keysOnlyTotal] = [0, 0]
   for (let seq = to; seq > from; seq--) {
-    const entry = seq <= read ? older[seq - from - 1]! : data.log.entry(seq)!
+    // An entry with many keys has lost them if it was read from disk.
+    const entry = data.log.entry(seq) ?? older[seq - from - 1]!
     const changed = changedKeysOf(entry)
     if (changed === undefined) return undefined
     let last = false

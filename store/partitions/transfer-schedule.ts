@@ -15,7 +15,7 @@
  * Pure.
  */
 import type { StoreId } from '../../membership/model/index.ts'
-import { keepOrder, type Placement, REPLICAS_MAX } from '../../ring/index.ts'
+import { keepOrder, type PartitionIndex, type Placement, REPLICAS_MAX } from '../../ring/index.ts'
 import type { Controls } from '../protocol/cluster-change.ts'
 import { TransferRate, type TransferRateStatus, workOf } from './transfer-rate.ts'
 
@@ -71,8 +71,7 @@ export class TransferSchedule {
   #firstChunkBytes: number | undefined
   #isPaused = false
   #placement: Placement | undefined
-  /** The stores that were absent in the previous placement. */
-  #departedBefore: Placement['departures'] | undefined
+  #previous: Placement | undefined
   /** The latest epochs in which this process saw the replica count rise. */
   #raises: readonly { readonly epoch: number; readonly replicasBefore: number }[] = []
   /** By receiver and partition, for the receivers that have been looked up in this placement. */
@@ -96,7 +95,7 @@ export class TransferSchedule {
   changeView(placement: Placement, { isRebalancePaused, transferRate }: Controls): void {
     this.#isPaused = isRebalancePaused === true
     this.rate.setMaximum(transferRate ?? this.#options.transferBytesPerSecondMax)
-    this.#departedBefore = this.#placement?.departures
+    this.#previous = this.#placement
     const replicasBefore = this.#placement?.replicas ?? Infinity
     if (placement.replicas > replicasBefore)
       this.#raises = [...this.#raises, { epoch: placement.epoch, replicasBefore }].slice(-REPLICAS_MAX)
@@ -121,10 +120,13 @@ export class TransferSchedule {
 
   /**
    * True if a receiver would gain nothing by responding first (rule S20): it defers no repair, and its window would take
-   * in a few replicas within two round trips (receive-order.ts). A store that has just returned may need only a delta.
+   * in a few replicas within two round trips (receive-order.ts). A store that has just returned, or has held the
+   * partition before, may need only a delta.
    */
-  takesPush(receiver: StoreId, isRepair: boolean): boolean {
-    if (this.#departedBefore?.has(receiver) === true) return false
+  takesPush(partition: number, receiver: StoreId, isRepair: boolean): boolean {
+    const previous = this.#previous
+    if (previous?.departures.has(receiver) === true) return false
+    if (previous?.formerHolders(partition as PartitionIndex).includes(receiver) === true) return false
     return isRepair || this.#placement!.partitionsOf(receiver).length <= 2 * this.#options.transfersMax
   }
 

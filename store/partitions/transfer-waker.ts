@@ -45,7 +45,8 @@ export class TransferWaker {
     return {
       isPaused: () => schedule.isPaused,
       replicasBeforeRaise: epoch => schedule.replicasBeforeRaise(epoch),
-      mayPush: ({ target, isRepair }) => replicaBytes() <= SMALL_REPLICA_BYTES && schedule.takesPush(target, isRepair),
+      mayPush: ({ target, isRepair }) =>
+        replicaBytes() <= SMALL_REPLICA_BYTES && schedule.takesPush(partition, target, isRepair),
       acquire: sender => schedule.acquire(sender, this.#claim(partition, sender)),
       release: sender => {
         if (schedule.release(sender)) this.#offerPermits()

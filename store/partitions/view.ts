@@ -47,8 +47,15 @@ export function partitionView(
 /** By partition, the chains of its lent slots. */
 export function loansByPartition({ ownership }: AgreedState): ReadonlyMap<number, PartitionView['loans']> {
   const loans = new Map<number, PartitionView['loans']>()
-  for (const { partition, chain } of ownership?.loans ?? [])
-    loans.set(partition, [...(loans.get(partition) ?? []), chain])
+  for (const { partition, chain } of ownership?.loans ?? []) {
+    const { placement } = ownership!
+    const isActive = (store: StoreId): boolean => placement.weightOf(store) > 0
+    // If no substitute is left, a draining store may keep the slot (rule R2), even without having its data.
+    const keepers = isActive(chain.at(-1)!)
+      ? []
+      : placement.seats(partition as PartitionIndex).filter(store => !isActive(store) && !chain.includes(store))
+    loans.set(partition, [...(loans.get(partition) ?? []), chain, ...keepers.map(store => [...chain, store])])
+  }
   return loans
 }
 

@@ -74,6 +74,33 @@ test('a substitute waits although the group has lost its majority', async () => 
   expect([...copies]).toEqual([])
 })
 
+test('a substitute that starts to drain still waits, although no other store can take its slots', async () => {
+  const { cluster, simulation, copies, restart } = await formed({ seed: 1, size: 4 })
+  const { replicas } = cluster.nodes.get(3)!.status().partitions
+  cluster.crash(0)
+  await simulation.runFor(5000)
+  await simulation.settle(cluster.nodes.get(3)!.update({ weight: 0 }))
+  await simulation.runFor(10_000)
+  await restart([0])
+  await cluster.rest()
+  expect([...copies].filter(copy => copy.endsWith(cluster.addressOf(3)))).toEqual([])
+  expect(copies.size).toBe(replicas)
+})
+
+test('a store whose drain is cancelled is not pushed the replicas that it still has', async () => {
+  const { cluster, simulation, copies } = await formed({ seed: 1, size: 4 })
+  const node = cluster.nodes.get(3)!
+  const stored = (): number[] =>
+    [...node.replicas].flatMap(([partition, { data }]) => (data === undefined ? [] : partition))
+  await simulation.settle(node.update({ weight: 0 }))
+  const hasLeftovers = (): boolean => node.status().partitions.leftovers > 0
+  expect(await simulation.run({ untilMs: simulation.nowMs + 10_000, until: hasLeftovers })).toBe('condition')
+  await simulation.settle(node.update({ weight: 1 }))
+  const kept = stored().map(partition => `${partition} to ${node.address}`)
+  await cluster.rest()
+  expect([...copies].filter(copy => kept.includes(copy))).toEqual([])
+})
+
 describe.each(LAYOUTS.slice(0, 4))('%j', layout => {
   test('a dead node is repaired after the grace period, as previewed, with one copy per slot', async () => {
     const { cluster, simulation, copies, state } = await formed({ seed: 1, ...layout })
