@@ -34,6 +34,23 @@ function replay(applied: Data, entry: Entry): void {
 }
 
 describe('a delta', () => {
+  test('spans an entry with too many keys for a read from disk, if that entry is still in memory', () => {
+    const [evicted, kept] = [1, 200].map(
+      (keys, index): Entry => ({
+        seq: index + 1,
+        ballot: ballot(1, 1, 'A'),
+        body: {
+          kind: 'write',
+          id: { client: 'c', number: index + 1, base: 0 },
+          operations: Array.from({ length: keys }, (_, key) => ({ kind: 'del', key: bytes(`key ${key}`) }))
+        }
+      })
+    )
+    const log = { compactedIndex: 0, archivedIndex: 1, entry: (seq: number) => (seq === 2 ? kept : undefined) }
+    const data = { applied: 2, commit: 2, log } as unknown as ReplicaData
+    expect(planDelta(data, 0, 100_000, [evicted!, kept!].map(withoutValues))?.keys).toHaveLength(200)
+  })
+
   test('from any index in the log is exactly the difference, whatever is written while it is read', () => {
     const random = new SeededRandom(5)
     const outcomes = { planned: 0, composed: 0 }
