@@ -77,8 +77,15 @@ export const storesSetAside = ({ ownership, aside = [], addresses }: KnownCluste
     ? []
     : aside.map(store => ({ ...named(store, ownership), isMember: Object.hasOwn(addresses, store) }))
 
-/** One note for each kind of absence, however many stores it covers. */
-export function absenceNotes(absent: readonly AbsentStore[], aside: readonly StoreAside[]): Finding[] {
+/**
+ * One note for each kind of absence, however many stores it covers.
+ * @param missing the stores that another finding reports. They get a note only if it has more to say.
+ */
+export function absenceNotes(
+  absent: readonly AbsentStore[],
+  aside: readonly StoreAside[],
+  missing: readonly Pick<AbsentStore, 'storeId'>[]
+): Finding[] {
   const notes: Finding[] = []
   const add = <Store extends Named>(
     kind: Finding['kind'],
@@ -94,7 +101,9 @@ export function absenceNotes(absent: readonly AbsentStore[], aside: readonly Sto
   const sum = (stores: readonly AbsentStore[], field: 'slots' | 'lacking' | 'waiting'): number =>
     stores.reduce((total, store) => total + store[field], 0)
   const awaited = absent.filter(({ waiting }) => waiting > 0)
-  const needed = absent.filter(({ waiting, lacking }) => waiting === 0 && lacking > 0)
+  const needed = absent.filter(
+    ({ storeId, waiting, lacking }) => waiting === 0 && lacking > 0 && !missing.some(store => store.storeId === storeId)
+  )
   const rebuilt = absent.filter(({ waiting, lacking }) => waiting === 0 && lacking === 0)
   add('absent', awaited, (stores, isOne) => {
     const leftMs = Math.min(...stores.map(store => store.leftMs!))

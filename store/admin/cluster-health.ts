@@ -200,7 +200,7 @@ function assessFindings(
     ...pausedRebalance(statuses.map(({ status }) => status)),
     ...announcedChange(statuses.map(({ status }) => status)),
     ...departingNodes(statuses),
-    ...absenceNotes(absent, aside),
+    ...absenceNotes(absent, aside, missing),
     ...unfinishedUpgrade(working, working.length === members + missing.length),
     ...fewPartitions(placement)
   ])
