@@ -1,9 +1,6 @@
 /**
  * Restarts of real processes: rolling under traffic, all at once, with one node missing at first, and with some
  * partitions losing quorum.
- *
- * Tests that expect no data movement use four nodes, so that the replicas divide evenly. Otherwise a returning node may
- * get one replica fewer than it had.
  */
 import { expect, test } from 'vitest'
 import { StoreError } from '../../store/base/errors.ts'

@@ -1,9 +1,9 @@
 /**
  * Accounts for every replica that is copied during one step of a rolling upgrade.
  *
- * A restart copies nothing, with one exception. If the replica slots do not divide evenly among the nodes, some nodes
- * hold an extra slot. The placement leaves that slot with the node that took it over, so the replica is copied there once
- * the restarted node is back. Every release must compute the same placement (rule U7), so none can prevent that.
+ * A restart copies nothing, with one exception below level 5. If the replica slots do not divide evenly among the nodes,
+ * some nodes hold an extra slot. The placement leaves that slot with the node that took it over, so the replica is
+ * copied there once the restarted node is back.
  *
  * Pure.
  */

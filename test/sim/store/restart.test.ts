@@ -11,7 +11,6 @@ import { readiness } from '../../../store/http/health.ts'
 import { seedsToRun } from '../../effort.ts'
 import { addressOf, StoreCluster } from './cluster.ts'
 
-/** Slots divide evenly among the stores. Otherwise a returning store may get one slot fewer than it had. */
 const SIZE = 6
 const PARTITIONS = 16
 const KEYS = 60
