@@ -124,6 +124,21 @@ test.runIf(POSIX)('replaces a lost disk', async () => {
   await expectData()
 })
 
+test.runIf(POSIX)('forgets a node, which can still return', async () => {
+  await kill('c')
+  await eventually(WAIT_TIMEOUT_MS, async () => {
+    const [report] = await fetchStatuses([addresses.a], { nodes: [], deadlineMs: 500 })
+    return 'status' in report! && report.status.members === 2 ? undefined : 'c is still a member'
+  })
+  await runBlock('Forget a node')
+  expect(await project.runScript(`${WITH_COTERIE}coterie status --json --node ${addresses.a} || true`)).not.toContain(
+    '"slots"'
+  )
+  await start(`coterie start --directory data/c --listen ${addresses.c} --seed ${addresses.a}`)
+  await db.waitFor('healthy')
+  await expectData()
+})
+
 test.runIf(POSIX)('checks the replicas, and repairs a damaged directory', async () => {
   await runBlock('Repair a damaged directory')
   await kill('b')

@@ -1,4 +1,5 @@
 /** `coterie check` finds bits that were flipped in the files of running processes, and the cluster repairs them. */
+import { existsSync } from 'node:fs'
 import { open, readdir, readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -19,13 +20,14 @@ async function flip(
   extension: string,
   mask: number,
   offsetIn: (bytes: Buffer) => number
-): Promise<void> {
+): Promise<string> {
   const path = join(directory, (await readdir(directory)).sort().findLast(name => name.endsWith(extension))!)
   const bytes = await readFile(path)
   const offset = offsetIn(bytes)
   const file = await open(path, 'r+')
   await file.write(Buffer.of(bytes[offset]! ^ mask), 0, 1, offset)
   await file.close()
+  return path
 }
 
 test('repairs flipped bits in segments and tables, and changes the number of replicas', async () => {
@@ -63,8 +65,14 @@ test('repairs flipped bits in segments and tables, and changes the number of rep
   expect(metrics).toMatch(/^coterie_scrub_repairs_total\S* 2$/m)
 
   // Several flipped bits cannot be corrected, so a new store replaces the node that bootstrapped the cluster.
-  await flip(cluster.directory(0), '.ldb', 0x55, bytes => bytes.length >> 1)
-  const second = await coterie('check')
+  const damageAndCheck = async (attemptsLeft: number): ReturnType<typeof coterie> => {
+    const table = await flip(cluster.directory(0), '.ldb', 0x55, bytes => bytes.length >> 1)
+    const result = await coterie('check')
+    // A compaction that had read the table already may have replaced it before the check.
+    const isReplaced = result.out.includes('no damage') && !existsSync(table)
+    return isReplaced && attemptsLeft > 0 ? await damageAndCheck(attemptsLeft - 1) : result
+  }
+  const second = await damageAndCheck(2)
   expect(second).toMatchObject({ code: 0, out: expect.stringMatching(/^repaired: .*\.ldb has/m) as string })
   const statuses = await cluster.settled(client)
   expect(statuses[0]).toMatchObject({ members: 3, partitions: { replicas: PARTITIONS } })
