@@ -253,6 +253,17 @@ test.each([[[9]], [[3, 3, 3]], [[2, 2, 1]]])('forgetting a store whose slots are
   expect(cluster.ownership.loans).toEqual([])
 })
 
+test('the substitutes of a forgotten store keep its slots while another store is absent', () => {
+  const cluster = new Cluster([12])
+  cluster.remove('a0')
+  const { loans } = cluster.ownership
+  cluster.remove('a3')
+  cluster.step(['a0'])
+  cluster.giveBack('a3')
+  const lost = loans.filter(({ partition, chain }) => !cluster.rows[partition]!.split(',').includes(chain[1]!))
+  expect(lost).toEqual([])
+})
+
 test('a store that is set aside lends its slots, and gets exactly them back', () => {
   const cluster = new Cluster([3, 3, 3])
   const { rows } = cluster
