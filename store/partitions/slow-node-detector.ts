@@ -85,6 +85,8 @@ export class SlowNodeDetector implements SlowStores {
   #viewAt = -Infinity
   /** The stores that were removed in the last minute. */
   readonly #removedAt = new Map<StoreId, number>()
+  /** The stores that have joined since the last sample. They may have dropped what they were told before their view. */
+  readonly #newcomers = new Set<StoreId>()
   #announcedAt = -Infinity
   /** Counts the announcements, so that the peers forward them in turn. */
   #announcements = 0
@@ -153,6 +155,7 @@ export class SlowNodeDetector implements SlowStores {
     for (const [store, incarnation] of live) {
       if (before.get(store) === incarnation || store === self) continue
       this.#introduce(now, store)
+      if (before.size > 0) this.#newcomers.add(store)
       const probationMs = this.#removals.returned(now, store)
       if (probationMs > 0) this.#slowPeers.set(store, { until: now + probationMs, state: 'unaware' })
       else if (this.#removals.isSuspect(store))
@@ -253,6 +256,8 @@ export class SlowNodeDetector implements SlowStores {
       this.#probation.start(now)
       this.#found(now, verdict)
     }
+    for (const store of this.#newcomers) this.#introduce(now, store)
+    this.#newcomers.clear()
     const cause = this.#own?.finding.cause
     if (now - this.#announcedAt >= (cause === 'network' ? LOSSY_ANNOUNCE_MS : ANNOUNCE_MS)) this.#announce(now)
     for (const [store, { until }] of this.#slowPeers) if (now >= until) this.#slowPeers.delete(store)

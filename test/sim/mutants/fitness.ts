@@ -214,6 +214,12 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
     'peersDelayMs'
   ),
   mutant(
+    'a joiner is told of slow stores only once',
+    detector('store/partitions/slow-node-detector'),
+    'this.#newcomers.add(store)',
+    'void store'
+  ),
+  mutant(
     'a report of a silent leader reaches only one follower',
     failover('store/peers/contacts'),
     'this.onSuspicion?.(store, contact.reporters)',

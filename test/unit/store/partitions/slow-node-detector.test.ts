@@ -257,3 +257,19 @@ test.each([0, 7, 14, 21, 28])('a store that stays slow after its peers recover i
   isShared = false
   expect(stores.run(15_000).demotions.map(({ store }) => store)).toEqual([0])
 })
+
+test('a joiner learns of a slow store although it has dropped the first notice', () => {
+  const stores = new Stores(3, first).run(30_000)
+  const [slow, member, joiner] = stores.watches as [SlowNodeDetector, SlowNodeDetector, SlowNodeDetector]
+  const viewOf = (...incarnations: number[]) =>
+    new Map(
+      incarnations.flatMap((incarnation, store) => (incarnation > 0 ? [[String(store) as StoreId, incarnation]] : []))
+    )
+  slow.stop()
+  joiner.changeView(viewOf(0, 0, 2), () => 'closed')
+  member.changeView(viewOf(1, 1, 2), () => 'closed')
+  joiner.changeView(viewOf(1, 1, 2), () => 'closed')
+  expect([...joiner.stores]).toEqual([])
+  stores.run(2500)
+  expect([...joiner.stores]).toEqual(['0'])
+})
