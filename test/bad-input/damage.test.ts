@@ -498,10 +498,18 @@ const unnoticedSegments = [
 
 describe('damage that is not detected on opening stops the node when it is read, and prevents a restart', () => {
   test.each(unnoticedSegments)('an older segment (%s) %s, and the error names the file', async (kind, _how, damage) => {
-    await prepare('many segments')
-    const pointer = await pointerInto(kind)
-    await damage(join(directory, segmentName(pointer.segment)), pointer)
-    await expectStop(DAMAGED, segmentName(pointer.segment))
+    for (let attempt = 1; ; attempt++) {
+      await prepare('many segments')
+      const pointer = await pointerInto(kind)
+      await damage(join(directory, segmentName(pointer.segment)), pointer)
+      try {
+        return await expectStop(DAMAGED, segmentName(pointer.segment))
+      } catch (error) {
+        // The start itself reads the segment if it has an entry that the node had not applied. That needs a new directory.
+        if ((error as { code?: string }).code !== DAMAGED || attempt === ATTEMPTS_MAX) throw error
+        unchanged = false
+      }
+    }
   })
 
   test.each(unnoticed)('%s: %s', async (_name, code, damage) => {
