@@ -2,8 +2,8 @@
  * Decides which new replicas a node has room for, so that a repair or a join never stops writes (rule S31).
  *
  * Every chunk of a new replica must leave the *margin* free above the reserve (../protocol/disk-reserve.ts). A copy
- * starts only if it is also likely to finish, beside the copies that are under way. Nobody knows the size of a single
- * replica, so it is assumed to be that of this node's average one.
+ * starts only if it is also likely to finish, beside the copies that are under way. The size of an incoming replica is
+ * unknown, so this node assumes the average size of its own replicas.
  *
  * A chunk that does not fit is dropped. The estimate of the free space is pessimistic between measurements, so the
  * replica is *refused* only if the next measurement confirms the shortage. Its leader then stops sending, until a later

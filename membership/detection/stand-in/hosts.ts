@@ -26,7 +26,7 @@ export class StandInHosts {
   readonly #clock: Pick<Clock, 'now'>
   readonly #lookups: Pick<HostLookups, 'lookUp'>
   readonly #family: 4 | 6
-  /** Each detector has its own target, so a member that restarts at another address is looked up anew. */
+  /** Each detector has its own target, so a member that restarts at another address is looked up again. */
   readonly #known = new WeakMap<StandInAddress, KnownHost>()
 
   /** @param family the address family of this process's socket */

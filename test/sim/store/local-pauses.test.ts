@@ -35,7 +35,7 @@ function startTraffic({ client, cluster }: ObservedCluster): void {
   }
 }
 
-/** Pauses the hosts together again and again, and returns whom any process has blamed. */
+/** Repeatedly pauses the hosts together, and returns the counts of the timeouts that were blamed on peers. */
 async function blameAfterPauses(run: ObservedCluster, hosts: readonly SimulatedHost[]): Promise<object> {
   const { random } = run.cluster.simulation
   const detours = vi.spyOn(Detours.prototype, 'start')
