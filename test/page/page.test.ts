@@ -359,11 +359,15 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     await page.locator('#members').getByText('unreachable', { exact: true }).first().click(PATIENCE)
     await shows('.why').toMatch(/do not respond: 127.* Next: restart them/)
     await page.mouse.move(0, 0)
-    await page.focus('#ring')
-    await page.keyboard.press('Escape')
-    // The banner above still changes its height. A pointer could end up on the map, whose selection replaces the button.
-    await page.press('#ring-text button', 'Enter', PATIENCE)
-    await shows('#ring-text').toMatch(/^Partition \d+: no leader; quorum is lost without 127/)
+    const firstLeaderless = async (): Promise<string> => {
+      await page.focus('#ring')
+      await page.keyboard.press('Escape')
+      // The banner above still changes its height. A pointer could end up on the map, whose selection replaces the button.
+      await page.press('#ring-text button', 'Enter', PATIENCE)
+      return text('#ring-text')
+    }
+    // Until the elections have ended, the button can select a partition that still has a majority.
+    await expect.poll(firstLeaderless, PATIENCE).toMatch(/^Partition \d+: no leader; quorum is lost without 127/)
   })
 
   test('fits a phone screen, and has contacted only its own node', async () => {
