@@ -7,6 +7,7 @@ import { cpus, totalmem } from 'node:os'
 import { parseArgs } from 'node:util'
 import { getHeapStatistics } from 'node:v8'
 import { positiveInteger, positiveNumber, runProgram, UsageError } from '../program.ts'
+import { AGING_PARTS, agingBench } from './aging/aging.ts'
 import { compareBench } from './compare/compare.ts'
 import { WORKLOAD_NAMES } from './compare/workloads.ts'
 import { growthBench } from './large/growth.ts'
@@ -287,6 +288,23 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     partitions: PARTITIONS,
     summary: 'CPU and memory of an idle node (--seconds S)',
     run: values => idleBench(integerOption(values, 'seconds', undefined))
+  },
+  aging: {
+    partitions: PARTITIONS,
+    summary:
+      'bytes written for trickles of work, the cost of an idle cluster, and the growth of files and heap (--against DIRECTORY, --only PART,..., --n MEGABYTES, --seconds S, --runs N)',
+    run: values =>
+      inScratchDirectory(() =>
+        medianOfRuns(values, () =>
+          agingBench({
+            against: values.against,
+            parts: choicesOption(values, AGING_PARTS),
+            megabytes: integerOption(values, 'n', undefined),
+            durationMs: durationOption(values, 'seconds'),
+            progress
+          })
+        )
+      )
   },
   embedding: {
     partitions: PARTITIONS,
