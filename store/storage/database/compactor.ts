@@ -2,27 +2,36 @@
  * Compacts database ranges with many deletions, to reclaim space and to keep scans from wading through tombstones.
  *
  * LevelDB keeps a deleted record and its tombstone until a compaction, and only new writes trigger compactions. This
- * class therefore tracks the count, size and key range of each replica's deletions. When deletions stop, it compacts a
- * range if much of it is garbage, or if it has few bytes per tombstone. A delay after each run limits the time spent
- * compacting.
+ * class therefore tracks the count, size and key range of each replica's deletions. A delay after each run limits the
+ * time spent compacting.
+ *
+ * Garbage pays for its compaction (rule S35). Each deletion earns its range a credit, in bytes. A range is compacted
+ * once its credit covers the price, which includes what LevelDB rewrites outside the range (compaction-cost.ts). The
+ * price is a prediction, so the difference to what LevelDB then reports is carried over to the next compaction. All
+ * compactions together therefore write no more than was earned, plus the error of the last prediction.
  *
  * It does nothing if the database has no `compactRange`. The caller decides when to call `run`.
  */
 import type { Database } from '../../../membership/environment/index.ts'
 import { keyText, successor } from '../../protocol/key-range.ts'
+import { LOG_BYTES } from './batch-chain.ts'
+import { priceOf, writtenBetween } from './compaction-cost.ts'
 import { replicaRange, isIndexKey, ranges, type RecordRange } from './layout.ts'
 
 /** Fewer deletions than this are ignored, unless they add up to `BYTES_MIN`. */
 const DELETIONS_MIN = 1000
 const BYTES_MIN = 1024 * 1024
-/** At this many deletions, or `BYTES_MAX`, `run` is due even if deletions continue. */
+/** At this many deletions, or `BYTES_MAX`, or after `WAIT_MS_MAX`, `run` is due even if deletions continue. */
 const DELETIONS_MAX = 100_000
 const BYTES_MAX = 256 * 1024 * 1024
+const WAIT_MS_MAX = 10_000
 /** `run` is due after this long without a deletion. */
 const QUIET_MS = 500
-/** A range is compacted if its tables have at most this many bytes per deletion, or `BYTES_PER_DELETED_BYTE`. */
-const BYTES_PER_DELETION = 2048
-const BYTES_PER_DELETED_BYTE = 5
+/**
+ * The bytes that compactions may write per deleted record, or per deleted byte if that is more. An expiring key leaves
+ * three tombstones, and a job about five. Higher rates would leave fewer tombstones, and wear the disk more.
+ */
+export const CREDIT = Object.freeze({ perRecord: 2048, perByte: 5 })
 /** Roughly how much table data to compact at once. The database cannot compact new writes in the meantime. */
 const BYTES_AT_ONCE = 32 * 1024 * 1024
 /** The delay after a run, as a multiple of its duration: while deletions continue, and after they have stopped. */
@@ -40,6 +49,7 @@ interface Compactable {
     end: Uint8Array,
     options: { readonly keyEncoding: 'view' }
   ) => Promise<void>
+  readonly getProperty?: (name: string) => unknown
 }
 
 /** The deletions in one replica, or in another range whose keys share a prefix. */
@@ -50,6 +60,15 @@ interface Deleted {
   last: Uint8Array
 }
 
+/** Neighbouring deletions, and the range that covers them. */
+interface Span extends RecordRange {
+  readonly groups: readonly Deleted[]
+  readonly credit: number
+  /** The size of the range's tables. */
+  readonly bytes: number
+}
+
+const ALL_KEYS: RecordRange = Object.freeze({ gte: Uint8Array.of(0), lt: Uint8Array.of(0xff) })
 const VIEW = Object.freeze({ keyEncoding: 'view' } as const)
 
 /** The length of the key prefix that holds a record's kind, partition and data ID. */
@@ -59,6 +78,26 @@ const INDEX_SAMPLE = 128
 
 const groupOf = (key: Uint8Array): string => keyText(isIndexKey(key) ? key : key.subarray(0, GROUP_BYTES))
 
+const sizeOf = (database: Compactable, { gte, lt }: RecordRange): Promise<number> =>
+  database.approximateSize(gte, lt, VIEW)
+
+/** Returns 0 if the deletions are too few to consider. */
+function creditOf(groups: readonly Deleted[]): number {
+  const count = groups.reduce((sum, group) => sum + group.count, 0)
+  const bytes = groups.reduce((sum, group) => sum + group.bytes, 0)
+  return count < DELETIONS_MIN && bytes < BYTES_MIN ? 0 : Math.max(count * CREDIT.perRecord, bytes * CREDIT.perByte)
+}
+
+/** @param groups in key order */
+async function spanOf(database: Compactable, groups: readonly Deleted[]): Promise<Span> {
+  const gte = groups[0]!.first
+  const lt = successor(groups.reduce((end, { last }) => (Buffer.compare(last, end) > 0 ? last : end), gte))
+  return { gte, lt, groups, credit: creditOf(groups), bytes: await sizeOf(database, { gte, lt }) }
+}
+
+/** What is left of the credit for the bytes outside the range. */
+const surplusOf = ({ credit, bytes }: Span): number => credit - bytes
+
 /** Returns undefined unless the database has both methods. */
 export function compactable(database: Database & Partial<Compactable>): Compactable | undefined {
   return typeof database.compactRange === 'function' && typeof database.approximateSize === 'function'
@@ -66,7 +105,10 @@ export function compactable(database: Database & Partial<Compactable>): Compacta
     : undefined
 }
 
-/** Reclaims the space of a range whose records have all been deleted. */
+/**
+ * Reclaims the space of a range whose records have all been deleted by a migration. It needs no credit: the range is
+ * empty afterwards, so the next start does not compact it again.
+ */
 export async function compactIfLarge(database: Database, { gte, lt }: RecordRange): Promise<void> {
   const able = compactable(database)
   if (able !== undefined && (await able.approximateSize(gte, lt, VIEW)) >= BYTES_MIN)
@@ -80,7 +122,20 @@ export class Compactor {
   /** Deletions since the last run. */
   #count = 0
   #bytes = 0
+  /** When the first and the last of them happened. */
+  #waitingSince = 0
   #deletedAt = 0
+  /** Invariant: the sum of `bytes` in `#deleted`. */
+  #garbageBytes = 0
+  /** At least the size of LevelDB's memtable, which may have been flushed without this class. */
+  #memtableBytes = 0
+  /** The size of all tables, which is current during a run. */
+  #tableBytes = 0
+  /** What the last compaction was paid, less what it wrote. */
+  #balance = 0
+  #roomBytes = Infinity
+  /** The value of `#isUrgent` when the last run started. */
+  #wasUrgent = false
   /** When the last run ended, and how long it took. */
   #ranAt = 0
   #ranMs = 0
@@ -100,9 +155,11 @@ export class Compactor {
    */
   deleted(now: number, first: Uint8Array, last = first, count = 1, bytes = 0): void {
     if (this.#database === undefined) return
+    if (this.#count === 0 && this.#bytes === 0) this.#waitingSince = now
     this.#deletedAt = now
     this.#count += count
     this.#bytes += bytes
+    this.#garbageBytes += bytes
     const group = groupOf(first)
     const known = this.#deleted.get(group)
     if (known === undefined) {
@@ -127,47 +184,77 @@ export class Compactor {
     this.deleted(now, key, key, INDEX_SAMPLE)
   }
 
+  /** Records a batch, which the next compaction will have to flush. */
+  wrote(bytes: number): void {
+    this.#memtableBytes = Math.min(LOG_BYTES, this.#memtableBytes + bytes)
+  }
+
+  /** While the garbage exceeds `roomBytes`, it pays only for its own range. */
+  limitGarbage(roomBytes: number): void {
+    this.#roomBytes = roomBytes
+  }
+
+  get #isUrgent(): boolean {
+    return this.#garbageBytes > this.#roomBytes
+  }
+
   /**
    * Reconstructs the counters after a restart. If the data's tables are much larger than its records, the difference is
-   * counted as deleted.
+   * counted as deleted. Every range gets the same share of its size, because with equal amounts each start would
+   * compact the small ranges again, and never reach the garbage in a large one.
    */
   async estimate(now: number, partitions: readonly number[], recordBytes: number): Promise<void> {
-    const garbage = ((await this.#database?.approximateSize(ranges.data.gte, ranges.data.lt, VIEW)) ?? 0) - recordBytes
-    if (garbage === 0 || garbage < recordBytes / 2) return
-    for (const partition of partitions) {
-      this.deleted(
-        now,
-        replicaRange('data', partition, 0).gte,
-        replicaRange('data', partition, 2 ** 32 - 2).lt,
-        0,
-        garbage / partitions.length
-      )
-    }
+    const database = this.#database
+    if (database === undefined) return
+    const tableBytes = await sizeOf(database, ranges.data)
+    if (tableBytes === 0 || tableBytes < 1.5 * recordBytes) return
+    const data = partitions.map(partition => ({
+      gte: replicaRange('data', partition, 0).gte,
+      lt: replicaRange('data', partition, 2 ** 32 - 2).lt
+    }))
+    const found: [RecordRange, number][] = []
     // The key index lost its records together with the data, so about the same share of it is garbage.
-    const { gte, lt } = ranges.index
-    const indexBytes = await this.#database!.approximateSize(gte, lt, VIEW)
-    if (indexBytes > 0) this.deleted(now, gte, lt, 0, (indexBytes * garbage) / (garbage + recordBytes))
+    for (const range of [...data, ranges.index]) {
+      if (this.#stopped) return
+      found.push([range, await sizeOf(database, range)])
+    }
+    for (const [{ gte, lt }, bytes] of found)
+      if (bytes > 0) this.deleted(now, gte, lt, 0, Math.floor(bytes * (1 - recordBytes / tableBytes)))
   }
 
   due(now: number): boolean {
-    if ((this.#count < DELETIONS_MIN && this.#bytes < BYTES_MIN) || this.#running || this.#stopped) return false
+    if (this.#running || this.#stopped) return false
+    const isNewlyUrgent = this.#isUrgent && !this.#wasUrgent
+    if (this.#count < DELETIONS_MIN && this.#bytes < BYTES_MIN && !isNewlyUrgent) return false
     const isQuiet = now - this.#deletedAt >= QUIET_MS
     if (now - this.#ranAt < PAUSE_FACTOR[isQuiet ? 'quiet' : 'busy'] * this.#ranMs) return false
-    return isQuiet || this.#count >= DELETIONS_MAX || this.#bytes >= BYTES_MAX
+    return (
+      isQuiet || this.#count >= DELETIONS_MAX || this.#bytes >= BYTES_MAX || now - this.#waitingSince >= WAIT_MS_MAX
+    )
   }
 
   /**
-   * Compacts the ranges that are worth compacting.
+   * Compacts the ranges whose garbage pays for it.
    * @param clock returns the current time in milliseconds
    */
   async run(clock: () => number): Promise<void> {
-    if (this.#database === undefined) return
+    const database = this.#database
+    if (database === undefined) return
     const groups = [...this.#deleted.values()].sort((a, b) => Buffer.compare(a.first, b.first))
     this.#count = this.#bytes = 0
+    this.#wasUrgent = this.#isUrgent
     this.#running = true
     const startedAt = clock()
     try {
-      await this.#visit(this.#database, groups)
+      this.#tableBytes = await sizeOf(database, ALL_KEYS)
+      if (creditOf(groups) < this.#costOf(0)) return
+      let span: Span | undefined
+      for await (const next of this.#denseSpans(database, groups)) {
+        const joined = span && (await this.#join(database, span, next))
+        if (span !== undefined && joined === undefined) await this.#compactIfPaid(database, span)
+        span = joined ?? next
+      }
+      if (span !== undefined) await this.#compactIfPaid(database, span)
     } finally {
       this.#running = false
       this.#ranAt = clock()
@@ -175,30 +262,58 @@ export class Compactor {
     }
   }
 
-  /** Compacts neighbouring ranges together if possible, and otherwise recurses into each half. */
-  async #visit(database: Compactable, groups: readonly Deleted[]): Promise<void> {
-    const count = groups.reduce((sum, group) => sum + group.count, 0)
-    const deletedBytes = groups.reduce((sum, group) => sum + group.bytes, 0)
-    if ((count < DELETIONS_MIN && deletedBytes < BYTES_MIN) || this.#stopped) return
-    const from = groups[0]!.first
-    const to = successor(groups.reduce((end, { last }) => (Buffer.compare(last, end) > 0 ? last : end), from))
-    const bytes = await database.approximateSize(from, to, VIEW)
-    if (this.#isStopped()) return
-    const worth = bytes <= Math.max(count * BYTES_PER_DELETION, deletedBytes * BYTES_PER_DELETED_BYTE)
-    if (worth && (bytes <= BYTES_AT_ONCE || groups.length === 1)) {
-      for (const { first } of groups) this.#deleted.delete(groupOf(first))
-      await database.compactRange(from, to, VIEW)
-      this.compactions++
-    } else if (groups.length > 1) {
+  /** Yields the spans whose credit covers their own size, in key order. It finds them by halving. */
+  async *#denseSpans(database: Compactable, groups: readonly Deleted[]): AsyncGenerator<Span> {
+    if (creditOf(groups) === 0 || this.#stopped) return
+    const span = await spanOf(database, groups)
+    if (surplusOf(span) >= 0 && (span.bytes <= BYTES_AT_ONCE || groups.length === 1)) yield span
+    else if (groups.length > 1) {
       const half = groups.length >> 1
-      await this.#visit(database, groups.slice(0, half))
-      await this.#visit(database, groups.slice(half))
+      yield* this.#denseSpans(database, groups.slice(0, half))
+      yield* this.#denseSpans(database, groups.slice(half))
     }
   }
 
-  /** A method, to defeat type narrowing: `stop` may have been called during an await. */
-  #isStopped(): boolean {
-    return this.#stopped
+  /**
+   * Joins two spans, so that they share the fixed cost of a compaction, if each of them can pay for the gap. The result
+   * exceeds `BYTES_AT_ONCE` only if the first span cannot pay alone.
+   */
+  async #join(database: Compactable, first: Span, second: Span): Promise<Span | undefined> {
+    const joined = await spanOf(database, [...first.groups, ...second.groups])
+    const bytesMax = BYTES_AT_ONCE + (this.#isPaid(first) ? 0 : 2 * this.#costOf(0))
+    const isBetter = surplusOf(joined) >= Math.max(surplusOf(first), surplusOf(second))
+    return isBetter && joined.bytes <= bytesMax ? joined : undefined
+  }
+
+  #priceOf(bytes: number): number {
+    return priceOf(bytes, { tableBytes: this.#tableBytes, memtableBytes: this.#memtableBytes })
+  }
+
+  /** The credit that a range of this size needs. */
+  #costOf(bytes: number): number {
+    return this.#wasUrgent ? bytes : Math.max(bytes, this.#priceOf(bytes) - this.#balance)
+  }
+
+  #isPaid({ credit, bytes }: Span): boolean {
+    return credit >= this.#costOf(bytes)
+  }
+
+  async #compactIfPaid(database: Compactable, span: Span): Promise<void> {
+    if (!this.#isPaid(span) || this.#stopped) return
+    for (const { first, bytes } of span.groups) {
+      this.#deleted.delete(groupOf(first))
+      this.#garbageBytes -= bytes
+    }
+    const price = this.#priceOf(span.bytes)
+    const stats = (): unknown => database.getProperty?.('leveldb.stats')
+    const before = stats()
+    this.#memtableBytes = 0
+    await database.compactRange(span.gte, span.lt, VIEW)
+    this.compactions++
+    const written = writtenBetween(before, stats()) ?? price
+    // Credit beyond the price lapses, or one mass deletion would pay for a long series of needless compactions.
+    if (!this.#wasUrgent) this.#balance = Math.min(this.#balance + span.credit, price) - written
+    this.#tableBytes = await sizeOf(database, ALL_KEYS)
   }
 
   /** Prevents further compactions. */

@@ -7,10 +7,10 @@
  * replica that no state record refers to (rule S6). A partition that returns to the node gets a new data ID, so its old
  * replica may wait beside the new one.
  *
- * Owns: the queue, and the round in progress.
+ * Owns: the queue, the round in progress, and how far each expiry index has been trimmed.
  */
 import type { Clock, Database } from '../../../membership/environment/index.ts'
-import { type DatabaseRecord, type KeyBounds, pagesOf } from './batches.ts'
+import { type DatabaseRecord, type KeyBounds, pagesOf, writeBatch } from './batches.ts'
 import type { Compactor } from './compactor.ts'
 import { retryTransient } from '../disk-errors.ts'
 import type { Journal } from '../wal/journal.ts'
@@ -22,8 +22,6 @@ export const STEP = Object.freeze({ records: 2048, bytes: 4 * 1024 * 1024 })
 /** Opening an iterator costs as much as deleting this many records, so a step also ends among empty replicas. */
 const RECORDS_PER_RANGE = 8
 const KINDS = Object.freeze(['data', 'expiry', 'log'] as const)
-/** `clear` does not report how many records it deleted, so the compactor gets this estimate. */
-const FORGOTTEN_RECORDS = 100
 
 export interface DeleterComponents {
   readonly database: Database
@@ -57,6 +55,8 @@ export class Deleter {
   #waiting: ReleasedReplica[] = []
   /** The replicas that the round in progress has not finished. */
   #round: ReleasedReplica[] = []
+  /** By partition, the last call of `forgetExpired`. */
+  readonly #trimmed = new Map<number, { readonly dataId: number; readonly time: number }>()
   #lastCost = 0
   #endPause = (): void => {}
   #stopped = false
@@ -158,10 +158,29 @@ export class Deleter {
   /** Removes a replica's expiry index records up to `time`. The deletion of their values must already be durable. */
   async forgetExpired(partition: number, dataId: number, time: number): Promise<void> {
     const { database, clock, index, compactor } = this.#components
-    const { gte, lt } = replicaRange('expiry', partition, dataId)
+    const { gte } = replicaRange('expiry', partition, dataId)
+    const after = (expires: number): Uint8Array => expiryKey(partition, dataId, expires + 1, new Uint8Array(0))
+    const last = this.#trimmed.get(partition)
+    this.#trimmed.set(partition, { dataId, time })
+    // Continue behind the tombstones of earlier calls. The retry of a failed call starts over, since its time is not later.
+    let rest: KeyBounds = { gte: last?.dataId === dataId && last.time < time ? after(last.time) : gte, lt: after(time) }
     await index.flushReplica(partition, dataId)
-    await database.clear({ gte, lt: expiryKey(partition, dataId, time + 1, new Uint8Array(0)), keyEncoding: 'view' })
-    compactor.deleted(clock.now(), gte, lt, FORGOTTEN_RECORDS)
+    for (;;) {
+      const keys: Uint8Array[] = await database
+        .keys<Uint8Array>({ ...rest, limit: STEP.records, keyEncoding: 'view' })
+        .all()
+      if (keys.length === 0) return
+      await writeBatch(
+        database,
+        clock,
+        keys.map(key => [key, null]),
+        false
+      )
+      // The range starts at `gte` to include the tombstones from before a restart, which nothing has counted.
+      compactor.deleted(clock.now(), gte, keys.at(-1), keys.length)
+      if (keys.length < STEP.records) return
+      rest = { gt: keys.at(-1)!, lt: rest.lt }
+    }
   }
 
   /** Ends the current wait for `pace`. */

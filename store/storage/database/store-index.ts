@@ -449,6 +449,7 @@ export class StoreIndex {
     for (const old of expired) batch.add(batchKey(old), null)
     await this.#components.beforeWrite(batch, keys => this.#read(keys))
     await earlierReads
+    compactor.wrote(batch.contentBytes)
     await largeWrites.run(batch.contentBytes, () => writeBatch(database, clock, batch, true))
   }
 

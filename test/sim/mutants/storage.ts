@@ -347,6 +347,22 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/storage/database/deleter.test.ts'
   },
   {
+    name: 'storage: a compaction pays only for its range',
+    rule: 'S35',
+    file: 'store/storage/database/compactor.ts',
+    find: 'this.#priceOf(bytes) - this.#balance',
+    replace: '0',
+    test: 'test/unit/store/storage/database/compactor.test.ts'
+  },
+  {
+    name: 'storage: a compaction that exceeds its price leaves no debt',
+    rule: 'S35',
+    file: 'store/storage/database/compactor.ts',
+    find: 'price) - written',
+    replace: 'price) - Math.min(price, written)',
+    test: 'test/unit/store/storage/database/compactor.test.ts'
+  },
+  {
     name: 'storage: a restart does not finish deletions',
     rule: 'S6',
     file: 'store/storage/engine.ts',

@@ -3,9 +3,10 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { BodyBytes } from '../../../../../store/log/body-bytes.ts'
 import { packItems } from '../../../../../store/log/item-block.ts'
 import type { StoreWrite } from '../../../../../store/log/store-writes.ts'
+import { Compactor } from '../../../../../store/storage/database/compactor.ts'
 import { STEP } from '../../../../../store/storage/database/deleter.ts'
 import { DELETION_WAIT, type StorageEngine } from '../../../../../store/storage/engine.ts'
-import { isDataKey, isExpiryKey, replicaOf } from '../../../../../store/storage/database/layout.ts'
+import { expiryKey, isDataKey, isExpiryKey, replicaOf } from '../../../../../store/storage/database/layout.ts'
 import { StoredReplicas } from '../../../../../store/storage/database/stored-replicas.ts'
 import { EngineHost, PLACES, type SegmentPlace } from '../engine-host.ts'
 import { NO_COPIES, stateOf } from '../engine-model.ts'
@@ -17,7 +18,7 @@ const KEY_BYTES = 8
 async function start(place: SegmentPlace = 'files', seed = 1) {
   const host = new EngineHost(seed, place, 2 ** 30)
   const { simulation } = host
-  const { engine } = await simulation.settle(host.open())
+  const { engine, database } = await simulation.settle(host.open())
   const { clock } = host.environment
   const pacing = { steps: [] as number[], isStuck: false }
   engine.start({
@@ -63,7 +64,7 @@ async function start(place: SegmentPlace = 'files', seed = 1) {
     const keys = records.map(([key]) => key).filter(key => isDataKey(key) || isExpiryKey(key))
     return [...new Set(keys.map(replicaOf).map(({ partition, dataId }) => `${partition}/${dataId}`))]
   }
-  return { host, simulation, engine, pacing, receive, release, stored }
+  return { host, simulation, engine, database, pacing, receive, release, stored }
 }
 
 /** The size of a replica that `receive` wrote. */
@@ -198,6 +199,33 @@ test('a round that starts in the turn in which the previous one ends runs alone,
   await simulation.runFor(10_000)
   expect(pacing.steps).toHaveLength(2)
   await simulation.settle(Promise.all([engine.stop(), ...rounds]))
+})
+
+test('a trim of the expiry index counts its records, and starts behind the tombstones of the last one', async () => {
+  const { host, simulation, engine, database, receive } = await start()
+  const records = STEP.records + 3
+  for (const partition of [0, 1]) await receive(partition, 1, 2 * records)
+  await simulation.settle(engine.checkpoint())
+  const deleted = vi.spyOn(Compactor.prototype, 'deleted')
+  onTestFinished(() => deleted.mockRestore())
+  const keys = vi.spyOn(database, 'keys')
+  const trim = async (time: number): Promise<number[]> => {
+    deleted.mockClear()
+    keys.mockClear()
+    await simulation.settle(engine.deleter.forgetExpired(0, 1, time))
+    return deleted.mock.calls.map(call => call[3]!)
+  }
+  expect(await trim(4)).toEqual([])
+  expect(await trim(5)).toEqual([STEP.records, 3])
+  expect(keys.mock.calls[0]).toMatchObject([{ gte: expiryKey(0, 1, 5, new Uint8Array(0)) }])
+  const left = [...host.disk.content.entries(undefined, false)].filter(([key]) => isExpiryKey(key))
+  expect(left.map(([key]) => replicaOf(key).partition)).toEqual(Array.from({ length: records }, () => 1))
+
+  // A retry has the same time, and must find what the failed call left.
+  keys.mockImplementationOnce(() => expect.unreachable('no descriptors'))
+  await expect(simulation.settle(engine.deleter.forgetExpired(1, 1, 5))).rejects.toThrow('no descriptors')
+  await simulation.settle(engine.deleter.forgetExpired(1, 1, 5))
+  expect([...host.disk.content.entries(undefined, false)].filter(([key]) => isExpiryKey(key))).toEqual([])
 })
 
 test('a replica that is released before its first checkpoint leaves nothing behind', async () => {
