@@ -77,7 +77,7 @@ interface Neighbour {
   /** Votes whose cut this neighbour has neither been sent nor voted for. */
   readonly cuts: Set<MergedVotes>
   /** Joiners whose full record this neighbour has been sent. */
-  readonly recordsSent: Set<MergedReports>
+  recordsSent: WeakSet<MergedReports>
 }
 
 const lacksUpdates = ({ reports, votes }: Neighbour): boolean => reports.size + votes.size > 0
@@ -126,7 +126,7 @@ export class GossipBroadcaster implements Broadcaster {
         reports: new Set(),
         votes: new Set(),
         cuts: new Set(),
-        recordsSent: new Set()
+        recordsSent: new WeakSet()
       }
     })
     this.#reports = new ReportTable(overlay)
@@ -208,9 +208,9 @@ export class GossipBroadcaster implements Broadcaster {
 
   /** Queues all known reports for all neighbours again. */
   #repeat(now: number): void {
-    for (const { recordsSent, reports } of this.#neighbours) {
-      recordsSent.clear()
-      for (const entry of this.#reports.entries()) reports.add(entry)
+    for (const neighbour of this.#neighbours) {
+      neighbour.recordsSent = new WeakSet()
+      for (const entry of this.#reports.entries()) neighbour.reports.add(entry)
     }
     this.#schedule(now)
   }

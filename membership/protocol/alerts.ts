@@ -67,7 +67,10 @@ export interface MergeResult<E extends MergedReports = MergedReports> {
 /** The mask of an update, which only the member itself reports. */
 const OWN_BIT = 1
 
-/** Maximum number of subjects and attempts per configuration. Any more must wait for the next configuration. */
+/**
+ * Beyond this many entries, reports of joins must wait for the next configuration. Other reports are always taken,
+ * because the members bound their number, and because only they could then lead to that configuration.
+ */
 const ENTRIES_MAX = 65_536
 
 /** The positions of the bits in a mask, ascending. */
@@ -77,26 +80,33 @@ export function bitsOf(mask: number): number[] {
   return bits
 }
 
-/**
- * By attempt, then by subject or record digest. Nested maps are faster than composing a key for each received report.
- */
-type Attempts = Map<number, Map<string, TableEntry>>
+/** The attempts of each subject or record digest. Invariant: each has an observer that no later attempt has. */
+type Attempts = Map<string, readonly TableEntry[]>
 
 type TableEntry = MergedReports & { mask: number }
 
 /** A mask with one bit set for each observer. */
 const maskOf = (observers: readonly MemberId[]): number => 2 ** observers.length - 1
 
-/** The reports that one member has made or received in one configuration. */
+/** The observers that have reported in `attempt` or later. */
+function reportedSince(entries: readonly TableEntry[], attempt: number): number {
+  let mask = 0
+  for (const entry of entries) if (entry.attempt >= attempt) mask |= entry.mask
+  return mask
+}
+
+/**
+ * The reports that one member has made or received in one configuration.
+ *
+ * An observer's report supersedes those of its earlier attempts. A broken link or a blocked joiner starts new attempts
+ * for as long as it lasts, and the table would otherwise grow until the next view change.
+ */
 export class ReportTable {
   readonly #overlay: Overlay
   readonly #removals: Attempts = new Map()
   readonly #joins: Attempts = new Map()
   readonly #updates = new Map<MemberId, TableEntry>()
-  /**
-   * All entries in the order of arrival. Invariant: size <= ENTRIES_MAX, and no mask is empty or has bits beyond its
-   * observers.
-   */
+  /** All entries in the order of arrival. Invariant: no mask is empty or has bits beyond its observers. */
   readonly #entries = new Set<TableEntry>()
 
   constructor(overlay: Overlay) {
@@ -112,18 +122,23 @@ export class ReportTable {
     const { status, attempt, subject, record, observers } = report
     const attempts = status === 'join' ? this.#joins : this.#removals
     const key = (status === 'join' ? record : subject)!
-    const known = attempts.get(attempt)?.get(key)
+    const entries = attempts.get(key) ?? []
+    const known = entries.find(entry => entry.attempt === attempt)
     const entry = known ?? this.#newEntry(report)
     if (entry === undefined) return undefined
-    const newBits = (observers & maskOf(entry.observers) & ~entry.mask) >>> 0
+    const newBits = (observers & maskOf(entry.observers) & ~reportedSince(entries, attempt)) >>> 0
     if (newBits === 0) return undefined
-    if (known === undefined) {
-      const ofAttempt = attempts.get(attempt) ?? new Map<string, TableEntry>()
-      attempts.set(attempt, ofAttempt.set(key, entry))
-      this.#entries.add(entry)
-    }
     entry.mask = (entry.mask | newBits) >>> 0
+    if (known === undefined) this.#entries.add(entry)
+    if (known === undefined || entries.length > 1)
+      attempts.set(key, this.#dropSuperseded(known === undefined ? [...entries, entry] : entries))
     return { entry, newBits }
+  }
+
+  #dropSuperseded(entries: readonly TableEntry[]): TableEntry[] {
+    const current = entries.filter(({ attempt, mask }) => (mask & ~reportedSince(entries, attempt + 1)) !== 0)
+    for (const entry of entries) if (!current.includes(entry)) this.#entries.delete(entry)
+    return current
   }
 
   /** Whether an update conflicts with an earlier update for the same member and version. */
@@ -136,9 +151,8 @@ export class ReportTable {
     return this.#entries
   }
 
-  /** Undefined if there are too many entries, or the joiner's record is unknown. */
+  /** Undefined for a join if there are too many entries, or the joiner's record is unknown. */
   #newEntry({ status, attempt, subject, record, joiner }: Report): TableEntry | undefined {
-    if (this.#entries.size >= ENTRIES_MAX) return undefined
     if (status !== 'join') {
       return {
         status,
@@ -150,7 +164,7 @@ export class ReportTable {
         mask: 0
       }
     }
-    if (joiner === undefined || recordDigest(joiner) !== record) return undefined
+    if (this.#entries.size >= ENTRIES_MAX || joiner === undefined || recordDigest(joiner) !== record) return undefined
     return {
       status,
       attempt,
@@ -165,7 +179,7 @@ export class ReportTable {
   #addUpdate(update: Update): MergeResult | undefined {
     const { member, version } = update
     const known = this.#updates.get(member)
-    if (known === undefined ? this.#entries.size >= ENTRIES_MAX : known.update!.version >= version) return undefined
+    if (known !== undefined && known.update!.version >= version) return undefined
     if (!this.#overlay.isMember(member)) return undefined
     const entry = {
       status: 'update',

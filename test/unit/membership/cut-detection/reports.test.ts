@@ -69,9 +69,37 @@ describe('reports', () => {
   test('attempts, removals and joins are tracked separately', () => {
     const book = new ReportTable(overlay)
     expect(book.add(removal(1))?.newBits).toBe(1)
-    expect(book.add(removal(1, 1))?.newBits).toBe(1)
+    expect(book.add(removal(2, 1))?.newBits).toBe(2)
     expect(book.add(join(1))?.newBits).toBe(1)
     expect([...book.entries()]).toHaveLength(3)
+  })
+
+  test.for([removal, join])("only each observer's latest attempt is new, and only those are kept: %#", create => {
+    const reports = fc.array(fc.record({ attempt: fc.nat(30), observers: fc.integer({ min: 1, max: 1023 }) }), {
+      maxLength: 60
+    })
+    fc.assert(
+      fc.property(reports, all => {
+        const book = new ReportTable(overlay)
+        const latest = Array.from({ length: 10 }, () => -1)
+        for (const { attempt, observers } of all) {
+          const fresh = bitsOf(observers).filter(bit => attempt > latest[bit]!)
+          expect(bitsOf(book.add({ ...create(observers), attempt })?.newBits ?? 0)).toEqual(fresh)
+          for (const bit of fresh) latest[bit] = attempt
+          const entries = [...book.entries()]
+          expect(new Set(entries.map(entry => entry.attempt))).toEqual(new Set(latest.filter(last => last >= 0)))
+          for (const [bit, last] of latest.entries())
+            if (last >= 0) expect(bitsOf(entries.find(entry => entry.attempt === last)!.mask)).toContain(bit)
+        }
+      })
+    )
+  })
+
+  test('a crash can still be reported after weeks beside a broken link', () => {
+    const book = new ReportTable(overlay)
+    for (let attempt = 0; attempt < 70_000; attempt++) book.add(removal(1, attempt))
+    expect(book.add({ ...removal(0b111), subject: configuration.members[8]!.id })?.newBits).toBe(0b111)
+    expect([...book.entries()]).toHaveLength(2)
   })
 
   test('a report about an unknown subject is ignored', () => {
