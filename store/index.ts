@@ -4,6 +4,7 @@
 export { createSecret, tlsFromFiles } from '../membership/transport/index.ts'
 export { createToken, type TokenOptions } from './access/permissions.ts'
 export type { AccessStatus } from './access/status.ts'
+export type { CertificateStatus } from '../membership/transport/client.ts'
 export { type CoterieNode, createNode, type KillableNode, levelStorage, startNode } from './start.ts'
 export { startNodeInThread, type ThreadNode } from './thread/thread-node.ts'
 export type { ThreadPlugins } from './thread/setup.ts'

@@ -400,6 +400,26 @@ tests:
         exp_samples:
           - { value: 1, labels: '{alertname="CoterieAccessRefused", severity="warning", instance="a:7000"}' }
 
+  - name: a certificate is not renewed
+    interval: 1m
+    input_series:
+      - series: coterie_certificates{job="coterie", instance="a:7000", state="valid"}
+        values: 2x9 1x30
+      - series: coterie_certificates{job="coterie", instance="a:7000", state="expiring"}
+        values: 0x9 1x19 0x10
+      - series: coterie_certificates{job="coterie", instance="a:7000", state="expired"}
+        values: 0x29 1x10
+    promql_expr_test:
+      - { eval_time: 14m, expr: *firing }
+      - eval_time: 15m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieCertificateExpiring", severity="warning", instance="a:7000"}' }
+      - eval_time: 30m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieCertificateExpired", severity="critical", instance="a:7000"}' }
+
   - name: an upgrade stops halfway
     interval: 1m
     input_series:

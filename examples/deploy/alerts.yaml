@@ -216,6 +216,19 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} keeps refusing connections or requests.'
           description: Its log names the callers. Look for an expired or revoked token.
+      - alert: CoterieCertificateExpiring
+        expr: coterie_certificates{state="expiring"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'A TLS certificate of {{ $labels.instance }} expires soon.'
+          description: coterie status says which one, and when. Renew it, and overwrite the file.
+      - alert: CoterieCertificateExpired
+        expr: coterie_certificates{state="expired"} > 0
+        labels: { severity: critical }
+        annotations:
+          summary: 'A TLS certificate of {{ $labels.instance }} has expired, so new connections fail.'
+          description: Its log says which one. Renew it and overwrite the file before you restart any node.
       - alert: CoterieMixedVersions
         expr: count by (job) (count by (job, version) (coterie_build_info)) > 1
         for: 120m

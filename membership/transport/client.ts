@@ -1,7 +1,8 @@
 /** The part of index.ts that a client needs. It loads no listener. */
 export { decodeMessage, encodeMessage, VALUES_MAX } from './framing/message-codec.ts'
+export { type CertificateStatus, describeExpiry } from './tls/expiry-watch.ts'
 export { tlsFromFiles } from './tls/files.ts'
 export { reloadingTls, type TlsSource } from './tls/options.ts'
 export { createDialingTransport } from './websocket/endpoint.ts'
 export { checkToken } from './access/options.ts'
-export { readTokenText, type TokenSource } from './access/tokens.ts'
+export { type OwnToken, readTokenText, type TokenSource } from './access/tokens.ts'

@@ -126,9 +126,10 @@ export function createToken(name: string, options: TokenOptions): string {
   refuseUnknownNames(options ?? null, NAMES)
   const { secret, ttlMs } = options
   const [signer] = new Keyring(secret, silentLog, optionChecks).secrets
-  const expiresAt =
-    ttlMs === undefined ? undefined : createRealClock().wallNow() + optionChecks.integer(ttlMs, 'ttlMs', 1, TTL_MS_MAX)
-  const token = signToken(signer!, { name, expiresAt, permissions: encodePermissions(options) })
+  const issuedAt = createRealClock().wallNow()
+  const validity =
+    ttlMs === undefined ? {} : { issuedAt, expiresAt: issuedAt + optionChecks.integer(ttlMs, 'ttlMs', 1, TTL_MS_MAX) }
+  const token = signToken(signer!, { name, ...validity, permissions: encodePermissions(options) })
   if (token.length > TOKEN_LENGTH_MAX)
     optionChecks.fail(`the token would have more than ${TOKEN_LENGTH_MAX} characters: use fewer or shorter prefixes`)
   return token

@@ -12,6 +12,7 @@ import { type AbsentStore, absenceNotes, absentStores, type StoreAside, storesSe
 import { isUnderReplicated, type PartitionState } from './partition-states.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex } from '../../ring/index.ts'
+import { expiringCertificates } from './certificate-findings.ts'
 import { type FaultTolerance, faultTolerance } from './fault-tolerance.ts'
 import {
   announcedChange,
@@ -119,7 +120,8 @@ export function assessHealth(
   cluster: KnownCluster | undefined,
   partitions: readonly PartitionState[] = cluster === undefined ? [] : partitionStatesOf(reports, cluster)
 ): Health {
-  const health = assessState(reports, cluster, partitions)
+  const state = assessState(reports, cluster, partitions)
+  const health = { ...state, findings: [...state.findings, ...expiringCertificates(reports.filter(hasStatus))] }
   if (cluster?.placement === undefined || health.state === 'unknown') return health
   const layout = { ...cluster, placement: cluster.placement }
   const states = classifyMembers(reports, cluster)
@@ -134,7 +136,7 @@ export function assessHealth(
   }
 }
 
-/** Like `assessHealth`, but without the fault tolerance, which a node that polls its own state does not need. */
+/** Like `assessHealth`, but without the fault tolerance and the lasting notes, for a node that polls its own state. */
 export function assessState(
   reports: readonly NodeReport[],
   cluster: KnownCluster | undefined,

@@ -104,6 +104,8 @@ export interface Finding {
     | 'failure-domain'
     /** There are fewer than two partitions per node. Always a note. */
     | 'few-partitions'
+    /** A TLS certificate that nodes depend on expires soon, or has expired. Always a note. */
+    | 'certificate'
   /** A `problem` needs attention or time. A `note` is only informational. */
   readonly severity: 'problem' | 'note'
   /** A description for people. */

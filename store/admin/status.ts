@@ -11,6 +11,7 @@ import type { ReplicaSummary } from './replica-summary.ts'
 import type { OperationStatus } from './operation-meter.ts'
 import type { Explanation, Membership, MembershipMetrics, Role } from '../../membership/index.ts'
 import type { MemberId, StoreId } from '../../membership/model/index.ts'
+import type { CertificateStatus } from '../../membership/transport/client.ts'
 import type { FormerMembers, MissingStore } from './former-members.ts'
 import type { DrainStatus } from './drain.ts'
 import type { LeavingStatus } from './leave.ts'
@@ -211,6 +212,8 @@ export interface NodeStatus {
   readonly hungDisk?: HungDisk
   /** How the node is protected; absent if its transport plugin has no access control. */
   readonly access?: AccessStatus
+  /** With TLS: the node's certificate, its intermediates and its authority. Nodes of release 0.6 omit it. */
+  readonly certificates?: readonly CertificateStatus[]
   /** The number of client operations in flight on this node. */
   readonly operationsInFlight: number
   /** The throughput and latency of the client requests that this node has served, and its slowest partitions. */

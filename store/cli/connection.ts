@@ -4,7 +4,7 @@
  *
  * Owns: the connections, for the duration of each call.
  */
-import { createSystemClock, createSystemRandom, silentLog } from '../../membership/environment/index.ts'
+import { createSystemClock, createSystemRandom, type Log, silentLog } from '../../membership/environment/index.ts'
 import { createWebSocketTransport, type TlsSource, type TokenSource } from '../../membership/transport/index.ts'
 import { checkAddress } from '../protocol/address.ts'
 import type { Client } from '../client/client.ts'
@@ -72,12 +72,13 @@ export function reach<T>({ notice }: ClusterTarget, contact: Promise<T>): Promis
 async function useClient<K, T>(
   target: ClusterTarget,
   keyEncoding: 'utf8' | 'buffer',
-  work: (client: Client<K, Buffer>) => Promise<T>
+  work: (client: Client<K, Buffer>) => Promise<T>,
+  log?: Log
 ): Promise<T> {
   const { nodes, deadlineMs, tls } = target
   const client = await reach(
     target,
-    connect<K, Buffer>(nodes, { deadlineMs, keyEncoding, valueEncoding: 'buffer', tls, token: target.token })
+    connect<K, Buffer>(nodes, { deadlineMs, keyEncoding, valueEncoding: 'buffer', tls, token: target.token, log })
   )
   try {
     return await work(client)
@@ -99,9 +100,12 @@ export function withBytesClient<T>(
   return useClient(target, 'buffer', work)
 }
 
+/** With `silentLog` itself, each poll would print the client's warning about an expiring token. */
+const NO_WARNINGS: Log = Object.freeze({ ...silentLog })
+
 /** Fetches the cluster view. @throws {StoreError} STORE_NO_SEED if no node responds */
 export const fetchView = (target: ClusterTarget): Promise<ClusterView> =>
-  withClient(target, client => Promise.resolve(client.view!))
+  useClient(target, 'utf8', client => Promise.resolve(client.view!), NO_WARNINGS)
 
 /** Fetches the cluster view from a node that has just responded. Returns undefined if it has exited since. */
 export async function viewAt(node: string, target: ClusterTarget): Promise<ClusterView | undefined> {

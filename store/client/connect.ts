@@ -46,7 +46,8 @@ export interface ConnectOptions<K = string, V = string> extends ClientOptions<K,
   /**
    * The token, for a cluster that has a secret: the output of `coterie token`, `file:path` for a file that contains it,
    * or a function that returns it. A file is read, and a function is called, for each new connection. So when a token
-   * expires, operations and watches continue with the next one.
+   * expires, operations and watches continue with the next one. The client warns in `log` before a token expires that
+   * has not been replaced.
    * @default none
    */
   readonly token?: TokenSource | undefined

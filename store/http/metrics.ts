@@ -242,6 +242,25 @@ const FAMILIES: readonly Family[] = [
     read: ({ access }) => one(access?.exposed === true ? 1 : 0)
   },
   {
+    name: 'coterie_certificate_expiry_timestamp_seconds',
+    type: 'gauge',
+    help: "When this node's TLS certificate, the first of its intermediates and its authority expire, as a Unix time. Absent without TLS.",
+    read: ({ certificates = [] }) => {
+      const latestFirst = certificates.toSorted((a, b) => b.expiresAt - a.expiresAt)
+      return by('kind', Object.fromEntries(latestFirst.map(({ kind, expiresAt }) => [kind, expiresAt / 1000])))
+    }
+  },
+  {
+    name: 'coterie_certificates',
+    type: 'gauge',
+    help: 'TLS certificates that this node depends on, by state. One is expiring in its last 30 days, or in the last quarter of its lifetime if that is shorter.',
+    read: ({ certificates = [] }) =>
+      ['valid', 'expiring', 'expired'].map(state => ({
+        labels: { state },
+        value: certificates.filter(certificate => certificate.state === state).length
+      }))
+  },
+  {
     name: 'coterie_transaction_commits_total',
     type: 'counter',
     help: 'Transactions and atomic batches across partitions that this node has committed as their coordinator.',

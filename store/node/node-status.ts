@@ -17,6 +17,7 @@ import { isRestoring } from '../protocol/restore-state.ts'
 export interface StatusSources extends Pick<NodeStatus, 'storeId' | 'address' | 'state' | 'levels'> {
   readonly isDev: boolean
   readonly access: NodeStatus['access']
+  readonly certificates: NodeStatus['certificates']
   readonly clock: Clock
   readonly logBytesMax: number
   readonly directory: DataDirectory | undefined
@@ -74,6 +75,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     ...(host?.slow.status === undefined ? {} : { slow: host.slow.status }),
     ...(hungDisk === undefined ? {} : { hungDisk }),
     ...(sources.access === undefined ? {} : { access: sources.access }),
+    ...(sources.certificates === undefined ? {} : { certificates: sources.certificates }),
     operationsInFlight: clients?.data.inFlight ?? 0,
     operations: (clients?.data.meter ?? new OperationMeter()).status(clock.wallNow()),
     transactions: (clients?.data.transactions ?? new TransactionMeter()).status(host?.replicas ?? [], clock.now()),

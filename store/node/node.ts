@@ -12,6 +12,7 @@ import { type Optional, wire } from '../../membership/base/index.ts'
 import { emitGuarded, recordListenerContexts, withGuardedLog } from '../../membership/environment/index.ts'
 import { type Environment, type Membership, MembershipError, type ViewChange } from '../../membership/index.ts'
 import type { Metadata, StoreId } from '../../membership/model/index.ts'
+import { accessOf } from '../access/gate.ts'
 import { accessStatus } from '../access/status.ts'
 import { logChange, THIS_PROCESS } from '../admin/admin-log.ts'
 import { CloseCheck } from '../admin/close-check.ts'
@@ -253,6 +254,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       state: this.#state,
       isDev: this.#options.dev,
       access: accessStatus(this.#environment.transport),
+      certificates: accessOf(this.#environment.transport)?.certificates?.status(),
       levels: this.#plugins.levels,
       clock: this.#environment.clock,
       logBytesMax: this.#options.replication.logMemoryBytesMax,

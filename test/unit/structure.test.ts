@@ -109,6 +109,7 @@ const MEMBERSHIP_ENTRIES = [
 const HEALTH_CHECKS = [
   'absent-stores',
   'burst',
+  'certificate-findings',
   'cluster-health',
   'cluster-report',
   'fault-tolerance',

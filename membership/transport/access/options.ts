@@ -6,7 +6,7 @@ import type { Log } from '../../environment/environment.ts'
 import type { AnonymousAccess } from '../../environment/principal.ts'
 import type { TransportTls } from '../tls/options.ts'
 import { Keyring, type SecretSource } from './secrets.ts'
-import { readFixedToken, type TokenSource } from './tokens.ts'
+import { OwnToken, readFixedToken, type TokenSource } from './tokens.ts'
 
 /** The options that decide who may connect to a node or a transport. */
 export interface AccessOptions {
@@ -36,7 +36,7 @@ export interface AccessSettings {
   readonly keyring: Keyring | undefined
   readonly nodeCertificateName: string | undefined
   readonly anonymous: AnonymousAccess
-  readonly token: TokenSource | undefined
+  readonly token: OwnToken | undefined
 }
 
 /**
@@ -68,7 +68,12 @@ export function resolveAccessOptions(
   if (token !== undefined) checkToken(token, checks)
   if (token !== undefined && secret !== undefined) checks.fail('pass either a secret or a token, not both')
   const keyring = secret === undefined || secret instanceof Keyring ? secret : new Keyring(secret, log, checks)
-  return { keyring, nodeCertificateName, anonymous, token: bindContext(token) }
+  return {
+    keyring,
+    nodeCertificateName,
+    anonymous,
+    token: token === undefined ? undefined : new OwnToken(bindContext(token))
+  }
 }
 
 /** True if a listener on this host would grant everything to other machines, without even a certificate. */

@@ -28,6 +28,8 @@ export interface Claims {
   readonly secretId: string
   /** The wall-clock time in milliseconds from which the token is refused. */
   readonly expiresAt?: number | undefined
+  /** When a token that expires was created. It only decides when its holder is warned. */
+  readonly issuedAt?: number | undefined
   readonly permissions: unknown
 }
 
@@ -62,11 +64,11 @@ export function decodeClaims(encoded: string): Claims | undefined {
   } catch {
     return undefined
   }
-  const { name, secretId, expiresAt, permissions } = (claims ?? {}) as Record<string, unknown>
+  const { name, secretId, expiresAt, issuedAt, permissions } = (claims ?? {}) as Record<string, unknown>
   if (!isTokenName(name) || typeof secretId !== 'string' || !/^[0-9a-f]{8}$/.test(secretId)) return undefined
   if (expiresAt !== undefined && (typeof expiresAt !== 'number' || Number.isNaN(new Date(expiresAt).getTime())))
     return undefined
-  return { name, secretId, expiresAt, permissions }
+  return { name, secretId, expiresAt, ...(typeof issuedAt === 'number' && { issuedAt }), permissions }
 }
 
 /** @throws {Error} with a message that continues "the token cannot be used:", and does not quote the text */
@@ -89,5 +91,29 @@ export async function readTokenText(source: TokenSource): Promise<string> {
 }
 
 /** Returns the current token of a source. @throws {Error} as `checkedToken`, or the error of the user's function */
-export const readToken = async (source: TokenSource): Promise<SplitToken> =>
+const readToken = async (source: TokenSource): Promise<SplitToken> =>
   typeof source === 'string' ? readFixedToken(source) : checkedToken(await source())
+
+/** The token that a client proves to the nodes. */
+export class OwnToken {
+  readonly kind: 'text' | 'file' | 'function'
+  readonly #source: TokenSource
+  #latest: Claims | undefined
+
+  constructor(source: TokenSource) {
+    this.#source = source
+    this.kind = typeof source === 'function' ? 'function' : source.startsWith(FILE_PREFIX) ? 'file' : 'text'
+  }
+
+  /** The claims of the token that was read last. */
+  get latest(): Claims | undefined {
+    return this.#latest
+  }
+
+  /** @throws {Error} as `readToken` */
+  async read(): Promise<SplitToken> {
+    const token = await readToken(this.#source)
+    this.#latest = decodeClaims(token.claims)
+    return token
+  }
+}

@@ -12,6 +12,7 @@ import {
   type Server,
   type TlsOptions
 } from 'node:tls'
+import { isDeepStrictEqual } from 'node:util'
 import { bindContext } from '../../environment/async-context.ts'
 import type { Log } from '../../environment/environment.ts'
 import { abandonIfPromise, messageOf } from '../../base/callbacks.ts'
@@ -31,9 +32,10 @@ export type TransportTls = Pick<
   Pick<ConnectionOptions, 'servername'>
 
 /**
- * TLS options, or a function that returns the current options. The function is called for each new connection, and must
- * return a different object once its certificates have changed. `requestCert` and `rejectUnauthorized` keep their
- * initial values. `tlsFromFiles` creates such a function.
+ * TLS options, or a function that returns the current options. The function is called for each new connection, and
+ * by a node up to once a second to check the expiry. It must return a different object once its certificates have
+ * changed. `requestCert` and `rejectUnauthorized` keep their initial values.
+ * `tlsFromFiles` creates such a function.
  */
 export type TlsSource = TransportTls | (() => TransportTls)
 
@@ -129,7 +131,8 @@ export function reloadingTls(source: TlsSource, log: Log, checks = optionChecks)
       if (latest?.cert && latest.key && !next.cert !== !next.key)
         checks.fail(`tls cannot be used: its ${next.key ? 'cert' : 'key'} is missing`)
       rejected = undefined
-      if (latest !== undefined) log.info({}, 'new connections use the new certificates')
+      if (latest !== undefined && !isDeepStrictEqual(next, latest))
+        log.info({}, 'new connections use the new certificates')
       latest = next
       loggedReason = ''
     } catch (error) {

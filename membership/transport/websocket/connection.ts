@@ -37,7 +37,7 @@ import {
   type HandshakeSide,
   type HandshakeStep
 } from '../access/handshake.ts'
-import { readToken, type SplitToken } from '../access/tokens.ts'
+import type { SplitToken } from '../access/tokens.ts'
 import { checkLength, encodeMessage } from '../framing/message-codec.ts'
 import type { SendQueue } from '../framing/send-queue.ts'
 import { LARGE_FRAME_BYTES } from '../framing/send-window.ts'
@@ -307,7 +307,7 @@ export class Connection {
     const source = side.authenticator.settings.token
     let token: SplitToken | undefined
     try {
-      if (source !== undefined) token = await readToken(source)
+      if (source !== undefined) token = await source.read()
     } catch (error) {
       return this.#deny({ reason: `was not sent a token, because the token cannot be used: ${messageOf(error)}` })
     }

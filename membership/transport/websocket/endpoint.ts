@@ -18,6 +18,7 @@ import { formatAddress, parseAddress } from '../../environment/address.ts'
 import { Authenticator } from '../access/authenticator.ts'
 import { isExposedAt } from '../access/options.ts'
 import { checkChannel, checkLinkListener, checkReceiver, checkTargets } from '../call-validation.ts'
+import { ExpiryWatch } from '../tls/expiry-watch.ts'
 import { FrameMeter } from './frame-meter.ts'
 import { setIoTimeout } from '../../environment/io-timeout.ts'
 import type { Listener } from './listener.ts'
@@ -32,6 +33,8 @@ const SWEEP_SLACK = 0.1
 /** The access control of a WebSocket transport, for the node that runs on it. */
 export interface TransportAccess {
   readonly authenticator: Authenticator
+  /** Present if the transport listens with TLS. */
+  readonly certificates: ExpiryWatch | undefined
   /**
    * True if any peer beyond loopback can connect and do anything. A node also sets it if that holds for its separate
    * HTTP port.
@@ -95,6 +98,7 @@ export class WebSocketEndpoint implements WebSocketTransport {
     const isExposed = settings.listen !== undefined && isExposedAt(settings.listen.host, settings.access, settings.tls)
     this.access = {
       authenticator,
+      certificates: settings.listen && settings.tls && new ExpiryWatch(settings, settings.tls),
       isExposed,
       anonymousConnections: () => this.#peers.anonymousConnections,
       isRotating: () => this.#peers.hasOldProofs
@@ -136,6 +140,7 @@ export class WebSocketEndpoint implements WebSocketTransport {
     this.#state = 'started'
     this.#sweep()
     this.access.authenticator.start()
+    this.access.certificates?.start()
     this.#peers.stallClock.start(() => this.#peers.checkStalls())
   }
 
@@ -337,6 +342,7 @@ export class WebSocketEndpoint implements WebSocketTransport {
     this.#state = 'closed'
     this.#cancelSweep()
     this.access.authenticator.stop()
+    this.access.certificates?.stop()
     this.#peers.stallClock.stop()
     this.#listeners.clear()
     return true

@@ -31,7 +31,14 @@ import { jsonLine } from '../text.ts'
 const LISTED_MAX = 20
 
 /** The findings that are never the reason why a wait times out. */
-const NEVER_OBSTACLES: readonly Finding['kind'][] = ['few-partitions', 'failure-domain', 'held', 'absent', 'aside']
+const NEVER_OBSTACLES: readonly Finding['kind'][] = [
+  'few-partitions',
+  'failure-domain',
+  'held',
+  'absent',
+  'aside',
+  'certificate'
+]
 
 /** Fetches the cluster view from the node with the highest epoch. Returns undefined if no member responds. */
 async function viewOf(answers: readonly NodeReport[], target: ClusterTarget): Promise<ClusterView | undefined> {

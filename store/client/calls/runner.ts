@@ -78,13 +78,13 @@ interface RefreshWaiter {
   readonly reject: (error: StoreError) => void
 }
 
-const tokenOf = (transport: Transport): TransportAccess['authenticator']['settings']['token'] =>
+export const tokenOf = (transport: Transport): TransportAccess['authenticator']['settings']['token'] =>
   (transport as { readonly access?: TransportAccess }).access?.authenticator.settings.token
 
 /** True if the transport gets its token from a function or a file, for each connection. */
 function hasRenewableToken(transport: Transport): boolean {
   const token = tokenOf(transport)
-  return typeof token === 'function' || token?.startsWith('file:') === true
+  return token !== undefined && token.kind !== 'text'
 }
 
 export class Runner {

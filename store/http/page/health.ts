@@ -44,19 +44,19 @@ function exposureWarning(addresses: readonly string[]): TemplateResult | typeof 
     Next: run <code>coterie secret > secret</code>, and restart the nodes with <code>--secret-file secret</code>.</p></div>`
 }
 
-const isLayoutWarning = ({ kind }: Finding): boolean => kind === 'failure-domain'
+const isWarning = ({ kind }: Finding): boolean => kind === 'failure-domain' || kind === 'certificate'
 
-const layoutWarning = (finding: Finding): TemplateResult =>
+const warning = (finding: Finding): TemplateResult =>
   html`<div class="health exposed"><span class="sign" aria-hidden="true">!</span><p>${findingText(finding)}</p></div>`
 
 export const healthPanel = ({ health, exposed }: Overview): TemplateResult =>
-  html`${headline(health)}${health.findings.filter(isLayoutWarning).map(layoutWarning)}${exposureWarning(exposed)}`
+  html`${headline(health)}${health.findings.filter(isWarning).map(warning)}${exposureWarning(exposed)}`
 
 const findingList = (findings: readonly Finding[]): TemplateResult =>
   html`<ul>${findings.map(finding => html`<li>${findingText(finding)}</li>`)}</ul>`
 
 function headline({ state, summary, findings, faultTolerance }: Health): TemplateResult {
-  const others = findings.filter(finding => !summary.includes(finding.message) && !isLayoutWarning(finding))
+  const others = findings.filter(finding => !summary.includes(finding.message) && !isWarning(finding))
   const folded = others.filter(({ severity }) => severity === 'note').slice(NOTES_SHOWN_MAX)
   const shown = others.filter(finding => !folded.includes(finding))
   const next = findings.find(({ message, next }) => summary.includes(message) && next !== undefined)?.next
