@@ -27,6 +27,11 @@ const ofWord = (word: number, after: number): number =>
   TABLE[256 * (after + 1) + ((word >>> 16) & 0xff)]! ^
   TABLE[256 * after + (word >>> 24)]!
 
+/** LevelDB stores a checksum rotated and offset. */
+const MASK_OFFSET = 0xa282_ead8
+export const masked = (crc: number): number => (((crc >>> 15) | (crc << 17)) + MASK_OFFSET) | 0
+export const unmasked = (stored: number): number => ((stored - MASK_OFFSET) >>> 17) | ((stored - MASK_OFFSET) << 15)
+
 /** Returns a signed 32-bit number. */
 export function crc32c(bytes: DataView, start: number, end: number): number {
   let crc = -1

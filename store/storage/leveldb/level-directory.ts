@@ -18,13 +18,15 @@ import { join } from 'node:path'
 import { plainCount } from '../../../membership/base/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import { damaged } from '../checksum.ts'
-import { diskMessage, diskErrorIn } from '../disk-errors.ts'
+import { diskMessage } from '../disk-errors.ts'
 import { findForeignFiles, type ForeignFile } from './foreign-files.ts'
+import { readTail } from './info-log.ts'
 import { type LevelManifest, readLevelManifest } from './level-manifest.ts'
+import type { Pace } from './level-tables.ts'
 import { segmentOfFile } from '../segments/segment-files.ts'
 
 /** How much to read from the end of LOG, LevelDB's info log. */
-const INFO_LOG_BYTES_MAX = 64 * 1024
+const TAIL_BYTES = 64 * 1024
 /** How many files are checked concurrently. */
 const FILES_AT_ONCE_MAX = 64
 /** The most files that an error message lists by name. */
@@ -106,25 +108,6 @@ function classify(all: readonly string[]): DirectoryListing {
   }
 }
 
-/** Reads the end of a file, or returns an empty string if the file does not exist. */
-async function readTail(path: string): Promise<string> {
-  let file
-  try {
-    file = await open(path, 'r')
-  } catch (error) {
-    if (isMissing(error)) return ''
-    throw error
-  }
-  try {
-    const { size } = await file.stat()
-    const bytes = Buffer.alloc(Math.min(size, INFO_LOG_BYTES_MAX))
-    const { bytesRead } = await file.read(bytes, 0, bytes.length, size - bytes.length)
-    return bytes.toString('latin1', 0, bytesRead)
-  } finally {
-    await file.close()
-  }
-}
-
 /** Checks a directory without CURRENT. Returns undefined if it has never held a database. */
 async function checkWithoutCurrent(
   directory: string,
@@ -144,10 +127,11 @@ async function checkWithoutCurrent(
     return { what: `CURRENT is missing${hint}, but other database files exist`, fromInfoLog: false }
   }
   if (!others) return undefined
-  const infoLog = (await readTail(join(directory, 'LOG'))) + (await readTail(join(directory, 'LOG.old')))
+  const infoLog =
+    (await readTail(join(directory, 'LOG'), TAIL_BYTES)) + (await readTail(join(directory, 'LOG.old'), TAIL_BYTES))
   if (DATABASE_EXISTS_LINE.test(infoLog))
     return { what: 'LOG shows that there was a database, but all its files are missing', fromInfoLog: true }
-  if (all.includes('LOCK') && !all.some(name => name.startsWith('LOG')))
+  if (all.includes('LOCK') && !all.some(name => name.startsWith('LOG'), TAIL_BYTES))
     return { what: 'LOCK shows that there was a database, but all its other files are missing', fromInfoLog: true }
   return undefined
 }
@@ -178,9 +162,9 @@ async function checkTables(directory: string, tables: ReadonlyMap<number, number
  * the start and end of a flush, and the newest log's number lies between the numbers of the previous log and the table.
  */
 async function lacksNewestLog(directory: string, log: number, logs: ReadonlySet<number>): Promise<boolean> {
-  const infoLog = await readTail(join(directory, 'LOG'))
+  const infoLog = await readTail(join(directory, 'LOG'), TAIL_BYTES)
   const start = infoLog.search(OPEN_FINISHED_LINE)
-  if (start < 0 && infoLog.length < INFO_LOG_BYTES_MAX) return false
+  if (start < 0 && infoLog.length < TAIL_BYTES) return false
   const last = [...infoLog.slice(Math.max(start, 0)).matchAll(FLUSH_LINE)].at(-1)
   if (last?.[2] === undefined) return false
   const table = Number(last[1])
@@ -217,9 +201,17 @@ async function wasNeverUsed(directory: string, { tables, logs }: DirectoryListin
 interface DirectoryFindings {
   readonly damage: Damage | undefined
   readonly foreign: readonly ForeignFile[]
+  readonly manifest?: LevelManifest | undefined
 }
 
-async function examine(directory: string): Promise<DirectoryFindings> {
+export interface CheckedDirectory {
+  /** The foreign files that must be hidden while LevelDB opens. */
+  readonly foreign: readonly string[]
+  /** Undefined if there is no database yet. */
+  readonly manifest: LevelManifest | undefined
+}
+
+async function examine(directory: string, pace: Pace): Promise<DirectoryFindings> {
   const all = await list(directory)
   if (all === undefined) return { damage: undefined, foreign: [] }
   const current = await readFile(join(directory, 'CURRENT'), 'latin1').catch((error: unknown) => {
@@ -228,8 +220,9 @@ async function examine(directory: string): Promise<DirectoryFindings> {
   })
   const pointer = /^MANIFEST-(\d+)\n$/.exec(current ?? '')
   const name = pointer === null ? undefined : manifestName(Number(pointer[1]))
-  const manifest =
-    name !== undefined && all.includes(name) ? readLevelManifest(await readFile(join(directory, name))) : undefined
+  const read =
+    name !== undefined && all.includes(name) ? await readLevelManifest(join(directory, name), pace) : undefined
+  const manifest = typeof read === 'string' ? undefined : read
   const foreign = findForeignFiles(directory, all, name === undefined ? undefined : { name, manifest })
   const names = classify(all.filter(file => !foreign.some(other => other.name === file)))
   if (current === undefined) return { damage: await checkWithoutCurrent(directory, names), foreign }
@@ -238,18 +231,21 @@ async function examine(directory: string): Promise<DirectoryFindings> {
       damage: { what: current === '' ? 'CURRENT is empty' : 'CURRENT does not name a manifest', fromInfoLog: false },
       foreign
     }
-  return { damage: await checkWithCurrent(directory, names, Number(pointer[1]), manifest), foreign }
+  return { damage: await checkWithCurrent(directory, names, Number(pointer[1]), read), foreign, manifest }
 }
 
-/** Checks a directory whose CURRENT names the manifest with the given number. */
+/**
+ * Checks a directory whose CURRENT names the manifest with the given number.
+ * @param manifest its contents or its damage, if it exists
+ */
 async function checkWithCurrent(
   directory: string,
   names: DirectoryListing,
   number: number,
-  manifest: LevelManifest | undefined
+  manifest: LevelManifest | string | undefined
 ): Promise<Damage | undefined> {
   const name = manifestName(number)
-  if (!names.manifests.has(number)) {
+  if (manifest === undefined) {
     const { tables, logs, manifests, others } = names
     if (tables.size + logs.size + manifests.size > 0 || others)
       return { what: `${name} is missing, although CURRENT names it`, fromInfoLog: false }
@@ -257,9 +253,9 @@ async function checkWithCurrent(
       `cannot open ${directory}: it has a file CURRENT that names ${name}, and nothing else of a database: give the node a directory of its own`
     )
   }
-  if (manifest === undefined) {
-    if (number === 1 && (await wasNeverUsed(directory, names))) await unlink(join(directory, 'CURRENT'))
-    // Otherwise LevelDB reports the bad manifest itself, without changing anything.
+  if (typeof manifest === 'string') {
+    if (number !== 1 || !(await wasNeverUsed(directory, names))) return { what: manifest, fromInfoLog: false }
+    await unlink(join(directory, 'CURRENT'))
     return undefined
   }
   const wrong = await checkTables(directory, manifest.tables)
@@ -282,31 +278,32 @@ async function checkWithCurrent(
  * Resolves if the directory is complete or new, so that LevelDB may open it.
  * @param isLocked returns true if another process has the directory open. Files then come and go during the check, and
  * LevelDB will report the lock
- * @returns the foreign files that must be hidden while LevelDB opens
  * @throws {StoreError} STORE_DIRECTORY_DAMAGED, naming the missing files
  * @throws {StoreError} STORE_DIRECTORY_INVALID if the path is unreadable, is not a directory, or has foreign files that
  * LevelDB would delete
  */
-export async function checkLevelDirectory(directory: string, isLocked: () => Promise<boolean>): Promise<string[]> {
+export async function checkLevelDirectory(
+  directory: string,
+  isLocked: () => Promise<boolean>,
+  pace: Pace
+): Promise<CheckedDirectory> {
   const inspect = async (): Promise<DirectoryFindings> => {
     try {
-      return await examine(directory)
+      return await examine(directory, pace)
     } catch (error) {
       if (error instanceof StoreError) throw error
       // A file disappeared during the check, so another process probably has the directory open.
       if (isMissing(error)) return { damage: { what: (error as Error).message, fromInfoLog: false }, foreign: [] }
-      if (diskErrorIn(error) === undefined)
-        throw damaged(`${directory} cannot be read: ${(error as Error).message}`, error)
       throw invalid(`cannot open ${directory}: ${diskMessage(error as Error)}`, error)
     }
   }
   let findings = await inspect()
   if (findings.damage !== undefined) {
-    if (!findings.damage.fromInfoLog && (await isLocked())) return []
+    if (!findings.damage.fromInfoLog && (await isLocked())) return { foreign: [], manifest: findings.manifest }
     // Check again, in case a process had the directory open and has just closed it.
     findings = await inspect()
   }
-  const { damage, foreign } = findings
+  const { damage, foreign, manifest } = findings
   if (damage !== undefined) throw damaged(`${directory}: ${damage.what}. ${ADVICE}`)
   const endangered = foreign.filter(({ canHide }) => !canHide).map(({ name }) => name)
   if (endangered.length > 0) {
@@ -315,5 +312,5 @@ export async function checkLevelDirectory(directory: string, isLocked: () => Pro
         'own and delete it: rename it, or move it out of the directory'
     )
   }
-  return foreign.map(({ name }) => name)
+  return { foreign: foreign.map(({ name }) => name), manifest }
 }

@@ -1,18 +1,24 @@
 /**
- * Parses LevelDB's manifest, which lists the files of the database's latest version.
+ * Reads LevelDB's manifest, which lists the files of the database's latest version.
  *
  * On open, LevelDB checks that the manifest's tables exist, but it checks neither their sizes nor that the log exists.
- * level-directory.ts uses this parser to check all three.
+ * level-directory.ts uses this reader to check all three.
  *
- * A manifest uses LevelDB's log format: blocks of records, each a list of edits (`db/log_format.h` and
- * `db/version_edit.cc`). The parser skips checksums, because LevelDB rejects a corrupt manifest before it changes
- * anything.
+ * Each record of a manifest is a list of edits (`db/version_edit.cc`). LevelDB appends one for every compaction, so the
+ * file can reach gigabytes. It is read in chunks, and only the edits that are still in effect are kept.
  *
- * Pure.
+ * Owns: the file, while it reads.
  */
+import { open } from 'node:fs/promises'
+import { basename } from 'node:path'
 import { ByteReader } from '../../../membership/base/index.ts'
+import { BLOCK_BYTES, fileOfRecord, InvalidRecord, RecordReader } from './level-records.ts'
+import type { Pace } from './level-tables.ts'
 
 export interface LevelManifest {
+  readonly name: string
+  /** The size of the file when it was read. */
+  readonly bytes: number
   /**
    * The number of the oldest log that has not been flushed to tables, or 0 if the database has never been opened. This
    * log must exist, and later logs may.
@@ -22,14 +28,18 @@ export interface LevelManifest {
   readonly nextFile: number
   /** The size of each table in bytes, by file number. */
   readonly tables: ReadonlyMap<number, number>
+  /**
+   * The contents of an equivalent manifest without history: the edits in effect, byte for byte as LevelDB wrote them.
+   * They form a single record, so a truncated copy is invalid instead of lacking some tables.
+   */
+  readonly snapshot: Buffer
 }
 
-const BLOCK_BYTES = 32 * 1024
-const HEADER_BYTES = 7
-/** Fragment types. */
-const PART = Object.freeze({ whole: 1, first: 2, middle: 3, last: 4 })
-/** The tags of the edits in a record. */
-const CHANGE = Object.freeze({
+/** Parsing this much takes a few milliseconds of the event loop. */
+const CHUNK_BYTES = 8 * BLOCK_BYTES
+const LEVELS = 7
+const UINT64_BYTES_MAX = 10
+const TAG = Object.freeze({
   comparator: 1,
   log: 2,
   nextFile: 3,
@@ -40,78 +50,132 @@ const CHANGE = Object.freeze({
   previousLog: 9
 })
 
-/**
- * Yields the records of a log, stopping at the first invalid fragment. A killed process may leave an incomplete record
- * at the end.
- */
-function* recordsOf(bytes: Buffer): Generator<Buffer, void, void> {
-  let parts: Buffer[] = []
-  for (let position = 0; position + HEADER_BYTES <= bytes.length; ) {
-    const leftInBlock = BLOCK_BYTES - (position % BLOCK_BYTES)
-    if (leftInBlock < HEADER_BYTES) {
-      position += leftInBlock
-      continue
+/** An edit's bytes are kept in a Latin-1 string, because a small buffer would keep its whole pool alive. */
+interface Edit {
+  readonly text: string
+  readonly number: number
+}
+
+interface TableEdit extends Edit {
+  readonly size: number
+}
+
+function invalid(problem: string): never {
+  throw new InvalidRecord(problem)
+}
+
+const readNumber = (reader: ByteReader): number => reader.varint(UINT64_BYTES_MAX)
+
+function readLevel(reader: ByteReader): number {
+  const level = reader.varint()
+  return level < LEVELS ? level : invalid(`names level ${level}`)
+}
+
+function skipString(reader: ByteReader): void {
+  const length = reader.varint()
+  if (length > reader.left) invalid('is truncated')
+  reader.position += length
+}
+
+const keyOf = (number: number, level = 0): number => number * LEVELS + level
+
+/** The edits that no later edit has replaced or undone. */
+class LiveEdits {
+  /** Keyed by tag and level. */
+  readonly #settings = new Map<number, Edit>()
+  /** Keyed by file number and level. */
+  readonly #tables = new Map<number, TableEdit>()
+
+  /** @throws {InvalidRecord} */
+  apply(record: Buffer): void {
+    const reader = new ByteReader(record, invalid)
+    const textFrom = (start: number): string => record.toString('latin1', start, reader.position)
+    const added: [number, TableEdit][] = []
+    while (reader.left > 0) {
+      const start = reader.position
+      const tag = reader.varint()
+      switch (tag) {
+        case TAG.log:
+        case TAG.nextFile:
+        case TAG.lastSequence:
+        case TAG.previousLog: {
+          const number = readNumber(reader)
+          this.#settings.set(keyOf(tag), { text: textFrom(start), number })
+          break
+        }
+        case TAG.comparator:
+        case TAG.compactPointer: {
+          const level = tag === TAG.compactPointer ? readLevel(reader) : 0
+          skipString(reader)
+          this.#settings.set(keyOf(tag, level), { text: textFrom(start), number: level })
+          break
+        }
+        case TAG.deletedTable: {
+          const level = readLevel(reader)
+          this.#tables.delete(keyOf(readNumber(reader), level))
+          break
+        }
+        case TAG.newTable: {
+          const level = readLevel(reader)
+          const number = readNumber(reader)
+          const size = readNumber(reader)
+          skipString(reader)
+          skipString(reader)
+          added.push([keyOf(number, level), { text: textFrom(start), number, size }])
+          break
+        }
+        default:
+          invalid(`has the unknown tag ${tag}`)
+      }
     }
-    const length = bytes.readUInt16LE(position + 4)
-    const part = bytes[position + 6]!
-    const begin = position + HEADER_BYTES
-    position = begin + length
-    if (position > bytes.length || part < PART.whole || part > PART.last) return
-    if (part === PART.whole || part === PART.first) parts = []
-    parts.push(bytes.subarray(begin, position))
-    if (part === PART.whole || part === PART.last) yield Buffer.concat(parts)
+    // LevelDB applies a record's deletions before its additions.
+    for (const [key, table] of added) this.#tables.set(key, table)
+  }
+
+  /** Returns undefined if an edit is missing that every manifest has. */
+  result(): Omit<LevelManifest, 'name' | 'bytes'> | undefined {
+    const [log, nextFile, lastSequence] = [TAG.log, TAG.nextFile, TAG.lastSequence].map(
+      tag => this.#settings.get(keyOf(tag))?.number
+    )
+    if (log === undefined || nextFile === undefined || lastSequence === undefined) return undefined
+    const edits = [...this.#settings.values(), ...this.#tables.values()]
+    return {
+      log,
+      nextFile,
+      tables: new Map([...this.#tables.values()].map(({ number, size }) => [number, size])),
+      snapshot: fileOfRecord(Buffer.concat(edits.map(({ text }) => Buffer.from(text, 'latin1'))))
+    }
   }
 }
 
-/** Returns undefined if the manifest is incomplete or invalid, which LevelDB then reports itself. */
-export function readLevelManifest(bytes: Buffer): LevelManifest | undefined {
-  const tables = new Map<number, number>()
-  let log: number | undefined
-  let nextFile = 0
+/**
+ * @returns the manifest, or a description of the damage for which LevelDB would reject it
+ * @throws the operating system's error
+ */
+export async function readLevelManifest(path: string, pace: Pace): Promise<LevelManifest | string> {
+  const name = basename(path)
+  const [records, edits] = [new RecordReader(), new LiveEdits()]
+  const chunk = Buffer.allocUnsafeSlow(CHUNK_BYTES)
+  let bytes = 0
+  const file = await open(path, 'r')
   try {
-    for (const record of recordsOf(bytes)) {
-      const reader = new ByteReader(record)
-      const skipString = (): unknown => reader.bytes(reader.varint())
-      while (reader.left > 0) {
-        const change = reader.varint()
-        switch (change) {
-          case CHANGE.comparator:
-            skipString()
-            break
-          case CHANGE.log:
-            log = reader.varint()
-            break
-          case CHANGE.nextFile:
-            nextFile = reader.varint()
-            break
-          case CHANGE.lastSequence:
-          case CHANGE.previousLog:
-            reader.varint()
-            break
-          case CHANGE.compactPointer:
-            reader.varint()
-            skipString()
-            break
-          case CHANGE.deletedTable:
-            reader.varint()
-            tables.delete(reader.varint())
-            break
-          case CHANGE.newTable: {
-            reader.varint()
-            const number = reader.varint()
-            tables.set(number, reader.varint())
-            skipString()
-            skipString()
-            break
-          }
-          default:
-            return undefined
-        }
+    for (let end = CHUNK_BYTES; end === CHUNK_BYTES; ) {
+      end = 0
+      for (let bytesRead = Infinity; end < CHUNK_BYTES && bytesRead > 0; end += bytesRead)
+        ({ bytesRead } = await file.read(chunk, end, CHUNK_BYTES - end, bytes + end))
+      for (let at = 0; at < end; at += BLOCK_BYTES) {
+        const block = chunk.subarray(at, Math.min(at + BLOCK_BYTES, end))
+        for (const record of records.read(block)) edits.apply(record)
+        bytes += block.length
       }
+      await pace(end)
     }
   } catch (error) {
-    if (error instanceof RangeError) return undefined
+    if (error instanceof InvalidRecord) return `a record of ${name} in the block at offset ${bytes} ${error.message}`
     throw error
+  } finally {
+    await file.close()
   }
-  return log === undefined ? undefined : { log, nextFile, tables }
+  const result = edits.result()
+  return result === undefined ? `${name} is incomplete` : { name, bytes, ...result }
 }

@@ -6,12 +6,12 @@
  *
  * Owns: the temporary directory.
  */
-import { mkdtemp, readdir, readFile, rm, symlink } from 'node:fs/promises'
+import { mkdtemp, readdir, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Database } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../base/errors.ts'
-import { readLevelManifest } from './level-manifest.ts'
+import type { LevelManifest } from './level-manifest.ts'
 
 export type Preview = (database: Database) => Promise<void>
 
@@ -21,13 +21,21 @@ export interface Previews {
   previewWith(check: Preview | undefined): void
 }
 
-/** Lists the files that have records. Leftovers are omitted, because LevelDB may reuse their names for writing. */
-export async function liveFiles(directory: string, foreign: readonly string[]): Promise<string[]> {
-  const current = (await readFile(join(directory, 'CURRENT'), 'latin1')).trim()
-  const manifest = readLevelManifest(await readFile(join(directory, current)))
+/** Lists the tables and logs. Leftovers are omitted, because LevelDB may reuse their names for writing. */
+export async function liveFiles(
+  directory: string,
+  { tables }: LevelManifest,
+  foreign: readonly string[]
+): Promise<string[]> {
   const isLive = (name: string): boolean =>
-    /^\d+\.log$/.test(name) || (/^\d+\.(?:ldb|sst)$/.test(name) && manifest?.tables.has(Number.parseInt(name)) === true)
-  return ['CURRENT', current, ...(await readdir(directory)).filter(name => isLive(name) && !foreign.includes(name))]
+    /^\d+\.log$/.test(name) || (/^\d+\.(?:ldb|sst)$/.test(name) && tables.has(Number.parseInt(name)))
+  return (await readdir(directory)).filter(name => isLive(name) && !foreign.includes(name))
+}
+
+/** Completes a directory of links with a manifest that has no history to replay. */
+export async function addManifest(links: string, { name, snapshot }: LevelManifest): Promise<void> {
+  await writeFile(join(links, name), snapshot)
+  await writeFile(join(links, 'CURRENT'), `${name}\n`)
 }
 
 /**

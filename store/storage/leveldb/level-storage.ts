@@ -1,6 +1,7 @@
 /**
  * The default storage: LevelDB with extra safeguards. It checks the directory before opening it (level-directory.ts,
- * level-tables.ts), and retries writes that fail because no file descriptor is free.
+ * level-tables.ts), keeps LevelDB's own files from growing old (manifest-history.ts, info-log.ts), and retries writes
+ * that fail because no file descriptor is free.
  *
  * LevelDB starts a new log every 16 MiB. If it cannot open that log, it has written none of the batch, so a retry is
  * safe. If it cannot open a table in the background, however, it fails all later writes until it is reopened. The
@@ -20,17 +21,20 @@ import type { Level } from 'level'
 import { createRealClock, type Database, type StorageFactory } from '../../../membership/environment/index.ts'
 import { threadPool } from '../thread-pool.ts'
 import { StoreError } from '../../base/errors.ts'
-import { createDirectory, usingDirectory } from '../../base/files.ts'
+import { codeOf, createDirectory, usingDirectory } from '../../base/files.ts'
 import { LOG_BYTES } from '../database/batch-chain.ts'
 import { damaged } from '../checksum.ts'
 import { lockedError } from '../directory/directory-lock.ts'
 import { isOpenForUpdate } from '../directory/open-files.ts'
-import { diskMessage, retryTransient } from '../disk-errors.ts'
+import { diskMessage, isLockedByThisProcess, retryTransient } from '../disk-errors.ts'
 import { whileHidden } from './foreign-files.ts'
+import { InfoLog } from './info-log.ts'
 import { checkLevelDirectory } from './level-directory.ts'
+import type { LevelManifest } from './level-manifest.ts'
 import { LevelModes } from './level-modes.ts'
-import { liveFiles, type Preview, type Previews, throughLinks } from './level-preview.ts'
+import { addManifest, liveFiles, type Preview, type Previews, throughLinks } from './level-preview.ts'
 import { type Pace, type TableDamage, type VerifiesTables, verifyLevelTables } from './level-tables.ts'
+import { dropHistory } from './manifest-history.ts'
 
 /**
  * How many file descriptors must be free before LevelDB opens. That is more than enough for its lock, info log, log,
@@ -45,6 +49,9 @@ const DESCRIPTORS_MIN = 16
 const OPEN_TABLES_MAX = 50_000
 /** The tables that are verified at once before an open: one per thread of Node.js's pool. */
 const TABLES_AT_ONCE = 4
+
+/** A line of the property `leveldb.sstables` that describes a table. Keys are escaped, so they have no line breaks. */
+const TABLE_LINE = /^ (\d+):/gm
 
 type Write<Options = unknown> = (options: Options) => Promise<void>
 
@@ -72,6 +79,7 @@ interface LevelHooks {
   _get(key: unknown, options: object): Promise<unknown>
   _getMany(keys: unknown[], options: object): Promise<unknown[]>
   compactRange(...range: unknown[]): Promise<void>
+  getProperty(name: string): string
   _put(key: unknown, value: unknown, options: object): Promise<void>
   _del(key: unknown, options: object): Promise<void>
   _batch(operations: unknown[], options: object): Promise<void>
@@ -154,27 +162,43 @@ function checkFreeDescriptors(directory: string): void {
  * Verifies the tables of a database before it is opened, and describes the flipped bits that were corrected.
  * @throws {StoreError} STORE_DIRECTORY_DAMAGED if a table has other damage
  */
-async function requireIntactTables(directory: string, pace: Pace): Promise<string[]> {
-  const found = await verifyLevelTables(directory, pace, TABLES_AT_ONCE)
+async function requireIntactTables(
+  directory: string,
+  manifest: LevelManifest | undefined,
+  pace: Pace
+): Promise<string[]> {
+  const found = await verifyLevelTables(directory, [...(manifest?.tables.keys() ?? [])], pace, TABLES_AT_ONCE)
   const remaining = found.find(({ isCorrected }) => !isCorrected)
   if (remaining !== undefined) throw damaged(`${directory}: ${remaining.message}`)
   return found.map(({ message }) => message)
 }
 
 /**
- * Returns true if a process has the database open. The probe sets `errorIfExists` without `createIfMissing`, so it
- * cannot change any data.
+ * Takes and releases LevelDB's lock, and returns the error if that fails. The probe sets `errorIfExists` without
+ * `createIfMissing`, so it cannot change any data. LevelDB checks these options under the lock, and their errors have no
+ * code.
  */
-async function isLocked(directory: string): Promise<boolean> {
-  if (!existsSync(join(directory, 'LOCK'))) return false
+async function probeLock(directory: string): Promise<Error | undefined> {
+  if (!existsSync(join(directory, 'LOCK'))) return undefined
   const database = new (loadLevel())(directory, { createIfMissing: false, errorIfExists: true })
   try {
     await database.open()
   } catch (error) {
-    return ((error as Error).cause as { code?: unknown } | undefined)?.code === 'LEVEL_LOCKED'
+    const { cause } = error as Error
+    return codeOf(cause) === undefined ? undefined : (cause as Error)
   }
   await database.close()
-  return false
+  return undefined
+}
+
+/** Returns true if a process has the database open. */
+const isLocked = async (directory: string): Promise<boolean> => codeOf(await probeLock(directory)) === 'LEVEL_LOCKED'
+
+/** @throws {StoreError} STORE_DIRECTORY_LOCKED, or LevelDB's error if it cannot tell */
+async function requireUnlocked(directory: string): Promise<void> {
+  const error = await probeLock(directory)
+  if (error === undefined) return
+  throw codeOf(error) === 'LEVEL_LOCKED' ? lockedError(directory, isLockedByThisProcess(error), error) : error
 }
 
 /**
@@ -189,8 +213,9 @@ async function refuseIfLocked(directory: string): Promise<void> {
   if (await throughLinks(directory, async () => ['LOCK'], isLocked)) throw lockedError(directory, false)
 }
 
-async function withLevel(directory: string, use: Preview): Promise<void> {
-  const database = new (loadLevel())(directory, { createIfMissing: false, writeBufferSize: LOG_BYTES })
+async function previewLinks(links: string, manifest: LevelManifest, use: Preview): Promise<void> {
+  await addManifest(links, manifest)
+  const database = new (loadLevel())(links, { createIfMissing: false, writeBufferSize: LOG_BYTES })
   await database.open()
   try {
     await use(database as unknown as Database)
@@ -210,6 +235,7 @@ const defineStoreLevel = (): LevelConstructor =>
     bytesVerifiedAtOpen = 0
     readonly #clock = createRealClock()
     #modes: LevelModes | undefined
+    #infoLog: InfoLog | undefined
     #preview: Preview | undefined
     #inode: bigint | undefined
 
@@ -219,33 +245,39 @@ const defineStoreLevel = (): LevelConstructor =>
 
     override async _open(options: object): Promise<void> {
       await refuseIfLocked(this.location)
-      const foreign = await checkLevelDirectory(this.location, () => isLocked(this.location))
-      createDirectory(this.location)
-      checkFreeDescriptors(this.location)
-      this.correctedAtOpen = await requireIntactTables(this.location, async bytes => {
+      const pace: Pace = async bytes => {
         this.bytesVerifiedAtOpen += bytes
         await nextTurn()
-      })
+      }
+      const { foreign, manifest } = await checkLevelDirectory(this.location, () => isLocked(this.location), pace)
+      createDirectory(this.location)
+      checkFreeDescriptors(this.location)
+      this.correctedAtOpen = await requireIntactTables(this.location, manifest, pace)
       const preview = this.#preview
-      if (preview !== undefined)
+      if (manifest !== undefined && preview !== undefined)
         await throughLinks(
           this.location,
-          () => liveFiles(this.location, foreign),
-          links => withLevel(links, preview)
+          () => liveFiles(this.location, manifest, foreign),
+          links => previewLinks(links, manifest, preview)
         )
+      if (manifest !== undefined) await dropHistory(this.location, manifest, () => requireUnlocked(this.location))
       this.#modes = await LevelModes.before(this.location)
       await whileHidden(this.location, foreign, () => super._open(options))
       this.#inode = inodeOf(this.location)
       await this.#modes.start()
+      this.#infoLog = new InfoLog(this.location)
+      await this.#infoLog.start()
     }
 
     override async _close(): Promise<void> {
       await super._close()
+      await this.#infoLog?.close()
       await this.#modes?.close()
     }
 
-    verifyTables(pace: Pace): Promise<TableDamage[]> {
-      return verifyLevelTables(this.location, pace)
+    async verifyTables(pace: Pace): Promise<TableDamage[]> {
+      const numbers = Array.from(this.getProperty('leveldb.sstables').matchAll(TABLE_LINE), line => Number(line[1]))
+      return await verifyLevelTables(this.location, numbers, pace)
     }
 
     /** Any write may start a new log and table, which LevelDB would create in whatever directory has its path now. */

@@ -10,12 +10,11 @@
  *
  * Owns: the files that it opens, at most `tablesAtOnce` at a time.
  */
-import { open, readFile } from 'node:fs/promises'
+import { open } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { ByteReader } from '../../../membership/base/index.ts'
 import { syncFileData } from '../../base/files.ts'
-import { crc32c, nextBit } from './crc32c.ts'
-import { readLevelManifest } from './level-manifest.ts'
+import { crc32c, masked, nextBit, unmasked } from './crc32c.ts'
 
 /** The result for a table that had wrong checksums. */
 export interface TableDamage {
@@ -46,11 +45,6 @@ const STEP_BYTES = 512 * 1024
 
 const crcOf = ({ buffer, byteOffset, length }: Buffer, start: number, end: number): number =>
   crc32c(new DataView(buffer, byteOffset, length), start, end)
-
-/** LevelDB stores a checksum rotated and offset. */
-const MASK_OFFSET = 0xa282_ead8
-const masked = (crc: number): number => (((crc >>> 15) | (crc << 17)) + MASK_OFFSET) | 0
-const unmasked = (stored: number): number => ((stored - MASK_OFFSET) >>> 17) | ((stored - MASK_OFFSET) << 15)
 
 /** A block's place in the file, without its trailer. */
 interface BlockHandle {
@@ -205,14 +199,15 @@ async function verifyTable(path: string, reader: TableReader, pace: Pace): Promi
 }
 
 /**
- * Verifies the tables of a directory's current manifest. The database may be open.
+ * Verifies the tables with the given file numbers. The database may be open.
  * @param tablesAtOnce above 1, some tables are read while another is verified
  */
-export async function verifyLevelTables(directory: string, pace: Pace, tablesAtOnce = 1): Promise<TableDamage[]> {
-  const current = await unlessDeleted(readFile(join(directory, 'CURRENT'), 'latin1'))
-  const manifest = current === undefined ? undefined : await unlessDeleted(readFile(join(directory, current.trim())))
-  // level-directory.ts and LevelDB itself report a missing or invalid manifest.
-  const numbers = [...((manifest === undefined ? undefined : readLevelManifest(manifest))?.tables.keys() ?? [])]
+export async function verifyLevelTables(
+  directory: string,
+  numbers: readonly number[],
+  pace: Pace,
+  tablesAtOnce = 1
+): Promise<TableDamage[]> {
   const found: (TableDamage | undefined)[] = []
   const left = numbers.entries()
   const verifyRest = async (): Promise<void> => {

@@ -1,7 +1,7 @@
 /** The tables of a LevelDB directory are verified before it opens, and single flipped bits are corrected. */
 import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { levelStorage } from '../../../../../store/storage/leveldb/level-storage.ts'
 import { type TableDamage, verifyLevelTables } from '../../../../../store/storage/leveldb/level-tables.ts'
@@ -18,7 +18,7 @@ async function reopen(): Promise<void> {
   await database.close()
 }
 
-const verify = (): Promise<TableDamage[]> => verifyLevelTables(directory, () => Promise.resolve())
+const verify = (): Promise<TableDamage[]> => verifyLevelTables(directory, [Number.parseInt(basename(path))], () => Promise.resolve())
 
 async function flip(offset: number, mask: number): Promise<void> {
   await writeFile(path, Buffer.from(intact).fill(intact[offset]! ^ mask, offset, offset + 1))
