@@ -125,6 +125,14 @@ export const isBusy = (error: unknown): boolean => diskErrorIn(error)?.code === 
 /** LevelDB and RocksDB use one code for any lock, and this wording if the database is open in the same process. */
 export const isLockedByThisProcess = ({ message }: Error): boolean => /held by (?:current )?process/.test(message)
 
+/** LevelDB reports a read beyond the end of a table as an I/O error, with the text of EINVAL. */
+export function isTruncatedTable(error: unknown): boolean {
+  for (let cause = error; cause instanceof Error; cause = cause.cause)
+    if (systemCodeOf(cause) === 'LEVEL_IO_ERROR' && /\d\.(?:ldb|sst): Invalid argument$/.test(cause.message))
+      return true
+  return false
+}
+
 /**
  * Runs `work`, retrying transient errors with backoff for up to `RETRY_MS`, or until `stopped` returns true.
  * @throws the last error from `work`

@@ -4,7 +4,7 @@
  *
  * Owns nothing.
  */
-import type { Database } from '../../../membership/environment/index.ts'
+import { type Database, readRecord } from '../../../membership/environment/index.ts'
 import { BINARY } from './layout.ts'
 
 const NAME = 'membership'
@@ -18,6 +18,13 @@ export interface MembershipRecords {
   get(key: string, options: object): Promise<unknown>
   getMany(keys: string[], options: object): Promise<unknown[]>
   batch(operations: Operation[], options: object): Promise<void>
+}
+
+/** The database failed, as opposed to returning a record that cannot be decoded. */
+export class RecordAccessError extends Error {}
+
+function accessFailed(cause: unknown): never {
+  throw new RecordAccessError(cause instanceof Error ? cause.message : String(cause), { cause })
 }
 
 const keyOf = (key: string): Uint8Array => Buffer.from(`!${NAME}!${key}`)
@@ -51,8 +58,8 @@ export function membershipRecords(
     return await records.getMany(keys, options)
   }
   return {
-    get: (key, options) => watch(records.get(key, options)),
-    getMany: (keys, options) => watch(getMany(keys, options)),
-    batch: (operations, options) => watch(records.batch(operations, options))
+    get: key => watch(readRecord(records as unknown as Database, key).catch(accessFailed)),
+    getMany: (keys, options) => watch(getMany(keys, options).catch(accessFailed)),
+    batch: (operations, options) => watch(records.batch(operations, options).catch(accessFailed))
   }
 }

@@ -21,9 +21,10 @@ import { describeLevels, type LevelRange, LEVELS } from '../../protocol/levels.t
 import type { Durability } from '../../replication/protocol/effects.ts'
 import { BatchChain, checkBatchNumbers } from '../database/batch-chain.ts'
 import { hasRecords } from '../database/batches.ts'
-import { damaged, isCorruption } from '../checksum.ts'
+import { damaged, isCorruption, isDamage } from '../checksum.ts'
+import { RecordAccessError } from '../database/membership-records.ts'
 import { DatabaseSegments } from '../segments/database-segments.ts'
-import { diskErrorIn, diskMessage, isBusy, isLockedByThisProcess } from '../disk-errors.ts'
+import { diskMessage, isBusy, isLockedByThisProcess, isTruncatedTable } from '../disk-errors.ts'
 import { type EngineOptions, StorageEngine } from '../engine.ts'
 import { lockedError } from './directory-lock.ts'
 import { UNKNOWN_BOOT, writeIdentity } from './identity.ts'
@@ -161,18 +162,15 @@ export async function openEngine(
 const cannotOpen = (directory: string, reason: Error, cause: unknown): StoreError =>
   new StoreError('STORE_DIRECTORY_INVALID', `cannot open ${directory}: ${diskMessage(reason)}`, { cause })
 
-/**
- * True if a read error may indicate damaged files. LevelDB has no specific code for a truncated table, so all its
- * errors count. A bug in another engine, or a file that it cannot open, is no reason to abandon the data.
- */
-function mayBeDamage(error: unknown): boolean {
-  const { code } = error as { code?: unknown }
-  return isCorruption(error) || (typeof code === 'string' && code.startsWith('LEVEL_'))
-}
+/** An error is damage only if the engine says so. Any other error is no reason to abandon the data. */
+const engineError = (directory: string, error: Error): StoreError =>
+  isDamage(error) || isTruncatedTable(error)
+    ? damaged(`${directory} cannot be read: ${error.message}`, error)
+    : cannotOpen(directory, error, error)
 
 /**
  * Runs a read during startup and translates its errors. LevelDB opens a directory with damaged tables and fails only
- * when they are read. It reports a truncated table as an I/O error.
+ * when they are read.
  * @throws {StoreError} STORE_DIRECTORY_INVALID if the error does not indicate damage, and otherwise
  * STORE_DIRECTORY_DAMAGED
  */
@@ -180,15 +178,13 @@ export async function translateReadErrors<Result>(directory: string, read: () =>
   try {
     return await read()
   } catch (error) {
-    if (error instanceof StoreError) throw error
-    if (diskErrorIn(error) !== undefined || !mayBeDamage(error)) throw cannotOpen(directory, error as Error, error)
-    throw damaged(`${directory} cannot be read: ${(error as Error).message}`, error)
+    throw error instanceof StoreError ? error : engineError(directory, error as Error)
   }
 }
 
 /**
- * Translates an error that membership hit while reading or writing its records. For a disk error it is unknown which of
- * the two failed.
+ * Translates an error that membership hit while reading or writing its records. Unless the database failed, a record
+ * could not be decoded.
  */
 export function membershipStorageError(directory: string, error: Error): StoreError {
   for (let cause: unknown = error; cause instanceof Error; cause = cause.cause) {
@@ -196,8 +192,7 @@ export function membershipStorageError(directory: string, error: Error): StoreEr
     if (cause instanceof StoreError && cause.code === 'STORE_INVALID_OPTIONS') return cause
     // The records are of a level that the identity does not have yet.
     if (cause instanceof StoreError && cause.code === 'STORE_NOT_SUPPORTED') return cannotOpen(directory, cause, error)
-    if ((cause as { code?: unknown }).code === 'LEVEL_IO_ERROR' || diskErrorIn(cause) !== undefined)
-      return cannotOpen(directory, cause, error)
+    if (cause instanceof RecordAccessError) return engineError(directory, cause)
   }
   return damaged(`${directory} cannot be read: ${error.message}`, error)
 }

@@ -178,7 +178,7 @@ describe('a store whose disk fails a read', () => {
         disk.unreadable = true
         cluster.start(victim)
         await expect(simulation.settle(cluster.starts.get(victim)!)).rejects.toMatchObject({
-          code: 'STORE_DIRECTORY_DAMAGED'
+          code: 'STORE_DIRECTORY_INVALID'
         })
         disk.unreadable = false
         cluster.crash(victim)
