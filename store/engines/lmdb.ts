@@ -156,6 +156,8 @@ class LmdbLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   }
 
   async #transact(change: () => void): Promise<void> {
+    // If another process died while reading the file, LMDB would keep its snapshot and never reuse a page again.
+    this.lmdb.readerCheck()
     try {
       // A child transaction is rolled back if an operation throws. A plain transaction would commit the operations
       // before it.

@@ -24,6 +24,11 @@ type Operation =
 
 /** Keys and values are buffers, and `getSync` and explicit snapshots are supported. */
 const MANIFEST = { encodings: { buffer: true }, getSync: true, explicitSnapshots: true }
+/**
+ * SQLite's log grows for as long as a snapshot is open. Without a limit, SQLite reuses the file afterwards but never
+ * shrinks it. Ordinary writes need less than this.
+ */
+const IDLE_LOG_BYTES_MAX = 16 * 1024 * 1024
 const COMPARISONS = { gt: '>', gte: '>=', lt: '<', lte: '<=' } as const
 
 /** The SQL condition for a range, and the values of its placeholders. */
@@ -112,6 +117,7 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
     this.#isLogTrusted = false
     // On macOS, only F_FULLFSYNC flushes the drive's cache.
     this.#writer.exec('PRAGMA fullfsync = ON')
+    this.#writer.exec(`PRAGMA journal_size_limit = ${IDLE_LOG_BYTES_MAX}`)
     this.#writer.exec(
       'PRAGMA journal_mode = WAL; CREATE TABLE IF NOT EXISTS entries (key BLOB PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID'
     )
