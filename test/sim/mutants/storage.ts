@@ -19,6 +19,30 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     test: 'test/process/directory-lock.test.ts'
   },
   {
+    name: 'manifest: the compaction pointers of different levels replace each other',
+    rule: 'S36',
+    file: 'store/storage/leveldb/level-manifest.ts',
+    find: 'keyOf(tag, level)',
+    replace: 'keyOf(tag)',
+    test: 'test/unit/store/storage/leveldb/manifest-history.test.ts'
+  },
+  {
+    name: 'manifest: its replacement is not synced',
+    rule: 'S36',
+    file: 'store/storage/leveldb/manifest-history.ts',
+    find: 'await syncFile(file)',
+    replace: '',
+    test: 'test/process/old-directory.test.ts'
+  },
+  {
+    name: 'manifest: it is replaced while another program has it open',
+    rule: 'S36',
+    file: 'store/storage/leveldb/manifest-history.ts',
+    find: 'await requireUnlocked()',
+    replace: '',
+    test: 'test/process/old-directory.test.ts'
+  },
+  {
     name: 'directory: a copy on the same machine counts as the original',
     rule: 'S23',
     file: 'store/node/dev-copy.ts',

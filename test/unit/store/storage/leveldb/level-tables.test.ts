@@ -18,7 +18,8 @@ async function reopen(): Promise<void> {
   await database.close()
 }
 
-const verify = (): Promise<TableDamage[]> => verifyLevelTables(directory, [Number.parseInt(basename(path))], () => Promise.resolve())
+const verify = (): Promise<TableDamage[]> =>
+  verifyLevelTables(directory, [Number.parseInt(basename(path))], () => Promise.resolve())
 
 async function flip(offset: number, mask: number): Promise<void> {
   await writeFile(path, Buffer.from(intact).fill(intact[offset]! ^ mask, offset, offset + 1))
