@@ -17,7 +17,7 @@ import type { StoreError } from './base/errors.ts'
 
 interface ConnectableNode {
   readonly stopped: AbortSignal
-  status(): NodeStatus | Promise<NodeStatus>
+  recentStatus(): NodeStatus | Promise<NodeStatus>
   connect(options: Pick<ConnectOptions, 'signal' | 'deadlineMs'>): Promise<Client>
 }
 
@@ -30,7 +30,7 @@ export async function waitOnNode(
 ): Promise<Health> {
   let connecting: Promise<Client> | undefined
   const inspect = async (scope: WaitScope): Promise<Inspection> => {
-    const status = await node.status()
+    const status = await node.recentStatus()
     // A client that was opened after the end of the wait would never be closed.
     scope.signal.throwIfAborted()
     const named = [{ node: status.address, status }]

@@ -101,7 +101,7 @@ export class SystemNode extends StoreNode implements CoterieNode {
     const transport = (): Transport => setup.createOwnTransport(clock)
     const client = (this.#ownClient = new OwnClient({
       clock,
-      status: () => this.status(),
+      status: since => this.recentStatus(since),
       connect: signal =>
         connect<Buffer, Buffer>([this.address], {
           keyEncoding: 'buffer',
@@ -196,7 +196,7 @@ export class SystemNode extends StoreNode implements CoterieNode {
   }
 
   async readiness(): Promise<ProbeResult> {
-    return await this.#readiness.check(this.status())
+    return await this.#readiness.check(this.recentStatus())
   }
 
   async waitFor(goal: WaitGoal, options?: WaitOptions): Promise<Health> {

@@ -6,6 +6,8 @@ import { type Clock, delay } from '../../membership/environment/index.ts'
 import { decodeAgreedState } from '../protocol/agreed-state.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
 import { storesAside } from '../protocol/repair-controls.ts'
+import { burstOf } from './burst.ts'
+import { statusesIn } from './member-states.ts'
 import { isInTransition, type PartitionState, withoutHandovers } from './partition-states.ts'
 import { partitionStatesOf, disagreement, type Health, assessHealth, type NodeReport } from './cluster-health.ts'
 import { awaitedAddresses } from './quorum-loss.ts'
@@ -25,7 +27,8 @@ export interface ClusterReport {
   readonly partitionStates: readonly PartitionState[]
 }
 
-type QueryNodes = (nodes: readonly string[]) => Promise<readonly NodeReport[]>
+/** @param rebalancesSince an epoch whose rebalances are needed, even if the caller fetches only the recent ones */
+type QueryNodes = (nodes: readonly string[], rebalancesSince?: number) => Promise<readonly NodeReport[]>
 
 /**
  * @param view undefined if none of the named nodes is a member
@@ -67,7 +70,10 @@ async function reportOnce(
   const others = members.filter(address => !answered.has(address))
   const queried = others.length === 0 ? [] : await query(others)
   const byAddress = new Map([...queried.map(report => [report.node, report] as const), ...answered])
-  const nodes = members.map(node => ({ ...byAddress.get(node)!, node }))
+  const nodes = await withWholeBurst(
+    members.map(node => ({ ...byAddress.get(node)!, node })),
+    query
+  )
   const nonMembers = named.filter(report => 'status' in report && !members.includes(report.status.address))
   const { placement, expect, abandoned, forced, ownership, controls } = decodeAgreedState(view.state)
   const [{ addresses, agents }, aside] = [view, storesAside(controls)]
@@ -80,6 +86,18 @@ async function reportOnce(
     all.some(report => 'status' in report && report.status.awaitsQuorum !== undefined)
   if (mayNeedForce) all.push(...(await queryMissing(all, query)))
   return { nodes, health: assessHealth(all, cluster, partitionStates), partitionStates }
+}
+
+/** A node that had no work during part of a long burst does not know that its older rebalances belong to it. */
+async function withWholeBurst(reports: readonly NodeReport[], query: QueryNodes): Promise<readonly NodeReport[]> {
+  const since = burstOf(statusesIn(reports))?.since ?? Infinity
+  const short = reports.filter(report => 'status' in report && (report.status.rebalancesSince ?? 0) > since)
+  if (short.length === 0) return reports
+  const again = await query(
+    short.map(({ node }) => node),
+    since
+  )
+  return reports.map(report => again.find(other => other.node === report.node && 'status' in other) ?? report)
 }
 
 /** Finds the removed nodes that are running, so that the advice does not name them as lost. */

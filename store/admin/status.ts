@@ -18,7 +18,7 @@ import type { LeavingStatus } from './leave.ts'
 import type { TransfersStatus } from './rebalance-progress.ts'
 import type { HungDisk, SlowStatus } from '../protocol/slow-status.ts'
 import type { DiskSpace } from '../partitions/disk-monitor.ts'
-import type { RebalanceStats, RebalanceCounts } from '../partitions/rebalance-stats.ts'
+import type { RebalanceCounts } from '../partitions/rebalance-stats.ts'
 import type { LevelRange } from '../protocol/levels.ts'
 import type { DiskTimes } from '../storage/wal/writer.ts'
 import type { ScrubStatus } from './scrub-status.ts'
@@ -243,6 +243,11 @@ export interface NodeStatus {
   readonly membershipMetrics?: MembershipMetrics
   /** This node's share of each recent rebalance: the moves that assigned a partition to it. */
   readonly rebalances: readonly RebalanceStatus[]
+  /**
+   * Present in the progress of `waitFor`, which fetches only the latest rebalances. `rebalances` then has those that
+   * have moved replicas since this epoch.
+   */
+  readonly rebalancesSince?: number
   /** The totals over all rebalances, including older rebalances that `rebalances` no longer lists. */
   readonly rebalanceTotals: RebalanceCounts
   /** This node's share of the latest run of overlapping rebalances; absent until it has seen a placement. */
@@ -271,14 +276,14 @@ export function countUnsettled(statuses: readonly Pick<NodeStatus, 'partitions'>
 export const isCatchingUp = (status: Pick<NodeStatus, 'partitions' | 'rebalancePaused'>): boolean =>
   status.partitions.incomplete > 0 || (status.partitions.awaited > 0 && status.rebalancePaused !== true)
 
-export type PlanSize = Pick<RebalanceStatus, 'moves' | 'lowerBound' | 'since' | 'causes'>
+/** As the first epoch of the rebalances that a status lists: no more than the recent ones (recent-rebalances.ts). */
+export const RECENT_ONLY = 0xffff_ffff
 
-export function rebalanceStatus(stats: RebalanceStats, plans: ReadonlyMap<number, PlanSize>): RebalanceStatus[] {
-  const epochs = new Set([...plans.keys(), ...stats.epochs()])
-  return [...epochs]
-    .sort((a, b) => a - b)
-    .map(epoch => ({ epoch, moves: 0, lowerBound: 0, ...plans.get(epoch), ...stats.page(epoch) }))
-}
+/** @param since the first epoch whose rebalance the status must list; 0 for all */
+export const statusRequest = (since: number): { readonly kind: 'status'; readonly rebalancesSince?: number } =>
+  since === 0 ? { kind: 'status' } : { kind: 'status', rebalancesSince: since }
+
+export type PlanSize = Pick<RebalanceStatus, 'moves' | 'lowerBound' | 'since' | 'causes'>
 
 /** The explanation of a view change, as JSON-compatible data. Times are milliseconds on the node's monotonic clock. */
 export interface NodeExplanation extends Explanation {

@@ -18,7 +18,7 @@ import { outOfReach, StoreError } from '../base/errors.ts'
 import { STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
 import { statusesIn } from '../admin/member-states.ts'
 import type { Survey } from '../admin/survey.ts'
-import type { NodeExplanation, NodeStatus } from '../admin/status.ts'
+import { type NodeExplanation, type NodeStatus, RECENT_ONLY, statusRequest } from '../admin/status.ts'
 import {
   askAbout,
   describeOutOfReach,
@@ -44,6 +44,8 @@ export interface ClusterTarget {
   readonly token?: TokenSource | undefined
   /** A token that may be sent without encryption. */
   readonly monitorToken?: TokenSource | undefined
+  /** As for `statusRequest`. By default, statuses have only the recent rebalances. */
+  readonly rebalancesSince?: number | undefined
 }
 
 /**
@@ -192,14 +194,14 @@ export async function withRunner<T>(
 
 /** Fetches each node's status from that node. Nodes that are still joining also respond. */
 export const fetchOwnStatuses = (nodes: readonly string[], target: ClusterTarget): Promise<NodeResult<NodeStatus>[]> =>
-  queryNodes<NodeStatus>(nodes, target, { kind: 'status' })
+  queryNodes<NodeStatus>(nodes, target, statusRequest(target.rebalancesSince ?? RECENT_ONLY))
 
 /** Asks the named nodes about members that have not responded to this command. */
 function askNamedNodes(silent: readonly string[], target: ClusterTarget): Promise<Testimony> {
   const brief = { ...target, nodes: [], deadlineMs: Math.min(target.deadlineMs, STATUS_TIMEOUT_MS) }
   return askAbout(silent, target.named ?? [], {
     statuses: nodes => fetchOwnStatuses(nodes, brief),
-    report: node => fetchReportOfNode(node, target),
+    report: node => fetchReportOfNode(node, target, undefined, target.rebalancesSince === 0 ? 'all' : 'recent'),
     view: node => viewAt(node, brief)
   })
 }

@@ -117,7 +117,7 @@ function whatChanged(
 }
 
 export class NodeLog {
-  readonly #node: Pick<StoreNode, 'on' | 'off' | 'status' | 'replicas'>
+  readonly #node: Pick<StoreNode, 'on' | 'off' | 'recentStatus' | 'replicas'>
   readonly #log: Log
   readonly #clock: Clock
   #change: ViewChange<AgreedState> | undefined
@@ -133,7 +133,7 @@ export class NodeLog {
   #cancel: CancelTimer = () => {}
 
   constructor(
-    node: Pick<StoreNode, 'on' | 'off' | 'status' | 'replicas'>,
+    node: Pick<StoreNode, 'on' | 'off' | 'recentStatus' | 'replicas'>,
     { log, clock }: { readonly log: Log; readonly clock: Clock }
   ) {
     this.#node = node
@@ -155,7 +155,7 @@ export class NodeLog {
     const isIdle = this.#rebalance === undefined && this.#seen.size + this.#logged.size === 0 && !this.#isolated
     this.#cancel = this.#clock.setTimer(isIdle ? IDLE_POLL_MS : POLL_MS, () => {
       if (this.#change !== undefined) {
-        const status = this.#node.status()
+        const status = this.#node.recentStatus()
         this.#checkRebalance(status)
         this.#checkProblems(status, this.#change)
       }

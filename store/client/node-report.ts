@@ -31,14 +31,22 @@ interface Credentials {
 export async function fetchReportOfNode(
   node: string,
   credentials: Credentials,
-  signal?: AbortSignal
+  signal?: AbortSignal,
+  rebalances: 'recent' | 'all' = 'recent'
 ): Promise<ReportOfNode | undefined> {
   const { host, port } = parseAddress(node)
   const { tls } = credentials
   const token = tls === undefined ? credentials.monitorToken : credentials.token
   if (token === undefined && credentials.token !== undefined) return undefined
   const headers = token === undefined ? {} : { authorization: `Bearer ${await readTokenText(token)}` }
-  const options = { host, port, path: '/status', headers, agent: false, lookup: sharedLookup }
+  const options = {
+    host,
+    port,
+    path: rebalances === 'all' ? '/status' : '/status?rebalances=recent',
+    headers,
+    agent: false,
+    lookup: sharedLookup
+  }
   const ending = new JointSignal([AbortSignal.timeout(TIMEOUT_MS), ...(signal === undefined ? [] : [signal])])
   let body: { readonly health?: Health; readonly nodes?: readonly (NodeStatus & { readonly node: string })[] } | null
   try {

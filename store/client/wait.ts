@@ -11,7 +11,7 @@ import { reportCluster, STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
 import { statusesIn } from '../admin/member-states.ts'
 import { movementOf } from '../admin/movement.ts'
 import { askAbout, silentIn, withWitness } from '../admin/reach.ts'
-import { countUnsettled, type NodeStatus } from '../admin/status.ts'
+import { countUnsettled, type NodeStatus, RECENT_ONLY, statusRequest } from '../admin/status.ts'
 import {
   type Inspection,
   isAvailable,
@@ -59,7 +59,7 @@ export interface WaitProgress {
   readonly leftMs?: number
   /** The cluster's health, with advice for each problem. */
   readonly health: Health
-  /** The status of each member that has responded. */
+  /** The status of each member that has responded, with only its latest `rebalances`. */
   readonly nodes: readonly NodeStatus[]
 }
 
@@ -131,9 +131,9 @@ export async function inspectMembers(
   { goal, clock, signal }: WaitScope,
   fetchReport?: ClientComponents['fetchReport']
 ): Promise<Inspection> {
-  const ask = async (node: string): Promise<NodeReport> => {
+  const ask = async (node: string, since: number): Promise<NodeReport> => {
     try {
-      const status = await runner.ask(node, { kind: 'status' }, { deadlineMs: STATUS_TIMEOUT_MS, signal })
+      const status = await runner.ask(node, statusRequest(since), { deadlineMs: STATUS_TIMEOUT_MS, signal })
       return { node, status: status as NodeStatus }
     } catch (error) {
       if (!(error instanceof StoreError) || signal.aborted) throw error
@@ -141,8 +141,8 @@ export async function inspectMembers(
     }
   }
   const received: NodeReport[] = []
-  const query = async (nodes: readonly string[]): Promise<NodeReport[]> => {
-    const reports = await Promise.all(nodes.map(ask))
+  const query = async (nodes: readonly string[], since = RECENT_ONLY): Promise<NodeReport[]> => {
+    const reports = await Promise.all(nodes.map(node => ask(node, since)))
     received.push(...reports)
     if (statusesIn(received).length === 0)
       for (const report of reports) if ('error' in report && hasTrait(report.error, 'refusal')) throw report.error

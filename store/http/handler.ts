@@ -29,7 +29,7 @@ import { assessHealth, type FaultTolerance } from '../admin/cluster-health.ts'
 import { plainReport } from '../admin/cluster-report.ts'
 import { membersOf } from '../admin/fault-tolerance.ts'
 import { summarizeReplicas } from '../admin/replica-summary.ts'
-import type { NodeStatus } from '../admin/status.ts'
+import { type NodeStatus, RECENT_ONLY } from '../admin/status.ts'
 import { memoryLimits } from '../node/machine-memory.ts'
 import type { StoreNode } from '../node/node.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
@@ -53,7 +53,7 @@ import { QueueReporter } from './queue-report.ts'
 import { Transfer } from './transfer.ts'
 
 export interface HttpHandlerComponents {
-  readonly node: Pick<StoreNode, 'status' | 'on' | 'off' | 'followsCluster' | 'replicas'>
+  readonly node: Pick<StoreNode, 'recentStatus' | 'on' | 'off' | 'followsCluster' | 'replicas'>
   readonly transport: Sources['transport'] & HttpGateComponents['transport']
   readonly client: OwnClient
   readonly readiness: ReadinessProbe
@@ -102,7 +102,7 @@ export class HttpHandler {
   readonly #streams: ChangeRoutes
   readonly #reportBudget: ByteBudget
   /** Status reports that are being collected, oldest first. */
-  readonly #reports = new Set<Promise<Buffer>>()
+  readonly #reports = { recent: new Set<Promise<Buffer>>(), all: new Set<Promise<Buffer>>() }
   readonly #changes = new ViewChangeLog()
   readonly #overview: () => Promise<Overview>
   readonly #hotKeys: () => Promise<HotKeyList>
@@ -130,7 +130,7 @@ export class HttpHandler {
       clock: parts.clock,
       changes: () => this.#changes.entries,
       queues: this.#queues,
-      ownStatus: () => parts.node.status()
+      ownStatus: () => parts.node.recentStatus()
     })
     this.#hotKeys = hotKeySource(connect, parts.clock)
     parts.node.on('view-change', this.#onViewChange)
@@ -236,20 +236,24 @@ export class HttpHandler {
     [
       '/healthz',
       ({ response }) => {
-        respondProbe(response, liveness(this.#components.node.status()))
+        respondProbe(response, liveness(this.#components.node.recentStatus()))
       }
     ],
     [
       '/readyz',
       async ({ response }) => {
-        respondProbe(response, await this.#components.readiness.check(this.#components.node.status()))
+        respondProbe(response, await this.#components.readiness.check(this.#components.node.recentStatus()))
       }
     ],
     ['/changes', (transfer, query, requireAccess) => this.#streams.serve(query, transfer, requireAccess)],
     [
       '/status',
-      async transfer => {
-        await this.#send(transfer, JSON_TYPE, await this.#status())
+      async (transfer, query) => {
+        await this.#send(
+          transfer,
+          JSON_TYPE,
+          await this.#status(query.get('rebalances') === 'recent' ? 'recent' : 'all')
+        )
       }
     ],
     [
@@ -305,7 +309,7 @@ export class HttpHandler {
         const spaces = nodes.flatMap(({ storeId, copies, status }) =>
           status === undefined ? [] : [{ storeId, replicas: copies, space: status.space }]
         )
-        const statuses = [this.#components.node.status()]
+        const statuses = [this.#components.node.recentStatus()]
         await this.#send(transfer, JSON_TYPE, jsonBody(forecast(view!, query, spaces, statuses)))
       }
     ],
@@ -313,7 +317,7 @@ export class HttpHandler {
       '/metrics',
       async transfer => {
         const metrics = (this.#metrics ??= new NodeMetrics())
-        const status = this.#components.node.status()
+        const status = this.#components.node.recentStatus()
         const { ok: ready } = await this.#components.readiness.check(status)
         const text = await metrics.text({
           status,
@@ -340,14 +344,17 @@ export class HttpHandler {
     }
   }
 
-  async #status(): Promise<Buffer> {
-    if (this.#reports.size >= REPORTS_MAX) return await [...this.#reports].at(-1)!
-    const report = this.#components.client.report().then(({ nodes, health }) => jsonBody(plainReport(nodes, health)))
-    this.#reports.add(report)
+  async #status(rebalances: 'recent' | 'all'): Promise<Buffer> {
+    const reports = this.#reports[rebalances]
+    if (reports.size >= REPORTS_MAX) return await [...reports].at(-1)!
+    const report = this.#components.client
+      .report(rebalances === 'all' ? 0 : RECENT_ONLY)
+      .then(({ nodes, health }) => jsonBody(plainReport(nodes, health)))
+    reports.add(report)
     try {
       return await report
     } finally {
-      this.#reports.delete(report)
+      reports.delete(report)
     }
   }
 

@@ -2,15 +2,28 @@
 import { StoreError } from '../base/errors.ts'
 import type { NodeReport } from '../admin/cluster-health.ts'
 import { STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
-import type { NodeStatus } from '../admin/status.ts'
+import { type NodeStatus, RECENT_ONLY, statusRequest } from '../admin/status.ts'
+import { INTERNALS } from '../client/internals.ts'
 import type { ByteClient } from './keys.ts'
 
-/** Queries the nodes in parallel. The report of a node that fails or times out holds the error. */
-export async function fetchReports(client: ByteClient, nodes: readonly string[]): Promise<NodeReport[]> {
+/**
+ * Queries the nodes in parallel. The report of a node that fails or times out holds the error.
+ * @param since as for `statusRequest`
+ */
+export async function fetchReports(
+  client: ByteClient,
+  nodes: readonly string[],
+  since = RECENT_ONLY
+): Promise<NodeReport[]> {
   return await Promise.all(
     nodes.map(async (node): Promise<NodeReport> => {
       try {
-        return { node, status: (await client.nodeStatus(node, { deadlineMs: STATUS_TIMEOUT_MS })) as NodeStatus }
+        return {
+          node,
+          status: (await client[INTERNALS]().runner.ask(node, statusRequest(since), {
+            deadlineMs: STATUS_TIMEOUT_MS
+          })) as NodeStatus
+        }
       } catch (error) {
         if (!(error instanceof StoreError)) throw error
         return { node, error }

@@ -212,7 +212,7 @@ export function overviewSource(components: OverviewComponents): () => Promise<Ov
     if (status.epoch === 0) return overviewOf(undefined, reportJoiningNode(status), local())
     const client = await connect()
     const { view } = client
-    const report = await reportCluster(view, [], asked => fetchReports(client, asked), clock)
+    const report = await reportCluster(view, [], (asked, since) => fetchReports(client, asked, since), clock)
     const overview = { ...overviewOf(view, report, local()), queues: queues.latest(status.level) }
     traffic = keepPeaks(traffic, overview.traffic)
     if (overview.rebalance === undefined) return { ...overview, traffic }

@@ -5,13 +5,13 @@
  */
 import type { Clock } from '../../membership/environment/index.ts'
 import { type ClusterReport, reportCluster, reportJoiningNode } from '../admin/cluster-report.ts'
-import type { NodeStatus } from '../admin/status.ts'
+import { type NodeStatus, RECENT_ONLY } from '../admin/status.ts'
 import { StoreError } from '../base/errors.ts'
 import type { ByteClient } from './keys.ts'
 import { fetchReports } from './members.ts'
 
 export interface OwnClientComponents {
-  readonly status: () => NodeStatus
+  readonly status: (rebalancesSince: number) => NodeStatus
   /** Opens a client for the node's cluster. The signal aborts the attempt. */
   readonly connect: (signal: AbortSignal) => Promise<ByteClient>
   readonly clock: Clock
@@ -38,12 +38,17 @@ export class OwnClient {
     }
   }
 
-  /** Queries all members for their status. */
-  async report(): Promise<ClusterReport> {
-    const own = this.#components.status()
+  /** Queries all members for their status. @param since as for `statusRequest` */
+  async report(since = RECENT_ONLY): Promise<ClusterReport> {
+    const own = this.#components.status(since)
     if (own.epoch === 0) return reportJoiningNode(own)
     const client = await this.connected()
-    return await reportCluster(client.view, [], asked => fetchReports(client, asked), this.#components.clock)
+    return await reportCluster(
+      client.view,
+      [],
+      (asked, from = since) => fetchReports(client, asked, from),
+      this.#components.clock
+    )
   }
 
   async close(): Promise<void> {

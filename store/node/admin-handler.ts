@@ -19,7 +19,7 @@ import type { Responder } from './responder.ts'
  * The asynchronous actions resolve when the cluster has agreed, before any data has moved.
  */
 export interface AdminActions {
-  status(): NodeStatus
+  status(rebalancesSince?: number): NodeStatus
   /** Returns null if the node did not see that epoch, or no longer remembers it. */
   explain(epoch: number): NodeExplanation | null
   survey(): Survey
@@ -49,8 +49,8 @@ export class AdminHandler {
     this.#log = log
   }
 
-  status({ request }: RequestOf<'status'>, remote: Remote): void {
-    this.#responder.send(remote, request, { kind: 'status', status: this.#actions.status() })
+  status({ request, rebalancesSince }: RequestOf<'status'>, remote: Remote): void {
+    this.#responder.send(remote, request, { kind: 'status', status: this.#actions.status(rebalancesSince) })
   }
 
   explain({ request, epoch }: RequestOf<'explain'>, remote: Remote): void {

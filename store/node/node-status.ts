@@ -4,7 +4,8 @@ import { type Clock, roleOf } from '../../membership/index.ts'
 import { OperationMeter } from '../admin/operation-meter.ts'
 import { NO_TRANSFERS } from '../admin/rebalance-progress.ts'
 import { NO_SCRUBBING } from '../admin/scrub-status.ts'
-import { type NodeStatus, rebalanceStatus } from '../admin/status.ts'
+import { listRebalances } from '../admin/recent-rebalances.ts'
+import type { NodeStatus } from '../admin/status.ts'
 import { RebalanceStats } from '../partitions/rebalance-stats.ts'
 import type { DataDirectory } from './data-directory.ts'
 import { partitionCounts } from './partition-counts.ts'
@@ -24,7 +25,7 @@ export interface StatusSources extends Pick<NodeStatus, 'storeId' | 'address' | 
   readonly running: RunningNode | undefined
 }
 
-export function nodeStatus(sources: StatusSources): NodeStatus {
+export function nodeStatus(sources: StatusSources, rebalancesSince: number): NodeStatus {
   const { storeId, address, state, clock, logBytesMax, directory, running } = sources
   const { host, membership, clients, leaving, drain } = running ?? {}
   const view = running?.placement.view
@@ -85,7 +86,7 @@ export function nodeStatus(sources: StatusSources): NodeStatus {
     space: { liveBytes: host?.liveBytes ?? 0, full: false, ...host?.space.status },
     transfers: running?.progress.status() ?? NO_TRANSFERS,
     ...(membership === undefined ? {} : { membershipMetrics: membership.metrics() }),
-    rebalances: rebalanceStatus(stats, running?.placement.planSizes ?? new Map()),
+    ...listRebalances(stats, running?.placement.planSizes ?? new Map(), rebalancesSince, burst),
     rebalanceTotals: stats.totals,
     ...(burst === undefined ? {} : { burst }),
     bytesResent: host?.bytesResent ?? 0,

@@ -19,7 +19,7 @@ import { CloseCheck } from '../admin/close-check.ts'
 import { checkChange } from '../admin/configure.ts'
 import type { DrainOptions } from '../admin/drain.ts'
 import type { LeaveOrCloseResult } from '../admin/leave-on-stop.ts'
-import type { NodeStatus } from '../admin/status.ts'
+import { type NodeStatus, RECENT_ONLY } from '../admin/status.ts'
 import { upgradeCluster, type UpgradeOptions, type UpgradePlan } from '../admin/upgrade.ts'
 import type { Survey } from '../admin/survey.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../base/validation.ts'
@@ -248,19 +248,30 @@ export class StoreNode extends EventEmitter<NodeEvents> {
 
   /** Returns the node's current state and its view of the cluster. It can be called at any time. */
   status(): NodeStatus {
-    return nodeStatus({
-      storeId: this.storeId,
-      address: this.address,
-      state: this.#state,
-      isDev: this.#options.dev,
-      access: accessStatus(this.#environment.transport),
-      certificates: accessOf(this.#environment.transport)?.certificates?.status(),
-      levels: this.#plugins.levels,
-      clock: this.#environment.clock,
-      logBytesMax: this.#options.replication.logMemoryBytesMax,
-      directory: this.#directory,
-      running: this.#running
-    })
+    return this.recentStatus(0)
+  }
+
+  /**
+   * The status for callers that poll, with only the recent rebalances and those since an epoch.
+   * @internal
+   */
+  recentStatus(since = RECENT_ONLY): NodeStatus {
+    return nodeStatus(
+      {
+        storeId: this.storeId,
+        address: this.address,
+        state: this.#state,
+        isDev: this.#options.dev,
+        access: accessStatus(this.#environment.transport),
+        certificates: accessOf(this.#environment.transport)?.certificates?.status(),
+        levels: this.#plugins.levels,
+        clock: this.#environment.clock,
+        logBytesMax: this.#options.replication.logMemoryBytesMax,
+        directory: this.#directory,
+        running: this.#running
+      },
+      since
+    )
   }
 
   /**
@@ -446,7 +457,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     const notices = this.#notices
     const { levels, detector } = this.#plugins
     const owner: NodeOwner = {
-      status: () => this.status(),
+      status: since => this.recentStatus(since),
       hasStopped: () => this.#state === 'failed' || this.#state === 'closed',
       emit: (name, ...values) => {
         this.#emit(name, ...values)

@@ -83,7 +83,7 @@ export interface ResolvedPlugins {
 
 /** The calls from a `RunningNode` back to its `StoreNode`. */
 export interface NodeOwner {
-  readonly status: () => NodeStatus
+  readonly status: (rebalancesSince?: number) => NodeStatus
   readonly hasStopped: () => boolean
   readonly emit: <Name extends keyof NodeEvents>(name: Name, ...values: NodeEvents[Name]) => void
   readonly fail: (error: Error) => void
@@ -413,9 +413,9 @@ export class RunningNode {
   #createClientHandler(): ClientHandler {
     const { environment, plugins, services, owner } = this.#components
     const admin: AdminActions = {
-      status: () => {
+      status: (rebalancesSince = 0) => {
         this.host.checkDisk()
-        return { ...owner.status(), inventory: summarizeReplicas(this.host.replicas) }
+        return { ...owner.status(rebalancesSince), inventory: summarizeReplicas(this.host.replicas) }
       },
       explain: epoch => nodeExplanation(this.membership, this.placement.formerMembers, environment.clock.now(), epoch),
       scrub: job => this.scrubber.poll(job),

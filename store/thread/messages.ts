@@ -24,7 +24,8 @@ export const ABORT_REASON = 'aborted by the host'
 
 /** The methods that ask the cluster to agree on a change. */
 export type ChangeMethod = 'drain' | 'undrain' | 'update' | 'configure' | 'upgrade' | 'force'
-export type Method = ChangeMethod | 'start' | 'status' | 'readiness' | 'survey' | 'leave' | 'leaveOrClose' | 'close'
+export type Method =
+  ChangeMethod | 'start' | 'status' | 'recentStatus' | 'readiness' | 'survey' | 'leave' | 'leaveOrClose' | 'close'
 
 /** The arguments of a call, except for its signal. */
 export interface CallArguments {

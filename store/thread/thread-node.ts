@@ -155,7 +155,8 @@ class Handle extends EventEmitter<Events> implements ThreadNode {
   }
 
   async waitFor(goal: WaitGoal, options?: WaitOptions): Promise<Health> {
-    const node = { stopped: this.#stopped.signal, status: () => this.status(), connect: this.connect }
+    const recentStatus = (): Promise<NodeStatus> => this.#thread.call('recentStatus', () => this.#finalStatus())
+    const node = { stopped: this.#stopped.signal, recentStatus, connect: this.connect }
     return await waitOnNode(node, createRealClock(), goal, options)
   }
 

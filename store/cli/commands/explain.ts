@@ -65,7 +65,10 @@ async function fetchCauses(node: string, target: ClusterTarget, epoch: number): 
   const brief = { ...target, nodes: [node], deadlineMs: Math.min(target.deadlineMs, STATUS_TIMEOUT_MS) }
   try {
     const { addresses, clusterId, state } = await fetchView(brief)
-    const responses = await fetchOwnStatuses([...new Set([node, ...Object.values(addresses)])], brief)
+    const responses = await fetchOwnStatuses([...new Set([node, ...Object.values(addresses)])], {
+      ...brief,
+      rebalancesSince: 0
+    })
     const statuses = responses.flatMap(response =>
       'status' in response && response.status.clusterId === clusterId ? [response.status] : []
     )

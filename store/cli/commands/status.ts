@@ -62,7 +62,7 @@ async function inspectCluster(target: ClusterTarget): Promise<Inspection> {
   const { nodes, health } = await reportCluster(
     view,
     named,
-    asked => fetchOwnStatuses(asked, others),
+    (asked, rebalancesSince = others.rebalancesSince) => fetchOwnStatuses(asked, { ...others, rebalancesSince }),
     createSystemClock()
   )
   const found = { named, all: nodes, epoch: view?.epoch ?? 0, health }
@@ -91,6 +91,20 @@ async function waitFor(goal: string, target: ClusterTarget, timeoutMs: number): 
       throw withAdvice(waitTimeout(goal, timeoutMs, obstacle), advice)
     }
   })
+}
+
+/** Adds the rebalances that a wait has not fetched. Everything else stays as it was when the goal was met. */
+async function withAllRebalances(found: Inspection, target: ClusterTarget): Promise<Inspection> {
+  if (statusesIn([...found.named, ...found.all]).every(status => status.rebalancesSince === undefined)) return found
+  const deadlineMs = Math.min(target.deadlineMs, STATUS_TIMEOUT_MS)
+  const { named, all } = await inspectCluster({ ...target, deadlineMs, rebalancesSince: 0 })
+  const whole = new Map(statusesIn([...named, ...all]).map(({ storeId, rebalances }) => [storeId, rebalances]))
+  const completed = (report: NodeReport): NodeReport => {
+    if ('error' in report || !whole.has(report.status.storeId)) return report
+    const { rebalancesSince: _, ...status } = report.status
+    return { ...report, status: { ...status, rebalances: whole.get(status.storeId)! } }
+  }
+  return { ...found, named: found.named.map(completed), all: found.all.map(completed) }
 }
 
 /** The exit codes of `--exit-code`. */
@@ -295,7 +309,9 @@ export const statusCommand: CliCommand = {
   async run(given, terminal) {
     const [target, goal] = [parseTarget(given, terminal), given.text('wait')]
     const timeoutMs = given.time('deadline', 'deadline-ms') ?? WAIT_MS
-    const found = await (goal === undefined ? inspectCluster(target) : waitFor(goal, target, timeoutMs))
+    const whole = given.flag('json') ? { ...target, rebalancesSince: 0 } : target
+    let found = await (goal === undefined ? inspectCluster(whole) : waitFor(goal, target, timeoutMs))
+    if (given.flag('json')) found = await withAllRebalances(found, target)
     const answers = given.flag('all') ? found.all : found.named
     const contradiction = disagreement(answers)
     const report = plainReport(answers, found.health)

@@ -19,6 +19,7 @@ interface InternalMembers {
   endServices: 'only kill calls it'
   replicas: 'live objects, for tests'
   watchStreams: 'only tests read it'
+  recentStatus: 'only the pollers of Coterie call it'
   checkDisk: 'only the readiness probe calls it, in the thread'
   followsCluster: 'only the HTTP server reads it, in the thread'
   stopped: 'the handle has a signal of its own'
