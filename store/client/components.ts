@@ -27,6 +27,11 @@ export interface ClientComponents {
    */
   readonly ownNode?: OwnNode | undefined
   /**
+   * Lets the garbage collector take dropped sublevels and iterators. A simulation must not depend on its timing.
+   * @internal
+   */
+  readonly collectsDropped?: boolean | undefined
+  /**
    * Fetches a node's own report of its cluster, for `waitFor`. Absent with a custom transport.
    * @internal
    */

@@ -121,7 +121,7 @@ export function clientArguments<K, V>(
   const fetchReport: ClientComponents['fetchReport'] =
     own === undefined ? (node, ended) => fetchReportOfNode(node, { token, ...certificates }, ended) : undefined
   return [
-    { transport, clock, random, log, signal, ownNode, fetchReport },
+    { transport, clock, random, log, signal, ownNode, fetchReport, collectsDropped: true },
     { ...rest, seeds: bindContext(seeds) }
   ]
 }

@@ -22,6 +22,7 @@ import {
   type AbstractValueIterator,
   type AbstractValueIteratorOptions
 } from '#abstract-level'
+import { whenAborted } from '../../membership/base/index.ts'
 import { openDespiteFakeTimers } from '../../membership/environment/index.ts'
 import { optionChecks } from '../base/validation.ts'
 import { forCaller } from '../base/caller-stack.ts'
@@ -33,6 +34,7 @@ import { keepContexts } from './level-contexts.ts'
 import { completeErrors, LEVEL_METHODS, callListeners, withCompleteErrors } from './level-errors.ts'
 import type { ClientBatchOperation, CountOptions, IncrementOptions, TouchOptions } from './options.ts'
 import { clearOptions, encodeCountOptions, storedKey, withEncodedPrefix } from './ranges/range.ts'
+import { type Resource, RESOURCES, type Resources } from './resources.ts'
 import { type Snapshot, type SnapshotOptions, snapshotOptions } from './snapshot/snapshot.ts'
 import { TransactionRun } from './transactions/run.ts'
 import type { AnySublevel, Transaction, TransactionOptions } from './transactions/transaction.ts'
@@ -121,6 +123,7 @@ const inherited = AbstractSublevel.prototype as object as Record<'_open' | '_cle
 
 /** The class behind `ClientSublevel` (client.ts), which is the type that users see. */
 export class WatchableSublevel<Parent, K = string, V = string> extends AbstractSublevel<Parent, Format, K, V> {
+  readonly [RESOURCES]: Resources
   readonly #watchBytes: WatchBytes
   /** Aborted when the sublevel starts to close. */
   #closing = new AbortController()
@@ -130,19 +133,33 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
     const extended = { ...options, manifest: { additionalMethods: { ...SUBLEVEL_METHODS } } }
     super(parent, name as string, extended)
     this.#watchBytes = watchBytes
+    this[RESOURCES] = (parent as Pick<this, typeof RESOURCES>)[RESOURCES].ofSublevel(this)
     this.on('closing', () => {
       this.#closing.abort()
     })
     this.on('opening', () => {
       if (this.#closing.signal.aborted) this.#closing = new AbortController()
     })
+    this.on('newListener', (event: unknown) => {
+      if (event === 'closing' || event === 'closed') this[RESOURCES].keepFor('listeners')
+    })
     openDespiteFakeTimers(this)
+  }
+
+  override attachResource(resource: Resource): void {
+    this[RESOURCES].attach(resource)
+  }
+
+  override detachResource(resource: Resource): void {
+    this[RESOURCES].detach(resource)
   }
 
   watch(prefix: K, options?: WatchOptions | null): Watcher<K, V, SyncEvent<K, V>> {
     if (this.status === 'closing' || this.status === 'closed')
       throw new StoreError('STORE_CLOSED', 'the sublevel is not open')
-    return this.#watchBytes({ ...bytesWatch<K, V>(this, prefix), closing: this.#closing.signal }, options)
+    const watcher = this.#watchBytes({ ...bytesWatch<K, V>(this, prefix), closing: this.#closing.signal }, options)
+    if (!watcher.ended.aborted) whenAborted(watcher.ended, this[RESOURCES].keepFor(watcher))
+    return watcher
   }
 
   static {

@@ -137,6 +137,11 @@ export class ResponseBudget {
     this.#bytesAtMost += bytes
   }
 
+  /** Forgets the connections that have closed, which their recipients would keep in memory. */
+  connectionClosed(): void {
+    this.#measure()
+  }
+
   /** Replaces the upper bound with the true sum, and stops tracking idle connections. */
   #measure(): void {
     this.#bytesAtMost = 0

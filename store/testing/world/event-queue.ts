@@ -54,6 +54,11 @@ export class EventQueue {
     return event
   }
 
+  /** Cancels the events of a dead process, whose callbacks would keep all its memory until they are due. */
+  release(owner: EventOwner): void {
+    for (const event of this.#heap) if (event.owner === owner) event.run = undefined
+  }
+
   pop(): SimulatedEvent | undefined {
     const heap = this.#heap
     const first = heap[0]

@@ -53,6 +53,8 @@ export interface CrashOptions {
 
 interface HostComponents {
   readonly scheduler: Scheduler
+  /** Drops the pending events of a dead process. */
+  readonly release: (process: EventOwner) => void
   readonly network: SimulatedNetwork
   readonly random: SeededRandom
   readonly createDisk: (name: string) => Disk
@@ -217,6 +219,7 @@ export class SimulatedHost {
     const losesUnsynced = options.losesUnsynced ?? true
     if (losesUnsynced) this.#boots++
     for (const disk of this.#disks.values()) disk.crash(losesUnsynced)
+    this.#components.release(process)
   }
 
   /** Holds the process's timers, messages and storage operations until `resume`. Its clock keeps running. */

@@ -154,6 +154,7 @@ export class Simulation {
         name,
         {
           scheduler: this,
+          release: process => this.#events.release(process),
           network: this.network,
           random: this.#hostRandom,
           createDisk: name => new Disk(name, this.#diskOptions, this, this.#diskRandom.fork(name))

@@ -132,6 +132,8 @@ export class SimulatedTransport implements Transport, Endpoint {
 
   /** Stops sending and receiving. If `silently` is true, the peers are not notified. */
   die(silently: boolean): void {
+    // Connections and events still refer to this transport, and must not keep a dead process's node in memory.
+    if (!this.owner.alive) this.#receivers.clear()
     if (this.#state === 'closed') return
     this.#state = 'closed'
     if (this.address !== undefined) this.#network.unlisten(this.address, this)
