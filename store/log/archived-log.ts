@@ -3,8 +3,9 @@
  *
  * These entries are rarely needed: only for a follower that was away, a watch that resumes, or a late retry. They are
  * then read from disk (`EffectQueue.readLog`). This index keeps what must be known immediately: each entry's size, its
- * ballot, a hash of its client, and a fingerprint of its operation id. If a write's fingerprint is not here, the write
- * is certainly not among these entries, so new writes do not wait for the disk to be deduplicated (rule S9).
+ * ballot, whether it changes a key, a hash of its client, and a fingerprint of its operation id. If a write's
+ * fingerprint is not here, the write is certainly not among these entries, so new writes do not wait for the disk to be
+ * deduplicated (rule S9).
  *
  * Pure.
  */
@@ -15,6 +16,7 @@ import {
   type Entry,
   entryBytes,
   fingerprintOf,
+  isKeyless,
   isKeysOnly,
   timeOf,
   writerOf
@@ -23,6 +25,8 @@ import { operationFingerprint } from './fingerprint.ts'
 
 /** 32-bit numbers per entry: its size, its fingerprint and its client hash. */
 const NUMBERS = 3
+/** Added to the size of an entry that changes no key. */
+const KEYLESS = 2 ** 31
 /**
  * The bytes per archived entry that count towards the memory budget. The client hash does not, because a million of them
  * would displace half of the recent entries.
@@ -84,6 +88,7 @@ export class ArchivedLog {
   add(entry: Entry, bytes = entryBytes(entry), lostValues = isKeysOnly(entry)): void {
     const { seq, ballot, body } = entry
     this.addWrite(seq, ballot, fingerprintOf(entry), writerOf(body), bytes, lostValues)
+    if (isKeyless(body)) this.#numbers[this.#at(seq)]! += KEYLESS
     this.#time = timeOf(entry) ?? this.#time
     if (body.kind === 'write' && body.swept !== undefined) this.#swept = Math.max(this.#swept, body.swept)
   }
@@ -148,6 +153,11 @@ export class ArchivedLog {
     return this.#numbers[this.#at(seq) + 2]!
   }
 
+  /** True if an entry, which must be archived, changes no key. */
+  isKeylessAt(seq: number): boolean {
+    return this.#numbers[this.#at(seq)]! >= KEYLESS
+  }
+
   #at(seq: number): number {
     return NUMBERS * (this.#start + seq - this.#compactedIndex - 1)
   }
@@ -155,7 +165,7 @@ export class ArchivedLog {
   /** Total size of the entries in `(from, to]`, in bytes. All of them must be archived. */
   bytesBetween(from: number, to: number): number {
     let bytes = 0
-    for (let seq = from + 1; seq <= to; seq++) bytes += this.#numbers[this.#at(seq)]!
+    for (let seq = from + 1; seq <= to; seq++) bytes += this.#numbers[this.#at(seq)]! & (KEYLESS - 1)
     return bytes
   }
 

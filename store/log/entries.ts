@@ -71,6 +71,12 @@ export interface Group {
   readonly forced?: number
 }
 
+/** The committed entries in `(from, to]`, none of which changes a key. */
+export interface KeylessRange {
+  readonly from: number
+  readonly to: number
+}
+
 /** The keys of a write whose values the log has dropped. Deltas are built from them. */
 export interface ChangedKeys {
   readonly keys: readonly Uint8Array[]
@@ -149,6 +155,13 @@ export function plainEntry(entry: Entry): Entry {
 /** True for a write whose values were dropped. */
 export const isKeysOnly = ({ body }: Entry): boolean =>
   body.kind === 'write' && !(body instanceof EncodedWrite) && body.operations === null
+
+/** True for an entry that only logs the partition time. */
+export const isStamp = (body: EntryBody | undefined): boolean => body?.kind === 'noop' && body.time !== undefined
+
+/** True if an entry certainly changes no key, like a no-op, a stop sign, or a write whose condition failed. */
+export const isKeyless = (body: EntryBody): boolean =>
+  body.kind !== 'write' || (!(body instanceof EncodedWrite) && (body.operations ?? body.changed?.keys)?.length === 0)
 
 /** The fingerprint of an entry's operation id, or 0 if it has none. */
 export function fingerprintOf({ body }: Entry): number {
@@ -271,10 +284,10 @@ export function withoutOutcome(entry: Entry): Entry {
   return { ...entry, body: rest }
 }
 
-/** Returns a keys-only entry without its keys. */
+/** Returns a keys-only entry without its keys. One that changes no key still says so. */
 export function withoutKeys(entry: Entry): Entry {
   const { body } = entry
-  if (body.kind !== 'write' || body.changed === undefined) return entry
+  if (body.kind !== 'write' || body.changed === undefined || isKeyless(body)) return entry
   const { changed: _, ...rest } = body
   return { ...entry, body: rest }
 }

@@ -157,6 +157,12 @@ export class ReplicaData {
     return [{ kind: 'apply', dataId: this.id, first, bodies }]
   }
 
+  /** Marks the committed entries as applied without a batch. They must be on disk, and change no key. */
+  skipUnapplied(): void {
+    this.#applying = this.#commit
+    this.markApplied(this.#commit)
+  }
+
   /** Records that the entries up to `seq` are durably applied. */
   markApplied(seq: number): void {
     this.#stored = Math.max(this.#stored, seq)

@@ -3,11 +3,11 @@
  *
  * Pure: types.
  */
-import type { Ballot, Entry, EntryBody, Group } from './entries.ts'
+import type { Ballot, Entry, EntryBody, Group, KeylessRange } from './entries.ts'
 
 /**
- * A replica's state record. It is synced whenever a field other than `compactedIndex`, `time`, `writers` or `applied`
- * changes. Some fields have other names on disk (see `stateRecord`).
+ * A replica's state record. It is synced whenever a field other than `compactedIndex`, `time`, `writers`, `keyless` or
+ * `applied` changes. Some fields have other names on disk (see `stateRecord`).
  */
 export interface DurableState {
   /**
@@ -27,6 +27,8 @@ export interface DurableState {
   readonly time: number
   /** Who wrote the entries up to `compactedIndex` (past-writers.ts). A hint, which releases up to 0.5.0 drop. */
   readonly writers?: Uint8Array | undefined
+  /** The last entries up to `compactedIndex`, if they change no key. A hint, which releases up to 0.6.0 drop. */
+  readonly keyless?: KeylessRange | undefined
   /** The entries up to this index are applied. */
   readonly applied: number
   /**

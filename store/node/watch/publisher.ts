@@ -265,7 +265,8 @@ export class Publisher {
       const data = this.#leaderData(partition)
       const position = stream.position(partition)
       if (data === undefined) stream.release(partition)
-      else if (position < data.log.compactedIndex) stream.failTooOld(partition)
+      else if (data.log.hasCompactedChangesAfter(position)) stream.failTooOld(partition)
+      else if (position < data.log.compactedIndex) stream.skip(partition, data.log.compactedIndex)
       else if (position < data.log.archivedIndex) return this.#readLog(subscriber, partition, data)
       else stream.scan(partition, seq => new EntryChanges(data.log.entry(seq)!), data.commit, data.commit)
     }

@@ -156,6 +156,11 @@ export class NodeStream {
     this.#behind.add(partition)
   }
 
+  /** Moves a partition that is behind past the entries up to `end`, none of which changes a key. */
+  skip(partition: number, end: number): void {
+    this.#scanned[partition - this.#options.firstPartition] = end
+  }
+
   /** Returns the next partition to catch up, unless the stream can take no more entries now. */
   nextBehind(): number | undefined {
     if (this.#behind.size === 0 || this.#isFull || this.hasFailed) return undefined

@@ -5,8 +5,8 @@
  * it. Within a term it follows the leader's monotonic clock, and a new leader continues from the latest time in the
  * log. So the times of two entries never differ by more than the real time between them, regardless of leader changes
  * and wall clocks. A value may be removed late, but never early. Time without a leader does not count, nor does time
- * since the last entry that carries the time. So while any value has a TTL, the leader logs the time periodically, and
- * before it hands over or closes.
+ * since the last entry that carries the time. So while any value has a TTL, the leader logs the time in a *stamp*:
+ * periodically, together with other partitions (../../partitions/stamp-rounds.ts), and before it hands over or closes.
  *
  * **Removal.** A value exists until an entry that removes it commits, like any deletion (rule S10). The leader finds
  * expired values in the expiry index on disk (../../storage/reads/reader.ts). Its records may be stale, so a key is
@@ -41,6 +41,21 @@ import { Access, LOCK_WAIT_MS_MAX, type LockTable, plainClaim } from './transact
  */
 const STEPS_MIN = 32
 
+export interface StampTimes {
+  /** How long a stamp may wait for others to share its sync. It is due that much earlier. */
+  readonly gatherMs: number
+  /**
+   * A leader joins a round of stamps if its log has had no time for this long. That is less than half of the interval,
+   * so of any two leaders, one joins the other.
+   */
+  readonly earlyMs: number
+}
+
+export const stampTimes = (expiryStampMs: number): StampTimes => ({
+  gatherMs: Math.min(100, expiryStampMs / 100),
+  earlyMs: 0.4 * expiryStampMs
+})
+
 const NO_DELETIONS: readonly Operation[] = Object.freeze([])
 
 /** The state of a search of the expiry index. */
@@ -68,6 +83,7 @@ export class Expiry implements LeaderModule {
   readonly #out: EffectQueue
   readonly #conditions: Conditions
   readonly #locks: LockTable
+  readonly #stampTimes: StampTimes
   /** The partition time when this leader adopted its history. */
   #base = 1
   /** The monotonic time of that moment. */
@@ -98,6 +114,7 @@ export class Expiry implements LeaderModule {
     this.#out = out
     this.#conditions = conditions
     this.#locks = locks
+    this.#stampTimes = stampTimes(state.options.expiryStampMs)
   }
 
   /** Called when the leader has adopted its history. */
@@ -189,6 +206,7 @@ export class Expiry implements LeaderModule {
       if (this.tryRemove(deletions)) {
         // An uncommitted entry may have removed or overwritten a value already.
         this.#commitWaiters.push({ seq: this.#term.data.log.last, since: this.#state.now, then })
+        this.#term.hurry()
         this.committed()
       } else if (this.#term.phase !== 'serving') then('paused')
       else
@@ -282,12 +300,28 @@ export class Expiry implements LeaderModule {
     }
     const closes = !this.#hasClosed && this.#state.closing.stores.has(this.#state.self)
     if (closes) this.#hasClosed = true
-    // Keep at most one time entry uncommitted, in case commits have stalled.
-    if (closes || (time - this.#logged >= options.expiryStampMs && data.commit >= this.#timeEntry)) this.logTime(now)
+    if (closes) this.logTime(now)
+    else this.#stampAfter(now, options.expiryStampMs - this.#stampTimes.gatherMs)
   }
 
-  /** Logs the partition time if any value has a TTL, so that the next leader continues from here. */
+  /** Called when other partitions are logging their times. */
+  joinRound(now: number): void {
+    if (this.#term.phase === 'serving' && this.#locks.isLoaded) this.#stampAfter(now, this.#stampTimes.earlyMs)
+  }
+
+  #stampAfter(now: number, ageMs: number): void {
+    // Keep at most one time entry uncommitted, in case commits have stalled.
+    if (this.#time(now) - this.#logged >= ageMs && this.#term.data.commit >= this.#timeEntry) this.#stamp(now)
+  }
+
+  /** Logs the partition time without waiting for a round, so that the next leader continues from here. */
   logTime(now: number): void {
+    this.#stamp(now)
+    this.#term.hurry()
+  }
+
+  /** Logs the partition time if any value has a TTL. */
+  #stamp(now: number): void {
     if (this.quiescent || this.#time(now) === this.#logged) return
     this.#timeEntry = this.#term.append({ kind: 'noop', time: this.takeTime(now) }).seq
     this.#term.flush(now)

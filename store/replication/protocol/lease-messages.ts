@@ -8,6 +8,12 @@ import { wire } from '../../../membership/base/index.ts'
 /** Maximum duration of a lease, in milliseconds. */
 export const LEASE_MS_MAX = 60_000
 
+/**
+ * The `request` of a probe that invites its receiver to a round of stamps (../../partitions/stamp-rounds.ts). No other
+ * request has this number. Releases up to 0.6.0 merely respond.
+ */
+export const STAMP_INVITATION = 0
+
 export const LeaseMessage = wire.union({
   /** Holder to granter: requests a lease. `request` is a fresh number, so a grant to an earlier process is ignored. */
   ask: wire.object({ request: wire.natural() }),

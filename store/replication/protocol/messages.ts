@@ -237,7 +237,9 @@ export const GroupMessage = union({
      */
     retries: bytes(),
     /** A hint in the first chunk: who wrote the entries up to `compactedIndex` (log/past-writers.ts). */
-    writers: optional(bytes())
+    writers: optional(bytes()),
+    /** A hint in the first chunk: the last entries up to `compactedIndex`, if they change no key. */
+    keyless: optional(object({ from: number, to: number }))
   }),
   /** Everything that a replica lacks whose log ends at `from`. */
   delta: refine(

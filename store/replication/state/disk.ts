@@ -10,7 +10,7 @@
 import type { ReplicaData } from '../../log/replica-data.ts'
 import type { Durability, EffectQueue } from '../protocol/effects.ts'
 import type { DurableState, StoreWrite } from '../../log/store-writes.ts'
-import { compareBallots, type Entry, type Group, NO_BALLOT } from '../../log/entries.ts'
+import { compareBallots, type Entry, type Group, isStamp, NO_BALLOT } from '../../log/entries.ts'
 import type { ReplicaHost } from './host.ts'
 import type { BlockCount } from '../protocol/open-block.ts'
 import type { ReplicaState } from './replica-state.ts'
@@ -97,6 +97,8 @@ export class ReplicaDisk {
   #durable: DurableState | undefined
   /** The data IDs to delete once a state record that no longer refers to them is durable. */
   #unused = NO_DATA_IDS
+  /** When to write the state record, if it lacks applied stamps and no other batch comes first. */
+  #recordAt = Infinity
 
   /** @param stored the state record left by an earlier process, which `state` has already loaded */
   constructor(
@@ -129,9 +131,23 @@ export class ReplicaDisk {
     this.#persist(this.#withApplied(writes), then, true)
   }
 
-  /** Applies all committed entries. */
+  /**
+   * Applies all committed entries. A lone stamp changes no item, so it needs no batch (rule S37). It counts as applied
+   * once it is on disk, and the batch of the next stamp records that.
+   */
   applyCommitted(): void {
-    this.#persist(this.#withApplied([]), NOTHING, false)
+    const { data, now, options } = this.#state
+    if (data === undefined || data.commit !== data.applying + 1 || !isStamp(data.log.decodedBody(data.commit)))
+      this.#persist(this.#withApplied([]), NOTHING, false)
+    else if (!this.#out.hasPendingWrites) {
+      data.skipUnapplied()
+      this.#recordAt = now + 2 * options.expiryStampMs
+    }
+  }
+
+  /** Records the last stamp as applied if no other follows. Until then, the collector keeps its segment. */
+  tick(now: number): void {
+    if (now >= this.#recordAt) this.#persist([], NOTHING, false)
   }
 
   #withApplied(writes: readonly StoreWrite[]): readonly StoreWrite[] {
@@ -183,6 +199,7 @@ export class ReplicaDisk {
     const sync = synced || change === 'more' || this.#syncedLog.mustSync(writes)
     const nowSynced = this.#syncedLog.issue(data, writes)
     this.#recorded = record
+    this.#recordAt = Infinity
     const unused = this.#unused
     this.#unused = NO_DATA_IDS
     const logged = compacted.length === 0 ? writes : writes.concat(compacted)

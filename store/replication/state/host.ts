@@ -133,6 +133,8 @@ export type ReplicaInput =
   | { readonly kind: 'transferRefused' }
   /** A comparison is about to need the followers to know the commit index. */
   | { readonly kind: 'announceCommit' }
+  /** Other partitions are logging their times (../../partitions/stamp-rounds.ts). */
+  | { readonly kind: 'stampRound' }
   /**
    * The end of a turn. A leader adds its new entries to `block`. Without a block, as at cluster level 1, it emits one
    * append per follower and one disk batch.

@@ -335,6 +335,7 @@ export class ReplicaState implements ReplicaContext {
         archive
       )
     this.#data?.log.adoptPastWriters(state.writers, state.applied)
+    this.#data?.log.adoptKeyless(state.keyless)
   }
 
   /** The monotonic time of the current input, in milliseconds. */
@@ -523,6 +524,7 @@ export class ReplicaState implements ReplicaContext {
       compactedIndex: data?.log.compactedIndex ?? 0,
       time: data?.log.compactedTime ?? 0,
       writers: data?.log.pastWriters(),
+      keyless: data?.log.keylessUpTo(),
       applied,
       slot: this.#slot
     }

@@ -67,6 +67,8 @@ export interface Term {
   append(body: EntryBody): Entry
   /** Persists and sends the appended entries, and starts a leadership check if one is needed. */
   flush(now: number): void
+  /** Call it before waiting for the end of the log. If that is a stamp, no member then waits for its round. */
+  hurry(): void
   /** Calls `then` once the entries that this leader has handed to the disk would survive a power loss. */
   sync(then: () => void): void
   /**

@@ -342,6 +342,7 @@ export class TransferReceiver {
       archive
     )
     data.log.adoptPastWriters(message.writers, start)
+    data.log.adoptKeyless(message.keyless)
     if (!this.#slot.completed) this.#out.count(this.#slotEpoch, 'snapshots')
     if (start > compactedIndex)
       writes.push({ kind: 'summaries', dataId: data.id, first: compactedIndex + 1, block: retries })

@@ -703,6 +703,7 @@ export class TransferSender implements ScheduledTransfer {
     this.#copied.sent(now, { after, lastKey, bytes, done, coversUpTo })
     const compactedIndex = start - retries.count
     const writers = first ? log.pastWriters(compactedIndex) : undefined
+    const keyless = first ? log.keylessUpTo(compactedIndex) : undefined
     const message: GroupMessage = {
       kind: 'chunk',
       ...this.#header(round),
@@ -713,7 +714,8 @@ export class TransferSender implements ScheduledTransfer {
       ...(ballot === undefined ? {} : { coversBallot: ballot }),
       ...(first ? { start, compactedIndex, time: log.timeAt(start) } : { start: 0, compactedIndex: 0, time: 0 }),
       retries: retries.block,
-      ...(writers === undefined ? {} : { writers })
+      ...(writers === undefined ? {} : { writers }),
+      ...(keyless === undefined ? {} : { keyless })
     }
     this.#inFlight = { ...this.#inFlight, hasBulk: isBulkData(message), ...(first ? { start } : {}) }
     this.#out.send(this.target, message)

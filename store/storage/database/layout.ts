@@ -511,12 +511,14 @@ export function stateRecord(state: DurableState): Record<string, unknown> {
   if (state.mayLackEntries === true) record.doubted = true
   if (state.isDamaged === true) record.damaged = true
   if (state.writers !== undefined) record.writers = state.writers
+  if (state.keyless !== undefined) record.keyless = state.keyless
   return record
 }
 
 /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
 export function decodeState(key: Uint8Array, record: Uint8Array): DurableState {
   return decode(key, record, `the state of partition ${partitionOfState(key)}`, value => {
+    const keyless = value.keyless as { from: unknown; to: unknown } | undefined
     const slot = value.seat as { epoch: unknown; completed: unknown } | null | undefined
     return {
       group: value.group == null ? undefined : validateGroup(value.group),
@@ -533,7 +535,10 @@ export function decodeState(key: Uint8Array, record: Uint8Array): DurableState {
           : { epoch: natural(slot.epoch, 'the epoch of a replica slot'), completed: slot.completed === true },
       ...(value.doubted === true ? { mayLackEntries: true as const } : {}),
       ...(value.damaged === true ? { isDamaged: true as const } : {}),
-      ...(value.writers instanceof Uint8Array ? { writers: new Uint8Array(value.writers) } : {})
+      ...(value.writers instanceof Uint8Array ? { writers: new Uint8Array(value.writers) } : {}),
+      ...(keyless === undefined
+        ? {}
+        : { keyless: { from: natural(keyless.from, 'keyless.from'), to: natural(keyless.to, 'keyless.to') } })
     }
   })
 }

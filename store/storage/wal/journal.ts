@@ -289,5 +289,6 @@ const differsOnlyInPositions = (a: DurableState, b: DurableState): boolean =>
   a.nextDataId === b.nextDataId &&
   a.slot === b.slot &&
   a.writers === b.writers &&
+  a.keyless === b.keyless &&
   a.mayLackEntries === b.mayLackEntries &&
   a.isDamaged === b.isDamaged

@@ -44,6 +44,8 @@ export class StoreWriter {
   #callbacks: (() => void)[] = []
   /** True if any pending write must be synced. */
   #mustSync = false
+  /** False while all pending writes may wait for `hurry`. */
+  #isDue = false
   #writing: Promise<void> | undefined
   /** True from `flush` until its frame is written. */
   #busy = false
@@ -60,6 +62,12 @@ export class StoreWriter {
    * false, once the operating system has them. Callbacks run in call order.
    */
   persist(partition: number, writes: readonly StoreWrite[], done: () => void, synced = true): void {
+    this.persistLater(partition, writes, done, synced)
+    this.#isDue = true
+  }
+
+  /** Like `persist`, but the writes wait for other writes or for `hurry`. */
+  persistLater(partition: number, writes: readonly StoreWrite[], done: () => void, synced: boolean): void {
     if (synced) this.#mustSync = true
     this.#components.journal.add(partition, writes, this.#components.bodies)
     this.#callbacks.push(done)
@@ -70,6 +78,13 @@ export class StoreWriter {
     if (synced) this.#mustSync = true
     this.#components.journal.addBlock(block)
     this.#callbacks.push(done)
+    this.#isDue = true
+  }
+
+  /** Like `flush`, and includes the writes of `persistLater`. */
+  hurry(): void {
+    this.#isDue = this.#callbacks.length > 0
+    this.flush()
   }
 
   /** Bytes not yet written, including the frame in flight. */
@@ -94,7 +109,7 @@ export class StoreWriter {
 
   /** Commits the pending writes, after the commit in progress if there is one. */
   flush(): void {
-    if (this.#busy || this.#stopped || this.#callbacks.length === 0) return
+    if (this.#busy || this.#stopped || !this.#isDue) return
     this.#busy = true
     if (this.#components.afterTurn === undefined) this.#begin()
     else this.#components.afterTurn(this.#begin)
@@ -114,7 +129,7 @@ export class StoreWriter {
     const sync = this.#mustSync
     const callbacks = this.#callbacks
     this.#callbacks = []
-    this.#mustSync = false
+    this.#mustSync = this.#isDue = false
     try {
       const begunAtMs = now()
       const written = journal.commit(sync)

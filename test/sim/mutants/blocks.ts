@@ -273,8 +273,8 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: "a batch overtakes its replica's run in the open block",
     rule: 'S17',
     file: 'store/partitions/host.ts',
-    find: 'this.#blockSender.close() if (effect.writes',
-    replace: 'if (effect.writes',
+    find: 'this.#blockSender.close() if (writes',
+    replace: 'if (writes',
     test: SIM
   },
   {

@@ -21,6 +21,7 @@ import { OWNERSHIP_MUTANTS } from './ownership.ts'
 import { PARTITION_COUNT_MUTANTS } from './partition-count.ts'
 import { PAST_WRITER_MUTANTS } from './past-writers.ts'
 import { HOLD_MUTANTS } from './holds.ts'
+import { IDLE_MUTANTS } from './idle.ts'
 import { PAUSE_MUTANTS } from './pauses.ts'
 import { QUEUE_MUTANTS } from './queues.ts'
 import { RECORD_MUTANTS } from './records.ts'
@@ -60,6 +61,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...PARTITION_COUNT_MUTANTS,
   ...PAST_WRITER_MUTANTS,
   ...HOLD_MUTANTS,
+  ...IDLE_MUTANTS,
   ...PAUSE_MUTANTS,
   ...QUEUE_MUTANTS,
   ...RECORD_MUTANTS,

@@ -121,8 +121,8 @@ const DATABASE: Readonly<Record<Exclude<keyof typeof layout.TAG, 'oldLog'>, Samp
     bytes: 9,
     delta: 10
   } satisfies RebalanceCounts),
-  // The hint `writers` is newer than the released fixtures. past-writers.test.ts has its bytes.
-  state: record<Required<Omit<DurableState, 'writers'>>>(
+  // The hints `writers` and `keyless` are newer than the released fixtures. Their own tests have their bytes.
+  state: record<Required<Omit<DurableState, 'writers' | 'keyless'>>>(
     layout.stateKey(1),
     {
       group,

@@ -21,6 +21,7 @@ export class DurableCommits {
   after(seq: number, then: () => void): void {
     this.#waiters.push({ seq, then })
     if (seq <= this.#term.data.commit) this.advance()
+    else this.#term.hurry()
   }
 
   /** Called when the commit index has advanced. */

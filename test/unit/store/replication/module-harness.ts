@@ -170,6 +170,7 @@ export class FakeTerm implements Term {
   }
 
   flush(): void {}
+  hurry(): void {}
   sync(then: () => void): void {
     then()
   }

@@ -21,6 +21,7 @@ class FakeReplica {
       compactedIndex: 0,
       archivedIndex: 0,
       last: 0,
+      hasCompactedChangesAfter: (seq: number): boolean => seq < this.data.log.compactedIndex,
       entry: (seq: number) => (seq > this.data.log.archivedIndex ? this.entries[seq] : undefined)
     }
   }

@@ -83,6 +83,17 @@ test('a new leader continues from the latest time in the log', () => {
   expect(read(net, 'B', 'x')).toBe('none')
 })
 
+test('a stamp is applied without a batch, and is recorded as applied even if no other follows (S37)', () => {
+  const net = formNet('ABC', { expiryStampMs: 3000 })
+  const applied = (): unknown[] => [net.replica('B').data!.applied, net.store('B').disk.state!.applied]
+  net.writeFor('A', 'x', '1', 100_000)
+  net.pass(5000)
+  expect(applied()).toEqual([3, 2])
+  net.lost = of('*', 'A')
+  net.pass(6000)
+  expect(applied()).toEqual([3, 3])
+})
+
 test("times in an old leader's uncommitted entries do not count", () => {
   const net = formNet('ABC', { expiryStampMs: 700 })
   net.writeFor('A', 'x', '1', 10_000)
