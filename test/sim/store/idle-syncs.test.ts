@@ -26,9 +26,9 @@ const SHAPES: readonly Shape[] = [
   { size: 3, partitions: 16, levels: { min: 1, max: 1 } }
 ]
 
-function keyIn(partition: number, partitions: number, name = 'key'): string {
+function keyIn(partition: number, partitions: number): string {
   for (let number = 0; ; number++)
-    if (partitionOf(Buffer.from(`${name} ${number}`), partitions) === partition) return `${name} ${number}`
+    if (partitionOf(Buffer.from(`key ${number}`), partitions) === partition) return `key ${number}`
 }
 
 /** Forms a cluster in which every partition has a TTL, and has logged it at another moment. */
@@ -42,7 +42,7 @@ async function clusterWithTtls(seed: number, shape: Shape) {
   for (let index = 1; index < size; index++) start(index, { seeds: [cluster.addressOf(0)] })
   await simulation.settle(Promise.all(cluster.starts.values()))
   await cluster.rest()
-  const client = await cluster.connect()
+  const client = await cluster.connect(60_000)
   for (let partition = 0; partition < partitions; partition++) {
     const ttlMs = simulation.random.pick([DAY_MS / 24, DAY_MS, 30 * DAY_MS])
     await simulation.settle(client.put(keyIn(partition, partitions), 'value', { ttlMs }))
@@ -115,10 +115,22 @@ test('neither a request nor a close waits for the round of a stamp', async () =>
     return ms
   }
   const limitMs = (await msUntilCommit(async () => {})) / 2
-  expect(await msUntilCommit(() => client.put(keyIn(0, 2), 'value', { keepTtl: true }))).toBeLessThan(limitMs)
-  // A transaction that has found a key absent waits for the end of the log.
-  const readOnly = (): Promise<unknown> =>
-    client.transaction(async tx => [await tx.get(keyIn(0, 2, 'absent')), await tx.get(keyIn(1, 2, 'absent'))])
-  expect(await msUntilCommit(readOnly)).toBeLessThan(limitMs)
+  const overwrite = (): Promise<void> => client.put(keyIn(0, 2), 'value', { keepTtl: true })
+  expect(await msUntilCommit(overwrite)).toBeLessThan(limitMs)
+
+  // A read-only transaction whose read is stale waits for the end of the log.
+  let validate: (() => void) | undefined
+  const readOnly = client.transaction(async tx => {
+    await tx.getMany([keyIn(0, 2), keyIn(1, 2)])
+    if (validate !== undefined) return
+    await overwrite()
+    await new Promise<void>(resolve => (validate = resolve))
+  })
+  const finish = (): Promise<void> => {
+    validate!()
+    return readOnly
+  }
+  expect(await msUntilCommit(finish)).toBeLessThan(limitMs)
+
   expect(await msUntilCommit(() => cluster.nodes.get(index)!.close())).toBeLessThan(limitMs)
 })
