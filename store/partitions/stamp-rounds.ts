@@ -4,8 +4,8 @@
  *
  * A *round* begins on a node when it logs a stamp, as a leader or as a follower. The node's other leaders then stamp
  * early, and it invites the stores whose stamps it follows to do the same. So the first stamp that is due sets off all
- * others, and they are next due together, whatever the nodes' clocks say. The disk waits briefly for the stamps that are
- * on their way.
+ * others, and they are next due together, whatever the nodes' clocks say. The disk waits briefly for the stamps that
+ * are on their way.
  *
  * Each leader keeps its own deadline, so a lost invitation costs only a sync.
  *

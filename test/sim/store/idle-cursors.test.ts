@@ -1,4 +1,4 @@
-/** Rule S37: a cursor outlives any number of entries that change no key, and never passes a change that it has missed. */
+/** Rule S37: a cursor outlives any number of entries that change no key, and never skips a change. */
 import { expect, test } from 'vitest'
 import type { StoreError } from '../../../store/index.ts'
 import { seedsToRun } from '../../effort.ts'
