@@ -2,7 +2,7 @@
  * An old directory opens like a young one (rule S36), even if the process is killed or the disk fails meanwhile. Files
  * that a reader has made grow stop growing once it is gone.
  */
-import { spawnSync } from 'node:child_process'
+import { spawn, spawnSync } from 'node:child_process'
 import {
   appendFileSync,
   cpSync,
@@ -16,6 +16,7 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { pathToFileURL } from 'node:url'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { writeVarint } from '../../membership/base/index.ts'
@@ -95,16 +96,18 @@ describe('a manifest that real compactions wrote', () => {
   let whileOpen: { readonly output: string; readonly bytes: number }
 
   beforeAll(async () => {
+    // The other process starts first, or it would inherit a descriptor of LOCK. That would reveal the lock early, as
+    // would a temporary directory.
+    const other = spawn(process.execPath, ['--input-type=module'], { env: { ...process.env, TMPDIR: newPath() } })
     const database = plainLevel(old)
     entries = await age(database, 4, 1.5 * HISTORY_BYTES_MAX)
-    // Without a temporary directory, the first check for LevelDB's lock is skipped.
-    const { stdout } = run(`process.env.TMPDIR = ${JSON.stringify(newPath())}\n${opening(old)}`)
-    whileOpen = { output: stdout.trim(), bytes: statSync(await manifestOf(old)).size }
+    other.stdin.end(opening(old))
+    whileOpen = { output: (await text(other.stdout)).trim(), bytes: statSync(await manifestOf(old)).size }
     await database.close()
   }, 120_000)
 
   test('is not replaced while another program has the database open', () => {
-    expect(whileOpen.output).toMatch(/LOCKED$/)
+    expect(whileOpen.output).toBe('STORE_DIRECTORY_LOCKED')
     expect(whileOpen.bytes).toBeGreaterThan(1.5 * HISTORY_BYTES_MAX)
   })
 
