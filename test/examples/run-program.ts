@@ -47,10 +47,10 @@ interface Setup {
 /** How often a run checks whether it is time for Ctrl-C. */
 const POLL_MS = 10
 
-/** Makes Node.js 20 load `.ts` files as modules. Their types are removed in advance. */
+/** Makes Node.js 20 load `.ts` files as modules, as later versions do. Their types are removed in advance. */
 const LOADER = `import { register } from 'node:module'
 export const load = (url, context, next) => next(url, url.endsWith('.ts') ? { ...context, format: 'module' } : context)
-if (!import.meta.url.endsWith('?hooks')) register(import.meta.url + '?hooks')
+if (!process.features.typescript && !import.meta.url.endsWith('?hooks')) register(import.meta.url + '?hooks')
 `
 
 /** Copies the examples into an empty directory, as the TypeScript files of a project that has installed Coterie. */
