@@ -131,7 +131,7 @@ async function checkWithoutCurrent(
     (await readTail(join(directory, 'LOG'), TAIL_BYTES)) + (await readTail(join(directory, 'LOG.old'), TAIL_BYTES))
   if (DATABASE_EXISTS_LINE.test(infoLog))
     return { what: 'LOG shows that there was a database, but all its files are missing', fromInfoLog: true }
-  if (all.includes('LOCK') && !all.some(name => name.startsWith('LOG'), TAIL_BYTES))
+  if (all.includes('LOCK') && !all.some(name => name.startsWith('LOG')))
     return { what: 'LOCK shows that there was a database, but all its other files are missing', fromInfoLog: true }
   return undefined
 }
