@@ -38,7 +38,7 @@ const BYTES_AT_ONCE = 32 * 1024 * 1024
 const PAUSE_FACTOR = Object.freeze({ busy: 20, quiet: 2 })
 
 /** The methods that `classic-level` adds to abstract-level. */
-interface Compactable {
+interface Compactable extends Pick<Database, 'batch'> {
   readonly approximateSize: (
     start: Uint8Array,
     end: Uint8Array,
@@ -98,8 +98,18 @@ async function spanOf(database: Compactable, groups: readonly Deleted[]): Promis
 /** What is left of the credit for the bytes outside the range. */
 const surplusOf = ({ credit, bytes }: Span): number => credit - bytes
 
+/**
+ * LevelDB's first table goes straight to the last level, garbage included, and is rewritten only when a newer table is
+ * merged into it. The tombstones of two keys that never exist make the next table overlap all of it.
+ */
+async function flushFirstTable(database: Compactable): Promise<void> {
+  const { gte, lt } = ALL_KEYS
+  await database.compactRange(gte, gte, VIEW)
+  await database.batch().del(gte, VIEW).del(lt, VIEW).write()
+}
+
 /** Returns undefined unless the database has both methods. */
-export function compactable(database: Database & Partial<Compactable>): Compactable | undefined {
+export function compactable(database: Database & Partial<Omit<Compactable, 'batch'>>): Compactable | undefined {
   return typeof database.compactRange === 'function' && typeof database.approximateSize === 'function'
     ? (database as Compactable)
     : undefined
@@ -308,6 +318,7 @@ export class Compactor {
     const stats = (): unknown => database.getProperty?.('leveldb.stats')
     const before = stats()
     this.#memtableBytes = 0
+    if (this.#tableBytes === 0) await flushFirstTable(database)
     await database.compactRange(span.gte, span.lt, VIEW)
     this.compactions++
     const written = writtenBetween(before, stats()) ?? price

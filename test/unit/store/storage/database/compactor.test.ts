@@ -90,7 +90,7 @@ test('skips ranges with many live keys, but still compacts their neighbours', as
 })
 
 test('ignores a few deletions, and waits much longer between compactions while deletions continue', async () => {
-  const { database, compacted } = sized([0])
+  const { database, compacted } = sized([1])
   const compactor = new Compactor(database)
   deleteMany(compactor, 1, 900)
   expect(compactor.due(10_000)).toBe(false)
@@ -142,7 +142,7 @@ test('frees all of a large database whose partitions are too small to pay alone'
 test.each([
   ['other tables', 15 * MIB, 0, 7680],
   ['two levels of other tables', 150 * MIB, 0, 25_600],
-  ['a memtable', 0, 10 * MIB, 10_240]
+  ['a memtable', MIB, 10 * MIB, 10_752]
 ])('a small range pays for %s', async (_, tableBytes, memtableBytes, deletions) => {
   const compactor = new Compactor(sized([0, tableBytes]).database)
   compactor.wrote(memtableBytes)
@@ -205,7 +205,7 @@ test.each(Array.from({ length: 40 }, (_, seed) => seed))(
   async seed => {
     const random = new SeededRandom(seed)
     const partitions = random.pick([1, 16, 256])
-    const sizes = filled(partitions, random.pick([0, 15e6, 150e6, 15e9]) / partitions)
+    const sizes = filled(partitions, random.pick([1000, 15e6, 150e6, 15e9]) / partitions)
     const live = [...sizes]
     const credits = filled(partitions, 0)
     const [errorMin, errorMax] = random.pick([
@@ -255,8 +255,8 @@ test('does nothing without compactRange', async () => {
 })
 
 describe('on LevelDB', () => {
-  /** Opens a database with 6 MB of data in partition 1. */
-  async function open() {
+  /** Opens a database that has 6 MB of data in partition 1, unless it is new. */
+  async function open(isNew = false) {
     const directory = await mkdtemp(join(tmpdir(), 'coterie-compactor-'))
     const level = new Level<Uint8Array, Uint8Array>(directory, { keyEncoding: 'view', valueEncoding: 'view' })
     onTestFinished(async () => {
@@ -289,7 +289,7 @@ describe('on LevelDB', () => {
       return sum([...lines].map(([, bytes]) => Number(bytes)))
     }
     const stats = (): unknown => able.getProperty!('leveldb.stats')
-    await put(keysOf(1, 0, 1500), 4000)
+    if (!isNew) await put(keysOf(1, 0, 1500), 4000)
     await flush()
     // As after a restart, which empties the memtable.
     compactor = new Compactor(database)
@@ -326,6 +326,13 @@ describe('on LevelDB', () => {
     expect(await sizeOf(FIRST)).toBeGreaterThan(0.8 * count * bytes)
     await remove(keysOf(0, 0, count), bytes)
     expect(await sizeOf(FIRST)).toBe(0)
+  })
+
+  test('space returns if the database had no table yet', async () => {
+    const { compactor, put, remove, sizeOf } = await open(true)
+    await put(keysOf(0, 0, 2000), 100)
+    await remove(keysOf(0, 0, 2000), 100)
+    expect([compactor.compactions, await sizeOf(FIRST)]).toEqual([1, 0])
   })
 
   test('only the first start compacts a range that a migration has emptied', async () => {
