@@ -151,7 +151,7 @@ test.each([
   const { simulation, nodes } = await stoppable(4, 1, { partitions: 2 })
   const [node, peer] = [...nodes.values()].filter(({ replicas }) => replicas.get(0)?.isMember)
   await simulation.settle(node!.configure({ kind: 'pauseRebalance' }))
-  const responses = vi.spyOn(peer!, 'status').mockReturnValue(status as never)
+  const responses = vi.spyOn(peer!, 'recentStatus').mockReturnValue(status as never)
   expect(await simulation.settle(node!.leaveOrClose(), limitMs)).toEqual({ left: false, reason: saying('paused') })
   expect(responses).toHaveBeenCalled()
 })

@@ -75,7 +75,7 @@ test('coterie start warns that a node is catching up only once that makes no pro
   const follower = [...node.replicas.values()].find(({ leader }) => leader === undefined)!
   vi.spyOn(follower, 'mayBeBehind', 'get').mockReturnValue(true)
   for (const incomplete of [4, 3, 2, 1]) {
-    vi.spyOn(node, 'status').mockReturnValue({ ...status, partitions: { ...status.partitions, incomplete } })
+    vi.spyOn(node, 'recentStatus').mockReturnValue({ ...status, partitions: { ...status.partitions, incomplete } })
     await cluster.simulation.runFor(6000)
   }
   expect(warnings(cluster)).toEqual([])

@@ -8,6 +8,7 @@ import { listRebalances } from '../../../../store/admin/recent-rebalances.ts'
 import { type NodeStatus, RECENT_ONLY } from '../../../../store/admin/status.ts'
 import { startNode } from '../../../../store/index.ts'
 import { PAGES_MAX, RebalanceStats } from '../../../../store/partitions/rebalance-stats.ts'
+import { runInTerminal } from '../cli/terminal.ts'
 
 const finished = (stats: RebalanceStats, from: number, to: number): RebalanceStats => {
   for (let epoch = from; epoch <= to; epoch++) stats.restore(epoch, { planned: 2, done: 2 })
@@ -52,10 +53,16 @@ test('pollers fetch only the recent rebalances, and everyone else gets all', asy
   const polled = [await listed('/status?rebalances=recent')]
   await node.waitFor('balanced')
   await db.waitFor('balanced', { onProgress: ({ nodes }) => void polled.push(...nodes) })
+  await runInTerminal(['status', '--node', node.address, '--wait', 'balanced'])
   for (const path of ['/overview', '/metrics', '/readyz']) await get(path)
   polled.push(...requests.mock.results.map(({ value }) => value as NodeStatus))
   for (const { rebalances } of polled) expect(rebalances.length).toBeLessThanOrEqual(5)
-  for (const status of [node.status(), await db.nodeStatus(node.address), await listed('/status')]) {
+  const printed = async (...flags: string[]) => {
+    const { out } = await runInTerminal(['status', '--node', node.address, '--json', ...flags])
+    return (JSON.parse(out[0]!) as { nodes: NodeStatus[] }).nodes[0]!
+  }
+  const fetched = [listed('/status'), printed(), printed('--wait', 'balanced', '--all'), db.nodeStatus(node.address)]
+  for (const status of [node.status(), ...(await Promise.all(fetched))]) {
     expect(status.rebalances.length).toBeGreaterThanOrEqual(PAGES_MAX)
     expect(status).not.toHaveProperty('rebalancesSince')
   }
