@@ -1,5 +1,5 @@
 /**
- * Tests a disk that has no work of its own: for the node's fitness (fitness/sampler.ts), and for those who ask for the
+ * Tests a disk that has no work of its own: for the node's fitness (../liveness/fitness/), and for those who ask for the
  * node's status. A test bypasses the log and leaves no record, so its failure does not stop the node (rule S30).
  *
  * A *check* is the test for an observer. It writes and reads, and repeats a step that fails. Its result goes only into

@@ -1,5 +1,5 @@
 /**
- * The messages with which nodes compare their delays (../partitions/slow-node-detector.ts).
+ * The messages with which nodes compare their delays (../liveness/fitness/slow-node-detector.ts).
  *
  * Pure.
  */

@@ -159,14 +159,14 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
   ],
   'internals/health': () => [
     `for ${hours(store('admin/former-members', 'DEAD_MS'))} hours`,
-    `at least ${store('partitions/fitness/delay-meter', 'LATE_MS')} ms`,
-    `over ${count(store('partitions/fitness/comparison', 'BUSY_PER_SECOND'))} requests`,
-    `of ${seconds(store('partitions/fitness/probation', 'PROBATION_MS'))} seconds at normal speed`
+    `at least ${store('liveness/fitness/delay-meter', 'LATE_MS')} ms`,
+    `over ${count(store('liveness/fitness/comparison', 'BUSY_PER_SECOND'))} requests`,
+    `of ${seconds(store('liveness/fitness/probation', 'PROBATION_MS'))} seconds at normal speed`
   ],
   'internals/backup': () => [`more than ${store('backup/manifest', 'FILES_MAX')},`],
   'operations/monitor': () => [
     `After ${seconds(store('admin/findings', 'LOCK_STUCK_MS'))} seconds it counts as stuck`,
-    `after ${seconds(store('partitions/fitness/probation', 'PROBATION_MS'))} seconds of normal speed`,
+    `after ${seconds(store('liveness/fitness/probation', 'PROBATION_MS'))} seconds of normal speed`,
     `${100 * store('protocol/disk-reserve', 'RESERVE_SHARE')}% of its file system`,
     `at least ${size(store('protocol/disk-reserve', 'RESERVE_BYTES_MIN'))}`,
     `at most ${size(store('protocol/disk-reserve', 'RESERVE_BYTES_MAX'))}`,

@@ -202,7 +202,15 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   'store/replication/state': ['store/protocol', 'store/log', 'store/replication/protocol'],
   'store/storage': ['store/protocol', 'store/log', 'store/replication/protocol'],
   'store/peers': ['store/protocol', 'store/log', 'store/replication/protocol'],
-  'store/partitions': ['store/protocol', 'store/log', 'store/peers', 'store/storage', 'store/replication/'],
+  'store/liveness': ['store/protocol', 'store/peers', 'store/replication/state'],
+  'store/partitions': [
+    'store/protocol',
+    'store/log',
+    'store/peers',
+    'store/liveness',
+    'store/storage',
+    'store/replication/'
+  ],
   'store/admin': [
     'store/access',
     'store/protocol',

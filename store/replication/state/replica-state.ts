@@ -226,7 +226,7 @@ export interface StoredReplica {
 
 /**
  * The stores that are much slower than their peers, and should lead only if no other store can. See
- * ../../partitions/slow-node-detector.ts.
+ * ../../liveness/fitness/slow-node-detector.ts.
  */
 export interface SlowStores {
   /** The set is replaced on every change, also of `acute`. */

@@ -7,7 +7,7 @@ const at =
   (file: string): Pick<Mutant, 'rule' | 'file' | 'test'> => ({ rule, test, file: `${file}.ts` })
 const liveness = at('S26', 'test/sim/store/liveness.test.ts')
 const fitness = at('S27', 'test/sim/store/fitness.test.ts')
-const detector = at('S27', 'test/unit/store/partitions/slow-node-detector.test.ts')
+const detector = at('S27', 'test/unit/store/liveness/slow-node-detector.test.ts')
 const contacts = at('S27', 'test/unit/store/peers/contacts.test.ts')
 const observers = at('S30', 'test/sim/store/observed-disks.test.ts')
 const largeWrites = at('health', 'test/sim/store/observed-disks.test.ts')
@@ -16,17 +16,17 @@ const failover = at('S28', 'test/sim/store/failover.test.ts')
 export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant(
     'repeated stalls are ignored',
-    liveness('store/partitions/fitness/comparison'),
+    liveness('store/liveness/fitness/comparison'),
     'isStalled ? stalls : undefined',
     'undefined'
   ),
   mutant(
     'links are never tested',
-    liveness('store/partitions/slow-node-detector'),
+    liveness('store/liveness/fitness/slow-node-detector'),
     'probesMissed > this.#probes.probesMissed',
     'false'
   ),
-  mutant('reads are never tested', fitness('store/partitions/fitness/sampler'), 'now < this.#until.read', 'false'),
+  mutant('reads are never tested', fitness('store/liveness/fitness/sampler'), 'now < this.#until.read', 'false'),
   mutant(
     'a detour ends without a response',
     at('S26', 'test/unit/store/node/detours.test.ts')('store/node/detours'),
@@ -41,13 +41,13 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'the stalls of peers are ignored',
-    fitness('store/partitions/fitness/comparison'),
+    fitness('store/liveness/fitness/comparison'),
     'stallRatio >= ratio',
     'stallRatio > 0'
   ),
   mutant(
     'one stall makes a node slow',
-    fitness('store/partitions/fitness/delay-meter'),
+    fitness('store/liveness/fitness/delay-meter'),
     '(slots.length - worst)',
     'slots.length'
   ),
@@ -68,50 +68,50 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant('moving data explains any delay', contacts('store/peers/contacts'), 'delayMs <= QUEUED_MS_MAX && ', ''),
   mutant(
     'a late probe starts no test',
-    fitness('store/partitions/slow-node-detector'),
+    fitness('store/liveness/fitness/slow-node-detector'),
     'probesLate > this.#probes.probesLate',
     'false'
   ),
   mutant(
     'the hiccups of peers count against a node',
-    fitness('store/partitions/fitness/comparison'),
+    fitness('store/liveness/fitness/comparison'),
     "HICCUP_FACTOR * medianOf(reports, 'hiccupMs')",
     '0'
   ),
   mutant(
     'the usual stalls of peers are ignored',
-    detector('store/partitions/fitness/comparison'),
+    detector('store/liveness/fitness/comparison'),
     "ratio * medianOf(reports, 'usualStalledMs')",
     '0'
   ),
   mutant(
     'a link that stays behind is one stall',
-    detector('store/partitions/fitness/delay-meter'),
+    detector('store/liveness/fitness/delay-meter'),
     ' && knownAt(slot) - knownAt(first) < ONE_STALL_MS',
     ''
   ),
   mutant(
     'a flapping store excuses every delay',
-    detector('store/partitions/slow-node-detector'),
+    detector('store/liveness/fitness/slow-node-detector'),
     '!this.#removedAt.has(store)',
     'store !== undefined'
   ),
   mutant(
     'announcements are not forwarded',
-    fitness('store/partitions/slow-node-detector'),
+    fitness('store/liveness/fitness/slow-node-detector'),
     'message.forward === true',
     'false'
   ),
   mutant(
     'a store ends a probation that it has not heard of',
-    detector('store/partitions/slow-node-detector'),
+    detector('store/liveness/fitness/slow-node-detector'),
     "known?.state === 'unaware' && endsAt",
     'known !== undefined && Infinity'
   ),
   mutant('a lossy store passes its trial', fitness('store/peers/contacts'), '++lost === TRIAL.probes', '++lost < 0'),
   mutant(
     'removals do not add up',
-    fitness('store/partitions/fitness/removals'),
+    fitness('store/liveness/fitness/removals'),
     'strikes + STRIKES[ending]',
     'Math.max(strikes, STRIKES[ending])'
   ),
@@ -209,13 +209,13 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'large writes: equal nodes are slow once they are done',
-    largeWrites('store/partitions/fitness/comparison'),
+    largeWrites('store/liveness/fitness/comparison'),
     'Math.max(1, peersDelayMs)',
     'peersDelayMs'
   ),
   mutant(
     'a joiner is told of slow stores only once',
-    detector('store/partitions/slow-node-detector'),
+    detector('store/liveness/fitness/slow-node-detector'),
     'this.#newcomers.add(store)',
     'void store'
   ),

@@ -691,18 +691,18 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'health: a store is slow although its peers are as late',
     rule: 'health',
-    file: 'store/partitions/fitness/comparison.ts',
+    file: 'store/liveness/fitness/comparison.ts',
     find: ' && delayMs >= ratio * Math.max(1, peersDelayMs)',
     replace: '',
-    test: 'test/unit/store/partitions/slow-node-detector.test.ts'
+    test: 'test/unit/store/liveness/slow-node-detector.test.ts'
   },
   {
     name: 'health: a relapse does not lengthen the probation',
     rule: 'health',
-    file: 'store/partitions/fitness/probation.ts',
+    file: 'store/liveness/fitness/probation.ts',
     find: '4 * this.#lengthMs',
     replace: 'this.#lengthMs',
-    test: 'test/unit/store/partitions/slow-node-detector.test.ts'
+    test: 'test/unit/store/liveness/slow-node-detector.test.ts'
   },
   {
     name: 'a closing store becomes a candidate',

@@ -1,6 +1,6 @@
 /**
  * A node that gets a fifth of its CPU time: it is reported, other nodes take over its partitions, and it gets them back
- * when it has recovered. test/unit/store/partitions/slow-node-detector.test.ts has the rules of the detection.
+ * when it has recovered. test/unit/store/liveness/slow-node-detector.test.ts has the rules of the detection.
  *
  * Mutations caught: a leader hands over to a slow store.
  */

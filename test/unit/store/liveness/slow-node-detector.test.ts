@@ -7,7 +7,7 @@ import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import type { StoreId } from '../../../../membership/model/configuration.ts'
-import { SlowNodeDetector } from '../../../../store/partitions/slow-node-detector.ts'
+import { SlowNodeDetector } from '../../../../store/liveness/fitness/slow-node-detector.ts'
 
 /** The delay of a store's timer that is due at a given time. */
 type Lateness = (store: number, dueMs: number, watch: SlowNodeDetector) => number

@@ -2,8 +2,8 @@
  * Decides which stores are fit to lead (rule S27). A slow follower does no harm, because a majority commits without it.
  * A slow leader delays every request to its partitions.
  *
- * Each node measures how long a leader's work would wait there (fitness/sampler.ts, fitness/delay-meter.ts), and
- * compares that with its peers (fitness/comparison.ts). Its peers keep count of its removals (fitness/removals.ts).
+ * Each node measures how long a leader's work would wait there (sampler.ts, delay-meter.ts), and
+ * compares that with its peers (comparison.ts). Its peers keep count of its removals (removals.ts).
  *
  * | state | entered when | leads |
  * | --- | --- | --- |
@@ -17,18 +17,18 @@
  *
  * Owns the sampler.
  */
-import type { Environment } from '../../membership/environment/index.ts'
-import type { MembershipCounters } from '../../membership/index.ts'
-import type { StoreId } from '../../membership/model/index.ts'
-import type { Contacts } from '../peers/contacts.ts'
-import type { DelayMessage } from '../peers/delay-messages.ts'
-import type { SlowStores } from '../replication/state/replica-state.ts'
-import { BUSY_PER_SECOND, Comparison } from './fitness/comparison.ts'
-import { type DelayCause, DelayMeter, HISTORY_MS, WINDOW_MS } from './fitness/delay-meter.ts'
-import { Probation, PROBATION_MS, PROBATION_MS_MAX } from './fitness/probation.ts'
-import { type Ending, Removals } from './fitness/removals.ts'
-import { Sampler, type SamplerComponents } from './fitness/sampler.ts'
-import { SLOW_CAUSES, type SlowStatus } from '../protocol/slow-status.ts'
+import type { Environment } from '../../../membership/environment/index.ts'
+import type { MembershipCounters } from '../../../membership/index.ts'
+import type { StoreId } from '../../../membership/model/index.ts'
+import type { Contacts } from '../../peers/contacts.ts'
+import type { DelayMessage } from '../../peers/delay-messages.ts'
+import type { SlowStores } from '../../replication/state/replica-state.ts'
+import { BUSY_PER_SECOND, Comparison } from './comparison.ts'
+import { type DelayCause, DelayMeter, HISTORY_MS, WINDOW_MS } from './delay-meter.ts'
+import { Probation, PROBATION_MS, PROBATION_MS_MAX } from './probation.ts'
+import { type Ending, Removals } from './removals.ts'
+import { Sampler, type SamplerComponents } from './sampler.ts'
+import { SLOW_CAUSES, type SlowStatus } from '../../protocol/slow-status.ts'
 
 /** Maximum number of peers that are probed, and asked for their delay. */
 const PEERS_MAX = 4
