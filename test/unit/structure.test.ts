@@ -181,6 +181,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   'store/replication': [
     'store/protocol',
     'store/log',
+    'store/liveness',
     'store/replication/protocol',
     'store/replication/state',
     'store/replication/transfer',
@@ -189,6 +190,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   'store/replication/leader': [
     'store/protocol',
     'store/log',
+    'store/liveness',
     'store/replication/protocol',
     'store/replication/state',
     'store/replication/transfer'
@@ -196,10 +198,11 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   'store/replication/transfer': [
     'store/protocol',
     'store/log',
+    'store/liveness',
     'store/replication/protocol',
     'store/replication/state'
   ],
-  'store/replication/state': ['store/protocol', 'store/log', 'store/replication/protocol'],
+  'store/replication/state': ['store/protocol', 'store/log', 'store/liveness', 'store/replication/protocol'],
   'store/storage': ['store/protocol', 'store/log', 'store/replication/protocol'],
   'store/peers': ['store/protocol', 'store/log', 'store/replication/protocol'],
   'store/liveness': ['store/protocol', 'store/peers', 'store/replication/state'],
@@ -215,6 +218,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
     'store/access',
     'store/protocol',
     'store/log',
+    'store/liveness',
     'store/peers',
     'store/storage',
     'store/replication/',
@@ -235,6 +239,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
     'store/commands',
     'store/protocol',
     'store/log',
+    'store/liveness',
     'store/peers',
     'store/storage',
     'store/replication/',

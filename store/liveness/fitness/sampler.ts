@@ -9,7 +9,7 @@
  */
 import { type CancelTimer, type Clock, latenessBeyondResolution } from '../../../membership/environment/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
-import type { Contacts } from '../../peers/contacts.ts'
+import type { Contacts } from '../contacts.ts'
 import { HUNG_MS, type HungDisk } from '../../protocol/slow-status.ts'
 import { type DelayCause, type DelayMeter, HISTORY_MS, type Stall, WINDOW_MS } from './delay-meter.ts'
 

@@ -20,7 +20,7 @@
 import type { Environment } from '../../../membership/environment/index.ts'
 import type { MembershipCounters } from '../../../membership/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
-import type { Contacts } from '../../peers/contacts.ts'
+import type { Contacts } from '../contacts.ts'
 import type { DelayMessage } from '../../peers/delay-messages.ts'
 import type { SlowStores } from '../../replication/state/replica-state.ts'
 import { BUSY_PER_SECOND, Comparison } from './comparison.ts'

@@ -20,7 +20,7 @@ import {
 } from '../../log/entries.ts'
 import type { ForcedRecovery } from '../../protocol/agreed-state.ts'
 import type { Ticket } from '../protocol/effects.ts'
-import type { ClosingStores } from './closing.ts'
+import type { ClosingStores } from '../../liveness/closing.ts'
 import { EarlierLeaders } from './earlier-leaders.ts'
 import type { ReplicaLeases } from './leases.ts'
 import type { Slowdown } from './retry-timer.ts'

@@ -8,7 +8,7 @@ const at =
 const liveness = at('S26', 'test/sim/store/liveness.test.ts')
 const fitness = at('S27', 'test/sim/store/fitness.test.ts')
 const detector = at('S27', 'test/unit/store/liveness/slow-node-detector.test.ts')
-const contacts = at('S27', 'test/unit/store/peers/contacts.test.ts')
+const contacts = at('S27', 'test/unit/store/liveness/contacts.test.ts')
 const observers = at('S30', 'test/sim/store/observed-disks.test.ts')
 const largeWrites = at('health', 'test/sim/store/observed-disks.test.ts')
 const failover = at('S28', 'test/sim/store/failover.test.ts')
@@ -29,7 +29,7 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant('reads are never tested', fitness('store/liveness/fitness/sampler'), 'now < this.#until.read', 'false'),
   mutant(
     'a detour ends without a response',
-    at('S26', 'test/unit/store/node/detours.test.ts')('store/node/detours'),
+    at('S26', 'test/unit/store/liveness/detours.test.ts')('store/liveness/detours'),
     'delayMs < PROBE_MS',
     'delayMs >= 0'
   ),
@@ -51,21 +51,21 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
     '(slots.length - worst)',
     'slots.length'
   ),
-  mutant('distance counts as delay', fitness('store/peers/contacts'), 'tookMs - distanceMs', 'tookMs'),
+  mutant('distance counts as delay', fitness('store/liveness/contacts'), 'tookMs - distanceMs', 'tookMs'),
   mutant(
     'distance never grows',
-    fitness('store/peers/contacts'),
+    fitness('store/liveness/contacts'),
     'contact.roundTrips.shift()',
     'contact.roundTrips.pop()'
   ),
   mutant(
     'a backlog counts as distance',
-    contacts('store/peers/contacts'),
+    contacts('store/liveness/contacts'),
     '...roundTrips, DISTANCE_MS_MAX',
     '...roundTrips'
   ),
-  mutant('a stall counts as distance', contacts('store/peers/contacts'), 'contact.roundTrips.length === 0', 'false'),
-  mutant('moving data explains any delay', contacts('store/peers/contacts'), 'delayMs <= QUEUED_MS_MAX && ', ''),
+  mutant('a stall counts as distance', contacts('store/liveness/contacts'), 'contact.roundTrips.length === 0', 'false'),
+  mutant('moving data explains any delay', contacts('store/liveness/contacts'), 'delayMs <= QUEUED_MS_MAX && ', ''),
   mutant(
     'a late probe starts no test',
     fitness('store/liveness/fitness/slow-node-detector'),
@@ -108,7 +108,7 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
     "known?.state === 'unaware' && endsAt",
     'known !== undefined && Infinity'
   ),
-  mutant('a lossy store passes its trial', fitness('store/peers/contacts'), '++lost === TRIAL.probes', '++lost < 0'),
+  mutant('a lossy store passes its trial', fitness('store/liveness/contacts'), '++lost === TRIAL.probes', '++lost < 0'),
   mutant(
     'removals do not add up',
     fitness('store/liveness/fitness/removals'),
@@ -142,7 +142,7 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'a node that hears nobody deposes leaders',
-    failover('store/peers/contacts'),
+    failover('store/liveness/contacts'),
     'isSilent && hasWitness',
     'isSilent'
   ),
@@ -221,7 +221,7 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'a report of a silent leader reaches only one follower',
-    failover('store/peers/contacts'),
+    failover('store/liveness/contacts'),
     'this.onSuspicion?.(store, contact.reporters)',
     ''
   ),

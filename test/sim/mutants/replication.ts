@@ -643,7 +643,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'a store whose connection closes counts as crashed at once',
     rule: 'S4',
-    file: 'store/partitions/crash-detector.ts',
+    file: 'store/liveness/crash-detector.ts',
     find: "if (kind === 'refused' && this.#closed.has(store)",
     replace: "if (kind === 'closed' && this.#closed.has(store)",
     test: 'test/unit/store/replication/crashed-leader.test.ts'
@@ -651,7 +651,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'each refused connection counts as another crash',
     rule: 'S4',
-    file: 'store/partitions/crash-detector.ts',
+    file: 'store/liveness/crash-detector.ts',
     find: ' && !this.#crashed.has(store)',
     replace: '',
     test: 'test/unit/store/replication/crashed-leader.test.ts'
@@ -659,7 +659,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'a store that has moved stays crashed',
     rule: 'S4',
-    file: 'store/partitions/crash-detector.ts',
+    file: 'store/liveness/crash-detector.ts',
     find: 'if (live.get(store) !== this.#live.get(store))',
     replace: 'if (!live.has(store))',
     test: 'test/unit/store/replication/crashed-leader.test.ts'
@@ -731,7 +731,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'a late closing notice applies to the next incarnation',
     rule: 'S4',
-    file: 'store/replication/state/closing.ts',
+    file: 'store/liveness/closing.ts',
     find: 'return incarnation >= (this.#live.get(store) ?? Infinity)',
     replace: 'return this.#live.has(store)',
     test: 'test/unit/store/replication/state/closing.test.ts'

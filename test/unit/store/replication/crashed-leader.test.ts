@@ -7,7 +7,7 @@
  */
 import { describe, expect } from 'vitest'
 import type { LinkEvent } from '../../../../membership/environment/environment.ts'
-import { CrashDetector } from '../../../../store/partitions/crash-detector.ts'
+import { CrashDetector } from '../../../../store/liveness/crash-detector.ts'
 import { id, of, type ReplicaNet } from './replica-harness.ts'
 import { createNet, formNet, test } from './routes.ts'
 

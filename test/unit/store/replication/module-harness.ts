@@ -17,7 +17,7 @@ import {
 import type { GroupMessage } from '../../../../store/replication/protocol/messages.ts'
 import { ReplicaDisk } from '../../../../store/replication/state/disk.ts'
 import type { ReplicaHost, Request } from '../../../../store/replication/state/host.ts'
-import { NONE_CLOSING } from '../../../../store/replication/state/closing.ts'
+import { NONE_CLOSING } from '../../../../store/liveness/closing.ts'
 import { NO_LEASES } from '../../../../store/replication/state/leases.ts'
 import { type PartitionView, ReplicaState } from '../../../../store/replication/state/replica-state.ts'
 import { NO_SLOWDOWN } from '../../../../store/replication/state/retry-timer.ts'

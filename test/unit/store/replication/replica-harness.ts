@@ -44,7 +44,7 @@ import { type LeaseOptions, Leases } from '../../../../store/replication/state/l
 import type { ReplicaInput } from '../../../../store/replication/state/host.ts'
 import type { Absence, PartitionView, ReplicaOptions } from '../../../../store/replication/state/replica-state.ts'
 import { Replica } from '../../../../store/replication/replica.ts'
-import { Closing } from '../../../../store/replication/state/closing.ts'
+import { Closing } from '../../../../store/liveness/closing.ts'
 import { itemsOf } from '../../../../store/storage/wal/applied-items.ts'
 
 export const id = (name: string): StoreId => name as StoreId

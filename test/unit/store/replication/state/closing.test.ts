@@ -6,7 +6,7 @@
  * store is asked to lead although it is closing too; a store waits although all others are closing.
  */
 import { describe, expect } from 'vitest'
-import { Closing } from '../../../../../store/replication/state/closing.ts'
+import { Closing } from '../../../../../store/liveness/closing.ts'
 import { id, of, type ReplicaNet } from '../replica-harness.ts'
 import { createNet, test } from '../routes.ts'
 

@@ -7,7 +7,7 @@
  *
  * Pure.
  */
-import type { StoreId } from '../../../membership/model/index.ts'
+import type { StoreId } from '../../membership/model/index.ts'
 
 export interface ClosingStores {
   /** The incarnation of each closing store. The map is replaced on every change. */

@@ -1,7 +1,7 @@
 /** Which part of a probe's round trip counts as delay. */
 import { expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/index.ts'
-import { Contacts } from '../../../../store/peers/contacts.ts'
+import { Contacts } from '../../../../store/liveness/contacts.ts'
 
 const [SELF, PEER] = ['self', 'peer'] as StoreId[] as [StoreId, StoreId]
 

@@ -5,7 +5,7 @@
  * Pure: time is an argument.
  */
 import type { StoreId } from '../../membership/model/index.ts'
-import { Closing } from '../replication/state/closing.ts'
+import { Closing } from './closing.ts'
 
 export class CloseNotices {
   readonly #senders = new Closing()

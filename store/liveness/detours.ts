@@ -8,7 +8,7 @@
  * Pure: time is an argument.
  */
 import type { StoreId } from '../../membership/model/index.ts'
-import type { Contacts } from '../peers/contacts.ts'
+import type { Contacts } from './contacts.ts'
 
 const PROBE_MS = 1000
 const RESPONSES_MIN = 10

@@ -10,7 +10,7 @@
  * other's connections would depose each other forever.
  *
  * A machine that loses power or its network gives neither sign. Its store counts as crashed once a caller has found it
- * silent and this node has confirmed that (../peers/contacts.ts), and until it is heard from again. One broken link is
+ * silent and this node has confirmed that (./contacts.ts), and until it is heard from again. One broken link is
  * therefore not enough.
  */
 import type { StoreId } from '../../membership/model/index.ts'
