@@ -124,7 +124,8 @@ export class ReportTable {
     const key = (status === 'join' ? record : subject)!
     const entries = attempts.get(key) ?? []
     const known = entries.find(entry => entry.attempt === attempt)
-    const entry = known ?? this.#newEntry(report)
+    // The sender omits a record that it has sent, and cannot know that the entry which had it was superseded.
+    const entry = known ?? this.#newEntry(report, report.joiner ?? entries[0]?.joiner)
     if (entry === undefined) return undefined
     const newBits = (observers & maskOf(entry.observers) & ~reportedSince(entries, attempt)) >>> 0
     if (newBits === 0) return undefined
@@ -152,7 +153,7 @@ export class ReportTable {
   }
 
   /** Undefined for a join if there are too many entries, or the joiner's record is unknown. */
-  #newEntry({ status, attempt, subject, record, joiner }: Report): TableEntry | undefined {
+  #newEntry({ status, attempt, subject, record }: Report, joiner: Member | undefined): TableEntry | undefined {
     if (status !== 'join') {
       return {
         status,

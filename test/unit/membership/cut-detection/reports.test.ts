@@ -123,6 +123,16 @@ describe('reports', () => {
     expect(late.add(reportOf(second.entry, second.entry.mask, true))?.newBits).toBe(0b11)
   })
 
+  test.for([
+    ['dropped', [0, 1]],
+    ['never stored', [1, 0]]
+  ] as const)('a late report needs no record, even if its attempt was superseded and %s', ([, attempts]) => {
+    const book = new ReportTable(overlay)
+    for (const attempt of attempts) book.add({ ...join(0b1), attempt })
+    const late = book.add({ status: 'join', attempt: 0, record: recordDigest(joiner), observers: 0b11 })
+    expect(late).toMatchObject({ newBits: 0b10, entry: { joiner, attempt: 0 } })
+  })
+
   test('a record that does not match its digest is rejected', () => {
     const book = new ReportTable(overlay)
     expect(book.add({ ...join(1), joiner: { ...joiner, incarnation: joiner.incarnation + 1 } })).toBeUndefined()
