@@ -308,7 +308,9 @@ export class Compactor {
     return credit >= this.#costOf(bytes)
   }
 
-  async #compactIfPaid(database: Compactable, span: Span): Promise<void> {
+  async #compactIfPaid(database: Compactable, { groups }: Span): Promise<void> {
+    // The groups may have grown during the previous compaction.
+    const span = await spanOf(database, groups)
     if (!this.#isPaid(span) || this.#stopped) return
     for (const { first, bytes } of span.groups) {
       this.#deleted.delete(groupOf(first))

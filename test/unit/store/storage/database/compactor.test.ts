@@ -139,6 +139,21 @@ test('frees all of a large database whose partitions are too small to pay alone'
   expect(compacted.length).toBeGreaterThan(4)
 })
 
+test('keeps track of what is deleted in one range while another is being compacted', async () => {
+  const late = keyOf(2, 999_999)
+  const { database } = sized([1000, 1e9, 1000])
+  const compactor = new Compactor(database)
+  const ends: Uint8Array[] = []
+  const compactRange = async (_: Uint8Array, end: Uint8Array): Promise<void> => {
+    if (ends.push(end) === 1) compactor.deleted(0, keyOf(2, 100_000), late, 900_000)
+  }
+  Object.assign(database, { compactRange })
+  for (const partition of [0, 2]) compactor.deleted(0, keyOf(partition, 0), keyOf(partition, 99_999), 100_000)
+  await settle(compactor)
+  await settle(compactor)
+  expect(Buffer.compare(ends.at(-1)!, late)).toBe(1)
+})
+
 test.each([
   ['other tables', 15 * MIB, 0, 7680],
   ['two levels of other tables', 150 * MIB, 0, 25_600],
