@@ -127,9 +127,11 @@ export function createToken(name: string, options: TokenOptions): string {
   const { secret, ttlMs } = options
   const [signer] = new Keyring(secret, silentLog, optionChecks).secrets
   const issuedAt = createRealClock().wallNow()
-  const validity =
-    ttlMs === undefined ? {} : { issuedAt, expiresAt: issuedAt + optionChecks.integer(ttlMs, 'ttlMs', 1, TTL_MS_MAX) }
-  const token = signToken(signer!, { name, ...validity, permissions: encodePermissions(options) })
+  const expiresAt = ttlMs === undefined ? undefined : issuedAt + optionChecks.integer(ttlMs, 'ttlMs', 1, TTL_MS_MAX)
+  const claims = { name, expiresAt, permissions: encodePermissions(options) }
+  const dated = signToken(signer!, expiresAt === undefined ? claims : { ...claims, issuedAt })
+  // The time of issue only times a warning, so it gives way to prefixes.
+  const token = dated.length <= TOKEN_LENGTH_MAX ? dated : signToken(signer!, claims)
   if (token.length > TOKEN_LENGTH_MAX)
     optionChecks.fail(`the token would have more than ${TOKEN_LENGTH_MAX} characters: use fewer or shorter prefixes`)
   return token

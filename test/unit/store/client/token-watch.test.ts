@@ -5,7 +5,13 @@ import { afterAll, expect, onTestFinished, test, vi } from 'vitest'
 import { DAY_MS } from '../../../../membership/base/expiry.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { parseSecrets } from '../../../../membership/transport/access/secrets.ts'
-import { OwnToken, signToken, type TokenSource } from '../../../../membership/transport/access/tokens.ts'
+import {
+  decodeClaims,
+  OwnToken,
+  signToken,
+  splitToken,
+  type TokenSource
+} from '../../../../membership/transport/access/tokens.ts'
 import { TokenWatch } from '../../../../store/client/token-watch.ts'
 import { connect, createSecret, createToken, startNode } from '../../../../store/index.ts'
 import { WAIT_TIMEOUT_MS } from '../../../../store/testing/verify/eventually.ts'
@@ -33,6 +39,17 @@ async function warnings(source: TokenSource, days: number, meanwhile = (): void 
   expect(await simulation.run()).toBe('idle')
   return warned
 }
+
+test('a token that has no room for its time of issue omits it', () => {
+  const issueTimes: unknown[] = []
+  expect(() => {
+    for (const read = ['0']; ; read.push(String(read.length))) {
+      const { claims } = splitToken(createToken('app', { secret, ttlMs: DAY_MS, read }))!
+      issueTimes.push(decodeClaims(claims)!.issuedAt)
+    }
+  }).toThrow('use fewer or shorter prefixes')
+  expect([issueTimes[0], issueTimes.at(-1)]).toEqual([expect.any(Number), undefined])
+})
 
 test('a fixed token is announced daily, from 30 days ahead or in its last quarter', async () => {
   expect(await warnings(valid(-300, 31), 3.5)).toEqual([1, 2, 3])
