@@ -17,6 +17,7 @@
  * Pure.
  */
 import type { StoreId } from '../../membership/model/index.ts'
+import { unfitStores, whoMayLead } from '../liveness/who-may-lead.ts'
 import type { EffectQueue } from './protocol/effects.ts'
 import { type Ballot, compareBallots, NO_BALLOT, sameMembers } from '../log/entries.ts'
 import type { ReplicaHost } from './state/host.ts'
@@ -67,38 +68,29 @@ export class Election {
     this.#retryTimer = new RetryTimer(state.options.retryMs, RETRY_FACTOR_MAX)
   }
 
-  /**
-   * Returns the presumed leader: the owner of the highest ballot if it is live, otherwise the first live store in the
-   * group's order, skipping slow stores.
-   */
+  /** Returns the presumed leader: the owner of the highest ballot if it is live, otherwise the best member to ask. */
   expected(): StoreId | undefined {
     const { group, view, highestBallot, fenced } = this.#state
     if (group === undefined || view === undefined) return undefined
     if (fenced) return view.live.has(view.forced!.store) ? view.forced!.store : undefined
     if (this.#hasLeader && !this.#declines) return highestBallot.store
-    return this.#state.preferredLeader ?? group.members.find(member => view.live.has(member))
+    return whoMayLead(this.#state, { kind: 'request' })[0]
   }
 
-  /** True if the highest ballot belongs to a slow store that the group can do without. */
-  get #hasSlowLeader(): boolean {
-    return this.#state.slow.stores.size > 0 && this.#successors.length > 0
-  }
-
-  /** The members that may take over from a slow leader. */
+  /** The members that may take over, if the highest ballot belongs to a slow store that the group can do without. */
   get #successors(): readonly StoreId[] {
-    const { unfit, highestBallot } = this.#state
-    return unfit.has(highestBallot.store) ? this.#state.successorsOf(highestBallot.store) : []
+    const { store } = this.#state.highestBallot
+    return unfitStores(this.#state).has(store) ? whoMayLead(this.#state, { kind: 'relief', of: store }) : []
   }
 
   /** True if this store would be expected to start leading, but is slow. It asks a fit member instead. */
   get #declines(): boolean {
-    return this.#hasSlowLeader && this.#state.highestBallot.store === this.#state.self && !this.#host.isLeading
+    return this.#state.highestBallot.store === this.#state.self && !this.#host.isLeading && this.#successors.length > 0
   }
 
   /** This store's position among the members that may take over from a slow leader, or -1. */
   get #reliefRank(): number {
-    const state = this.#state
-    return this.#hasSlowLeader && state.hasBase && !state.isDamaged ? this.#successors.indexOf(state.self) : -1
+    return this.#state.hasBase && !this.#state.isDamaged ? this.#successors.indexOf(this.#state.self) : -1
   }
 
   #relieveSlowLeader(now: number): void {
@@ -144,7 +136,7 @@ export class Election {
   inherit(now: number): void {
     const { view, promised: ballot, highestBallot, self, hasBase } = this.#state
     this.#relief = undefined
-    if (this.#hasSlowLeader) this.#nominate(now, this.#successors[0]!)
+    if (this.#successors.length > 0) this.#nominate(now, this.#successors[0]!)
     if (
       ballot.store !== self ||
       this.#declines ||
@@ -178,13 +170,10 @@ export class Election {
    * a view change. A candidate that lacks entries then defers to the store with the most advanced log.
    */
   onCrashes(now: number): void {
-    const { group, view, self, closing, crashed, unfit } = this.#state
+    const { self, crashed } = this.#state
     const leader = this.expected()
     if (leader === undefined || !crashed.has(leader)) return
-    const running = group!.members.filter(
-      member => view!.live.has(member) && !crashed.has(member) && !closing.stores.has(member)
-    )
-    const next = running.find(member => !unfit.has(member)) ?? running[0]
+    const [next] = whoMayLead(this.#state, { kind: 'crash' })
     if (next === self) this.lead(now, true)
   }
 
@@ -264,7 +253,7 @@ export class Election {
   }
 
   tick(now: number): void {
-    const { options, hasBase, slowdown, unfit, self } = this.#state
+    const { options, hasBase, slowdown, self } = this.#state
     if (this.#host.isLeading) return
     this.lead(now)
     this.#relieveSlowLeader(now)
@@ -272,7 +261,9 @@ export class Election {
     if (now >= this.#waitingSince + this.#waitMs * slowdown.factor) this.sendRequest(now)
     if (this.#unansweredSince === undefined || now - this.#unansweredSince < options.takeoverMs || !hasBase) return
     // A slow store's own fault is the likelier reason for the silence, so it leaves the takeover to the others.
-    if (!unfit.has(self) || this.#state.successorsOf(this.expected() ?? self).length === 0) this.lead(now, true)
+    const isSlow = unfitStores(this.#state).has(self)
+    if (isSlow && whoMayLead(this.#state, { kind: 'relief', of: this.expected() ?? self }).length > 0) return
+    this.lead(now, true)
   }
 
   /**

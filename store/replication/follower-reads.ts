@@ -8,6 +8,7 @@
  *
  * Pure.
  */
+import { whoMayLead } from '../liveness/who-may-lead.ts'
 import type { StoredValues } from '../log/item-block.ts'
 import { KeyLookup } from './leader/reads.ts'
 import type { EffectQueue } from './protocol/effects.ts'
@@ -38,7 +39,8 @@ export class FollowerReads {
       data.commit < request.after
     )
       return false
-    if (this.#state.slow.hasSlowDisk === true && this.#state.successorsOf(this.#state.self).length > 0) return false
+    const { self, slow } = this.#state
+    if (slow.hasSlowDisk === true && whoMayLead(this.#state, { kind: 'relief', of: self }).length > 0) return false
     const lookup = new KeyLookup(request, data)
     const token = lookup.fetch(this.#out)
     if (token === undefined) this.#out.respond(request.ticket, lookup.response())

@@ -440,42 +440,6 @@ export class ReplicaState implements ReplicaContext {
     return this.#cancelled !== undefined && this.#cancelled.size > 0 && this.#cancelled.has(ticket)
   }
 
-  /** The first member in the group's order that is live and not closing. It should lead (rule S4). */
-  get firstInOrder(): StoreId | undefined {
-    return this.#firstExcept(NO_STORES)
-  }
-
-  /** The target of a leadership transfer: like `firstInOrder`, but skipping slow stores if possible. */
-  get preferredLeader(): StoreId | undefined {
-    return this.#firstExcept(this.unfit) ?? this.firstInOrder
-  }
-
-  /** The stores that should not lead. If that would be all members, those on probation may. */
-  get unfit(): ReadonlySet<StoreId> {
-    const { stores, acute = stores } = this.slow
-    return stores.size === 0 || this.#view === undefined || this.#firstExcept(stores) !== undefined ? stores : acute
-  }
-
-  /** The fit members in the group's order, if a majority can elect one without `leader`. Otherwise none. */
-  successorsOf(leader: StoreId): readonly StoreId[] {
-    const { group, view, closing, crashed, unfit } = this
-    if (group === undefined || view === undefined) return []
-    const running = group.members.filter(
-      member => member !== leader && !closing.stores.has(member) && !crashed.has(member)
-    )
-    const live = running.filter(member => view.live.has(member))
-    // A view that is older than the group may lack members that have joined.
-    const voters = view.epoch < group.epoch ? running : live
-    return voters.length >= majorityOf(group.members.length) ? live.filter(member => !unfit.has(member)) : []
-  }
-
-  #firstExcept(avoided: ReadonlySet<StoreId>): StoreId | undefined {
-    const { stores } = this.closing
-    return this.#group?.members.find(
-      member => this.#view!.live.has(member) && !stores.has(member) && !avoided.has(member)
-    )
-  }
-
   /** A group with fewer live members than this needs a repair. The replicas that a raised count adds do not count. */
   replicasNeeded({ members, epoch }: Group, { slots }: PartitionView): number {
     return Math.min(slots.length, Math.max(members.length, this.transfers.replicasBeforeRaise(epoch)))

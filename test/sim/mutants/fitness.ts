@@ -124,8 +124,8 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant(
     'a leader hands over although an election needs its disk',
     fitness('store/replication/transfer/handover'),
-    'this.#state.slow.hasSlowDisk === true',
-    'false'
+    'slow.hasSlowDisk !== true',
+    'true'
   ),
   mutant(
     'a hung node deposes joiners',

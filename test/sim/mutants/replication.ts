@@ -683,9 +683,9 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'health: a leader hands over to a slow store',
     rule: 'health',
-    file: 'store/replication/state/replica-state.ts',
-    find: ' && !avoided.has(member)',
-    replace: '',
+    file: 'store/liveness/who-may-lead.ts',
+    find: 'Number(unfit.has(a)) - Number(unfit.has(b))',
+    replace: '0',
     test: 'test/sim/store/slow-node.test.ts'
   },
   {
@@ -715,9 +715,9 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'leadership is transferred to a closing store',
     rule: 'S4',
-    file: 'store/replication/state/replica-state.ts',
-    find: ' && !stores.has(member)',
-    replace: '',
+    file: 'store/liveness/who-may-lead.ts',
+    find: ' && !closing.stores.has(store) const ranked',
+    replace: '; const ranked',
     test: 'test/unit/store/replication/state/closing.test.ts'
   },
   {
