@@ -160,7 +160,7 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
   'internals/health': () => [
     `for ${hours(store('admin/former-members', 'DEAD_MS'))} hours`,
     `at least ${store('liveness/fitness/delay-meter', 'LATE_MS')} ms`,
-    `over ${count(store('liveness/fitness/comparison', 'BUSY_PER_SECOND'))} requests`,
+    `over ${count(store('liveness/fitness/verdict', 'THRESHOLDS.busyPerSecond'))} requests`,
     `of ${seconds(store('liveness/fitness/probation', 'PROBATION_MS'))} seconds at normal speed`
   ],
   'internals/backup': () => [`more than ${store('backup/manifest', 'FILES_MAX')},`],

@@ -63,12 +63,7 @@ export interface SteadyDelay {
   readonly cause: DelayCause
 }
 
-interface StalledSlot {
-  readonly cause: Stall['cause']
-  readonly knownAt: number
-}
-
-type Timeline = Map<number, StalledSlot>
+type Timeline = Map<number, { readonly cause: Stall['cause']; readonly knownAt: number }>
 
 /** The upper median. */
 export const median = (values: readonly number[]): number => values.toSorted((a, b) => a - b)[values.length >> 1]!
@@ -130,17 +125,14 @@ export class DelayMeter {
     const isLate = median(samples.map(delayOf)) >= LATE_MS
     // A late event loop also delays the results of the disk.
     const cause = median(samples.map(({ loopMs }) => loopMs)) >= LATE_MS ? 'cpu' : 'disk'
-    const window: SteadyDelay = {
-      delayMs: meanDelayOf(cause === 'cpu' ? samples.map(one => ({ ...one, diskMs: 0 })) : samples),
-      cause
-    }
-    this.#late = isLate ? [...this.#late, window].slice(-LATE_WINDOWS) : []
+    const delayMs = meanDelayOf(cause === 'cpu' ? samples.map(one => ({ ...one, diskMs: 0 })) : samples)
+    this.#late = isLate ? [...this.#late.slice(1 - LATE_WINDOWS), { delayMs, cause }] : []
     this.#window = isLate ? { startedAt: sample.at, samples: [] } : undefined
   }
 
   /** Sets the peers whose links count. */
   setPeers(peers: readonly StoreId[]): void {
-    this.#links = new Map(peers.map(peer => [peer, this.#links.get(peer) ?? new Map<number, StalledSlot>()]))
+    this.#links = new Map(peers.map(peer => [peer, this.#links.get(peer) ?? (new Map() as Timeline)]))
   }
 
   stalled(now: number, stall: Stall): void {
@@ -180,9 +172,7 @@ function record(timeline: Timeline, knownAt: number, { from, to, cause }: Stall)
 /** Adds the slots of the last `withinMs` to `found`, and returns it. */
 function latest(timeline: Timeline, now: number, withinMs: number, found: Timeline = new Map()): Timeline {
   const first = slotOf(now - withinMs) + 1
-  timeline.forEach((stalled, slot) => {
-    if (slot >= first) found.set(slot, stalled)
-  })
+  for (const [slot, stalled] of timeline) if (slot >= first) found.set(slot, stalled)
   return found
 }
 

@@ -19,14 +19,8 @@ const STRIKES_MAX = 3
 /** A record is forgotten this long after the store's latest removal, return or probation. */
 const FORGET_MS = 120_000
 
-interface RemovalRecord {
-  strikes: number
-  changedAt: number
-  readonly probation: Probation
-}
-
 export class Removals {
-  readonly #records = new Map<StoreId, RemovalRecord>()
+  readonly #records = new Map<StoreId, { strikes: number; changedAt: number; readonly probation: Probation }>()
 
   removed(now: number, store: StoreId, ending: Ending): void {
     this.#forget(now)

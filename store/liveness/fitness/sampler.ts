@@ -203,8 +203,7 @@ export class Sampler {
   }
 
   #testWrite(): void {
-    const { disk } = this.#components
-    if (disk.writingSince() === Infinity) disk.testWrite()
+    if (this.#components.disk.writingSince() === Infinity) this.#components.disk.testWrite()
   }
 
   /** Each probe stands for the time since the previous sample. */

@@ -3,7 +3,7 @@
  * A slow leader delays every request to its partitions.
  *
  * Each node measures how long a leader's work would wait there (sampler.ts, delay-meter.ts), and
- * compares that with its peers (comparison.ts). Its peers keep count of its removals (removals.ts).
+ * compares that with its peers (comparison.ts, verdict.ts). Its peers keep count of its removals (removals.ts).
  *
  * | state | entered when | leads |
  * | --- | --- | --- |
@@ -23,11 +23,12 @@ import type { StoreId } from '../../../membership/model/index.ts'
 import type { Contacts } from '../contacts.ts'
 import type { DelayMessage } from '../../peers/delay-messages.ts'
 import type { SlowStores } from '../../replication/state/replica-state.ts'
-import { BUSY_PER_SECOND, Comparison } from './comparison.ts'
+import { Comparison, type Finding } from './comparison.ts'
 import { type DelayCause, DelayMeter, HISTORY_MS, WINDOW_MS } from './delay-meter.ts'
 import { Probation, PROBATION_MS, PROBATION_MS_MAX } from './probation.ts'
 import { type Ending, Removals } from './removals.ts'
 import { Sampler, type SamplerComponents } from './sampler.ts'
+import { THRESHOLDS } from './verdict.ts'
 import { SLOW_CAUSES, type SlowStatus } from '../../protocol/slow-status.ts'
 
 /** Maximum number of peers that are probed, and asked for their delay. */
@@ -65,8 +66,6 @@ interface SlowPeer {
   readonly until: number
 }
 
-type Finding = Required<Omit<SlowStatus, 'state' | 'probationLeftMs'>>
-
 export class SlowNodeDetector implements SlowStores {
   readonly sampler: Sampler
   readonly #components: SlowNodeDetectorComponents
@@ -99,7 +98,8 @@ export class SlowNodeDetector implements SlowStores {
     const meter = this.#meter
     const peers = (): StoreId[] => this.#referencePeers()
     const isRebalancing = (): boolean => clock.now() - this.#viewAt < VIEW_CHANGE_MS || isCopying()
-    const isBusy = (): boolean => meter.perSecond > BUSY_PER_SECOND || meter.late?.cause === 'cpu' || isRebalancing()
+    const isBusy = (): boolean =>
+      meter.perSecond > THRESHOLDS.busyPerSecond || meter.late?.cause === 'cpu' || isRebalancing()
     this.#components = components
     this.#comparison = new Comparison({ meter, peers, isRebalancing, ask: peer => send(peer, { kind: 'ask' }) })
     this.sampler = new Sampler({ ...components, clock, meter, peers, isBusy, sampled: now => this.#sampled(now) })
@@ -210,11 +210,10 @@ export class SlowNodeDetector implements SlowStores {
   }
 
   #respond(now: number, to: StoreId): void {
-    const { sampler } = this
-    this.#components.send(to, this.#comparison.report(now, sampler.idleWriteMs(now)))
+    this.#components.send(to, this.#comparison.report(now, this.sampler.idleWriteMs(now)))
     // The next response should not make an unused disk look fast.
-    sampler.test(now, 'read', WINDOW_MS)
-    sampler.testIdleDisk(now)
+    this.sampler.test(now, 'read', WINDOW_MS)
+    this.sampler.testIdleDisk(now)
   }
 
   #addPeer(now: number, store: StoreId, state: SlowPeer['state'], forMs: number): void {

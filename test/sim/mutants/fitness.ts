@@ -16,8 +16,8 @@ const failover = at('S28', 'test/sim/store/failover.test.ts')
 export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant(
     'repeated stalls are ignored',
-    liveness('store/liveness/fitness/comparison'),
-    'isStalled ? stalls : undefined',
+    liveness('store/liveness/fitness/verdict'),
+    'keepsStalling(own) ? own.stalls : undefined',
     'undefined'
   ),
   mutant(
@@ -41,9 +41,9 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'the stalls of peers are ignored',
-    fitness('store/liveness/fitness/comparison'),
-    'stallRatio >= ratio',
-    'stallRatio > 0'
+    fitness('store/liveness/fitness/verdict'),
+    'stallRatio(it) < ratio',
+    'stallRatio(it) <= 0'
   ),
   mutant(
     'one stall makes a node slow',
@@ -74,14 +74,14 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'the hiccups of peers count against a node',
-    fitness('store/liveness/fitness/comparison'),
-    "HICCUP_FACTOR * medianOf(reports, 'hiccupMs')",
+    fitness('store/liveness/fitness/verdict'),
+    "THRESHOLDS.hiccupFactor * ofPeers(it, 'hiccupMs')",
     '0'
   ),
   mutant(
     'the usual stalls of peers are ignored',
-    detector('store/liveness/fitness/comparison'),
-    "ratio * medianOf(reports, 'usualStalledMs')",
+    detector('store/liveness/fitness/verdict'),
+    "ratio * ofPeers(it, 'usualStalledMs')",
     '0'
   ),
   mutant(
@@ -209,9 +209,9 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'large writes: equal nodes are slow once they are done',
-    largeWrites('store/liveness/fitness/comparison'),
-    'Math.max(1, peersDelayMs)',
-    'peersDelayMs'
+    largeWrites('store/liveness/fitness/verdict'),
+    "Math.max(1, ofPeers(it, 'delayMs'))",
+    "ofPeers(it, 'delayMs')"
   ),
   mutant(
     'a joiner is told of slow stores only once',

@@ -691,9 +691,9 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'health: a store is slow although its peers are as late',
     rule: 'health',
-    file: 'store/liveness/fitness/comparison.ts',
-    find: ' && delayMs >= ratio * Math.max(1, peersDelayMs)',
-    replace: '',
+    file: 'store/liveness/fitness/verdict.ts',
+    find: "it.delayMs < ratio * Math.max(1, ofPeers(it, 'delayMs'))",
+    replace: 'false',
     test: 'test/unit/store/liveness/slow-node-detector.test.ts'
   },
   {
