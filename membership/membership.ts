@@ -8,6 +8,7 @@
  * Owns: the pending calls of `start`, `update`, `confirm` and `leave`. The transport is shared with other channels, so
  * the caller starts and closes it.
  */
+import type { SubjectReach } from './detection/monitor.ts'
 import { EventEmitter } from 'node:events'
 import type { Optional } from './base/validation.ts'
 import { MembershipError } from './base/errors.ts'
@@ -348,6 +349,14 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
    */
   get overdue(): number {
     return this.#runner.machine?.edges?.overdue ?? 0
+  }
+
+  /**
+   * Which of the members that this process observes respond to its probes. Undefined while it is not a member.
+   * @internal
+   */
+  get reach(): SubjectReach | undefined {
+    return this.#runner.machine?.reach
   }
 
   /**

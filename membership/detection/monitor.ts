@@ -83,6 +83,14 @@ export interface EdgeCounts {
   readonly overdue: number
 }
 
+/** The addresses of the subjects whose state is beyond doubt. */
+export interface SubjectReach {
+  /** They have not missed a probe. */
+  readonly reached: readonly Address[]
+  /** They are faulty, and have not responded for as long as it takes to become so. One response ends that. */
+  readonly unreachable: readonly Address[]
+}
+
 export class Monitor {
   readonly #tuning: MembershipTuning
   readonly #factory: DetectorFactory
@@ -392,6 +400,17 @@ export class Monitor {
     const dueMs = this.#now - OVERDUE_INTERVALS * this.#tuning.probeIntervalMs
     const overdue = [...this.#edges.keys()].filter(id => this.#contact.answeredMs(id) < dueMs).length
     return { observed: this.#edges.size, failing: this.failing(), faulty: this.faulty().length, overdue }
+  }
+
+  get reach(): SubjectReach {
+    const { probeIntervalMs, probeFailures } = this.#tuning
+    const [reached, unreachable]: [Address[], Address[]] = [[], []]
+    for (const [id, { subject, detector }] of this.#edges) {
+      const intervals = (this.#now - this.#contact.answeredMs(id)) / probeIntervalMs
+      if (intervals <= OVERDUE_INTERVALS) reached.push(subject.address)
+      else if (detector.faulty && intervals >= probeFailures) unreachable.push(subject.address)
+    }
+    return { reached, unreachable }
   }
 
   /** The number of subjects whose latest probes or connections failed. */

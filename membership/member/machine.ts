@@ -10,7 +10,7 @@
 import type { SeedGroup } from '../environment/address.ts'
 import type { Address, LinkEvent } from '../environment/environment.ts'
 import { LocalClock } from '../detection/local-clock.ts'
-import type { EdgeCounts } from '../detection/monitor.ts'
+import type { EdgeCounts, SubjectReach } from '../detection/monitor.ts'
 import {
   PendingMember,
   type FirstConfiguration,
@@ -119,6 +119,10 @@ export class MembershipMachine<State> {
   /** Counts of this member's subjects by health. Undefined until the process is a member. */
   get edges(): EdgeCounts | undefined {
     return this.#member?.edges
+  }
+
+  get reach(): SubjectReach | undefined {
+    return this.#member?.reach
   }
 
   /** The number of joiners that wait at the formation gate. */

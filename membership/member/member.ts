@@ -12,7 +12,7 @@ import { ConsensusRunner } from '../consensus/runner.ts'
 import { Alerting } from '../cut-detection/alerting.ts'
 import { MetadataUpdates } from '../cut-detection/metadata-updates.ts'
 import type { DetectorFactory } from '../detection/detector.ts'
-import { Monitor, type EdgeCounts } from '../detection/monitor.ts'
+import { Monitor, type EdgeCounts, type SubjectReach } from '../detection/monitor.ts'
 import type { Broadcaster, BroadcasterFactory } from '../dissemination/broadcaster.ts'
 import { rootVoteOf } from '../dissemination/tree.ts'
 import { agentsToNotify } from '../dissemination/voters-only.ts'
@@ -266,6 +266,10 @@ export class ActiveMember<State> {
 
   get edges(): EdgeCounts {
     return this.#monitor.counts
+  }
+
+  get reach(): SubjectReach {
+    return this.#monitor.reach
   }
 
   invariants(): void {

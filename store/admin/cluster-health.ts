@@ -12,6 +12,7 @@ import { type AbsentStore, absenceNotes, absentStores, type StoreAside, storesSe
 import { isUnderReplicated, type PartitionState } from './partition-states.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex } from '../../ring/index.ts'
+import { brokenLinks, withLinkAdvice } from './broken-links.ts'
 import { expiringCertificates } from './certificate-findings.ts'
 import { type FaultTolerance, faultTolerance } from './fault-tolerance.ts'
 import {
@@ -174,7 +175,9 @@ function assessFindings(
   const down = new Set([...states.silent, ...states.failed, ...states.rejoining])
   const seed = Object.values(addresses)[0] ?? statuses[0]!.node
   const joinFlags = joinFlagsOf(statuses, seed)
-  const memberFindings = [...unhealthyMembers(states, cluster, missing.length), ...joiningNodes(statuses, states)]
+  const links = brokenLinks(states)
+  const unhealthy = withLinkAdvice(unhealthyMembers(states, cluster, missing.length), links[0])
+  const memberFindings = [...unhealthy, ...joiningNodes(statuses, states), ...links]
   if (placement === undefined) {
     const held = Math.max(...statuses.map(({ status }) => status.heldJoiners ?? 0))
     const findings = [...conflicts, tooFewNodes(members + held, expect, joinFlags), ...memberFindings]

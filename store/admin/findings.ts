@@ -58,6 +58,8 @@ export interface Finding {
     | 'failed'
     /** A member cannot reach a majority of the cluster. */
     | 'isolated'
+    /** Members are running, but cannot reach each other. Always a note. */
+    | 'broken-link'
     /** A node is gone, and its replicas have not been replaced yet. */
     | 'missing'
     /** Nodes are back, but have not caught up yet. */

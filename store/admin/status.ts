@@ -146,6 +146,11 @@ export interface NodeStatus {
   readonly configurationId: string
   /** The number of members in that configuration. */
   readonly members: number
+  /**
+   * The addresses of the members that this node's failure detectors observe: all others in a cluster of up to 11 nodes,
+   * and otherwise ten. A member that has only just stopped responding is in neither list. Nodes of release 0.6 omit it.
+   */
+  readonly observed?: { readonly reached: readonly string[]; readonly unreachable: readonly string[] }
   /** The number of running nodes that this node will admit once the rest of `expect` has started; absent if none. */
   readonly heldJoiners?: number
   /**

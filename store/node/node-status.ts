@@ -33,6 +33,7 @@ export function nodeStatus(sources: StatusSources, rebalancesSince: number): Nod
   const self = view?.configuration.members.find(member => member.storeId === storeId)
   const { level = 0, nextLevel } = view?.state.controls ?? {}
   const waitsFor = membership?.waitsFor
+  const observed = membership?.reach
   const heldJoiners = membership?.heldCount ?? 0
   const awaitsQuorum = running?.forcing.awaitsQuorum()
   const stats = directory?.rebalanceStats ?? new RebalanceStats()
@@ -64,6 +65,7 @@ export function nodeStatus(sources: StatusSources, rebalancesSince: number): Nod
     epoch: view?.configuration.epoch ?? 0,
     configurationId: view?.configuration.id ?? '',
     members: view?.configuration.members.length ?? 0,
+    ...(observed === undefined ? {} : { observed }),
     ...(heldJoiners === 0 ? {} : { heldJoiners }),
     missing: running?.placement.missingStores() ?? [],
     dead: running?.placement.deadStores() ?? [],

@@ -108,6 +108,7 @@ const MEMBERSHIP_ENTRIES = [
 /** The files that assess a cluster from the status of its nodes. The client needs them for `waitFor`. */
 const HEALTH_CHECKS = [
   'absent-stores',
+  'broken-links',
   'burst',
   'certificate-findings',
   'cluster-health',

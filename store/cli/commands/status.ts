@@ -32,6 +32,7 @@ const LISTED_MAX = 20
 
 /** The findings that are never the reason why a wait times out. */
 const NEVER_OBSTACLES: readonly Finding['kind'][] = [
+  'broken-link',
   'few-partitions',
   'failure-domain',
   'held',
