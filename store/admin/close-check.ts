@@ -21,7 +21,7 @@ const SEQUENCE_MS = 1000
 export const CLOSE_ADVICE =
   'restart the stopped nodes on their directories. If directories end with their processes, use coterie start --leave-on-stop, or node.leaveOrClose() instead of close()'
 
-type Host = Pick<PartitionHost, 'self' | 'replicas' | 'closeNotices'>
+type Host = Pick<PartitionHost, 'self' | 'replicas' | 'roster'>
 
 export class CloseCheck {
   readonly #host: Host
@@ -34,7 +34,7 @@ export class CloseCheck {
   constructor(now: number, host: Host) {
     const replicas = [...host.replicas.values()]
     this.#host = host
-    this.#followsAnother = now - host.closeNotices.latestAt < SEQUENCE_MS
+    this.#followsAnother = now - host.roster.latestCloseAt < SEQUENCE_MS
     this.#led = replicas.filter(({ isLeading }) => isLeading)
     this.#available = replicas.filter(({ state }) => state.crashedMajority() === undefined)
   }
@@ -44,9 +44,9 @@ export class CloseCheck {
    * @param hasMissing true if the cluster has recently removed a node that was not drained
    */
   warning(configuration: Configuration, hasMissing: boolean): string | undefined {
-    const { self, closeNotices } = this.#host
+    const { self, roster } = this.#host
     const running = new Set(configuration.members.map(({ storeId }) => storeId))
-    for (const store of [self, ...closeNotices.closing]) running.delete(store)
+    for (const store of [self, ...roster.announced]) running.delete(store)
     const stopping = stoppingStores(configuration)
     const successors = this.#led.map(({ state }) => state.highestBallot.store)
     if (this.#followsAnother || !successors.some(store => running.has(store) && !stopping.has(store))) return undefined

@@ -31,7 +31,7 @@ export interface LeaveOrCloseResult {
 export interface LeaveOnStopComponents {
   readonly membership: Membership<AgreedState>
   readonly clock: Clock
-  readonly host: Pick<PartitionHost, 'self' | 'replicas' | 'deletions' | 'closeNotices'>
+  readonly host: Pick<PartitionHost, 'self' | 'replicas' | 'deletions' | 'roster'>
   readonly drain: Pick<Drain, 'status'>
   readonly leaving: LeaveController
   readonly setStopTag: () => Promise<void>
@@ -80,7 +80,7 @@ export class LeaveOnStop {
       configuration: membership.configuration,
       state: membership.state,
       hasQuorum: membership.status === 'member',
-      closing: host.closeNotices.closing,
+      closing: host.roster.announced,
       replicas: drain.status().copies,
       refusal: this.#refusal
     }

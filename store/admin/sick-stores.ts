@@ -23,10 +23,7 @@ const SYMPTOMS: Readonly<Record<Sickness, string>> = Object.freeze({
 
 export interface SickStoresComponents {
   readonly environment: Pick<Environment, 'clock' | 'log'>
-  readonly host: Pick<
-    PartitionHost,
-    'self' | 'slow' | 'replicas' | 'partners' | 'mayHaveClosed' | 'hungDisk' | 'checkDisk'
-  >
+  readonly host: Pick<PartitionHost, 'self' | 'slow' | 'replicas' | 'partners' | 'roster' | 'hungDisk' | 'checkDisk'>
   readonly areRepairsHeld: () => boolean
   readonly configure: (change: ClusterChange) => Promise<void>
 }
@@ -56,7 +53,7 @@ export class SickStores {
     this.#view = view
     if (ownership === undefined) return
     for (const { storeId } of view.removed) {
-      if (host.mayHaveClosed(storeId)) debts.keep(store => store !== storeId)
+      if (host.roster.mayHaveClosed(storeId)) debts.keep(store => store !== storeId)
       else debts.crashed(now, storeId)
     }
     for (const { storeId } of view.joined) debts.returned(now, storeId)

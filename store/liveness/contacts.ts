@@ -1,13 +1,16 @@
 /**
- * Tracks when each store was last heard from, and probes the direct path to a store.
+ * Probes the direct path to a store: for its delay, for silence and for loss.
  *
  * A probe is that of the lease protocol, to which every release responds at once and without its disk. Probes and their
  * responses stay in order, so a response shows that all earlier probes without one were lost.
  *
  * Owns the timers of the checks and trials in progress.
  */
-import { type Address, type Clock, ioTimeouts, TimerSet } from '../../membership/environment/index.ts'
+import { type Clock, ioTimeouts, TimerSet } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
+import type { Peer, Probe, Reporter } from './peer.ts'
+import type { Roster } from './roster.ts'
+import type { SlowdownMeter } from './slowdown.ts'
 
 /** A store is checked only after this much silence. Members that observe each other are never silent for longer. */
 const QUIET_MS = 900
@@ -37,41 +40,17 @@ const WITNESSES = 2
 /** Maximum number of probes per store that await a response. The oldest is forgotten first. */
 const PROBES_MAX = 512
 
-/** The node or the client that got no response from a store. */
-export type Reporter = Address | 'client'
-
 export interface ContactsComponents {
   readonly clock: Clock
-  /** How overloaded this process is. */
-  readonly slowdown: { readonly factor: number }
+  readonly roster: Pick<Roster, 'self' | 'peers'>
+  readonly slowdown: Pick<SlowdownMeter, 'factor' | 'saturatedAt'>
   /** Returns the probe's request number. Numbers increase. */
   readonly sendProbe: (to: StoreId) => number
   /** When a part of a large message or of a backlog last moved between this node and a store. */
   readonly movedAt: (store: StoreId) => number
 }
 
-interface Probe {
-  readonly request: number
-  readonly sentAt: number
-  readonly then: (delayMs: number) => void
-}
-
-interface Contact {
-  readonly incarnation: number
-  heardAt: number
-  /** When a check last found the store silent. */
-  silentAt?: number
-  /** The round trips of the latest probes, oldest first. Invariant: length <= ROUND_TRIPS_MAX. */
-  readonly roundTrips: number[]
-  /** Oldest first. Invariant: length <= PROBES_MAX. */
-  readonly probes: Probe[]
-  /** The callbacks of the check in progress. Empty if there is none. */
-  readonly onSilent: Set<(store: StoreId) => void>
-  /** The callers that have reported the store since the latest step of that check. */
-  readonly reporters: Set<Reporter>
-}
-
-const distanceOf = ({ roundTrips }: Contact): number =>
+const distanceOf = ({ roundTrips }: Peer): number =>
   roundTrips.length === 0 ? 0 : Math.min(...roundTrips, DISTANCE_MS_MAX)
 
 export class Contacts {
@@ -79,50 +58,25 @@ export class Contacts {
   onSuspicion: ((store: StoreId, reporters: ReadonlySet<Reporter>) => void) | undefined
   readonly #components: ContactsComponents
   readonly #timers: TimerSet
-  /** Invariant: the keys are the other stores of the configuration. */
-  readonly #contacts = new Map<StoreId, Contact>()
-  #saturatedAt = -Infinity
+  #stopped = false
 
   constructor(components: ContactsComponents) {
     this.#components = components
     this.#timers = new TimerSet(ioTimeouts(components.clock))
   }
 
-  changeView(self: StoreId, live: ReadonlyMap<StoreId, number>): void {
-    const heardAt = this.#components.clock.now()
-    for (const [store, { incarnation }] of this.#contacts)
-      if (live.get(store) !== incarnation) this.#contacts.delete(store)
-    for (const [store, incarnation] of live) {
-      if (store === self || this.#contacts.has(store)) continue
-      this.#contacts.set(store, {
-        incarnation,
-        heardAt,
-        roundTrips: [],
-        probes: [],
-        onSilent: new Set(),
-        reporters: new Set()
-      })
-    }
-  }
-
   stop(): void {
-    this.#contacts.clear()
+    this.#stopped = true
     this.#timers.cancelAll()
   }
 
-  /** Records that the ticks of this process keep running late. */
-  saturated(now: number): void {
-    this.#saturatedAt = now
-  }
-
   get #isCalm(): boolean {
-    return this.#components.clock.now() - this.#saturatedAt >= CALM_MS
+    return this.#components.clock.now() - this.#components.slowdown.saturatedAt >= CALM_MS
   }
 
-  /** Records that any message has arrived from a store. */
-  heard(store: StoreId): void {
-    const contact = this.#contacts.get(store)
-    if (contact !== undefined) contact.heardAt = this.#components.clock.now()
+  #peer(store: StoreId): Peer | undefined {
+    const { self, peers } = this.#components.roster
+    return this.#stopped || store === self ? undefined : peers.get(store)
   }
 
   /**
@@ -131,7 +85,7 @@ export class Contacts {
    */
   probe(store: StoreId, then: Probe['then'] = () => {}): void {
     const { clock, sendProbe } = this.#components
-    const probes = this.#contacts.get(store)?.probes
+    const probes = this.#peer(store)?.probes
     if (probes === undefined) return
     if (probes.push({ request: sendProbe(store), sentAt: clock.now(), then }) > PROBES_MAX) probes.shift()
   }
@@ -142,25 +96,25 @@ export class Contacts {
    */
   isUnresponsive(store: StoreId): boolean {
     const { clock, movedAt } = this.#components
-    const contact = this.#contacts.get(store)
-    if (contact?.silentAt !== undefined && contact.silentAt > contact.heardAt) return true
-    const sentAt = contact?.probes[CHECK_PROBES]?.sentAt
+    const peer = this.#peer(store)
+    if (peer !== undefined && peer.silentAt > peer.heardAt) return true
+    const sentAt = peer?.probes[CHECK_PROBES]?.sentAt
     return sentAt !== undefined && clock.now() - Math.max(sentAt, movedAt(store)) >= UNRESPONSIVE_MS
   }
 
   /** Handles the response to a probe, which may be another module's. */
   responded(store: StoreId, request: number): void {
     const { clock, movedAt } = this.#components
-    const contact = this.#contacts.get(store)
-    const index = contact?.probes.findIndex(probe => probe.request === request) ?? -1
-    if (contact === undefined || index < 0) return
-    for (const lost of contact.probes.splice(0, index)) lost.then(Infinity)
-    const { sentAt, then } = contact.probes.shift()!
+    const peer = this.#peer(store)
+    const index = peer?.probes.findIndex(probe => probe.request === request) ?? -1
+    if (peer === undefined || index < 0) return
+    for (const lost of peer.probes.splice(0, index)) lost.then(Infinity)
+    const { sentAt, then } = peer.probes.shift()!
     const tookMs = clock.now() - sentAt
     // The first response may have waited for the end of a stall, which must not be remembered as distance.
-    if (contact.roundTrips.length === 0) this.probe(store)
-    if (contact.roundTrips.push(tookMs) > ROUND_TRIPS_MAX) contact.roundTrips.shift()
-    const distanceMs = distanceOf(contact)
+    if (peer.roundTrips.length === 0) this.probe(store)
+    if (peer.roundTrips.push(tookMs) > ROUND_TRIPS_MAX) peer.roundTrips.shift()
+    const distanceMs = distanceOf(peer)
     const delayMs = Math.max(0, tookMs - distanceMs - Math.min(distanceMs, JITTER_MS_MAX))
     then(delayMs <= QUEUED_MS_MAX && movedAt(store) >= sentAt ? 0 : delayMs)
   }
@@ -171,23 +125,24 @@ export class Contacts {
    * @param reporter is given to `onSuspicion`
    */
   check(store: StoreId, onSilent: (store: StoreId) => void, reporter?: Reporter): void {
-    const contact = this.#contacts.get(store)
-    if (contact === undefined || !this.#isCalm) return
-    const isChecking = contact.onSilent.size > 0
+    const peer = this.#peer(store)
+    if (peer === undefined || !this.#isCalm) return
+    const isChecking = peer.check !== undefined
     const since = this.#components.clock.now() - QUIET_MS
     if (!isChecking && this.#isHeardSince(store, since)) return
-    contact.onSilent.add(onSilent)
-    if (reporter !== undefined) contact.reporters.add(reporter)
-    if (!isChecking) this.#runCheck(store, contact, since)
+    peer.check ??= { onSilent: new Set(), reporters: new Set() }
+    peer.check.onSilent.add(onSilent)
+    if (reporter !== undefined) peer.check.reporters.add(reporter)
+    if (!isChecking) this.#runCheck(store, peer, since)
   }
 
   /** Calls `onLossy` within a second or two if the link to a store loses many messages. */
   startTrial(store: StoreId, onLossy: () => void): void {
-    const contact = this.#contacts.get(store)
+    const peer = this.#peer(store)
     let state: 'connecting' | 'counting' | 'over' = 'connecting'
     let lost = 0
     const round = (number: number): void => {
-      if (state === 'over' || number >= TRIAL.roundsMax || this.#contacts.get(store) !== contact) return
+      if (state === 'over' || number >= TRIAL.roundsMax || this.#peer(store) !== peer) return
       let responses = 0
       const then = (delayMs: number): void => {
         if (state === 'over') return
@@ -203,39 +158,33 @@ export class Contacts {
     round(0)
   }
 
-  /** When a check last found the store's current process silent, or -Infinity. */
-  silentAt(store: StoreId): number {
-    return this.#contacts.get(store)?.silentAt ?? -Infinity
-  }
-
-  #runCheck(store: StoreId, contact: Contact, since: number): void {
-    const { clock, slowdown } = this.#components
-    const others = [...this.#contacts].filter(([other]) => other !== store)
+  #runCheck(store: StoreId, peer: Peer, since: number): void {
+    const { clock, slowdown, roster } = this.#components
+    const { onSilent, reporters } = peer.check!
+    const others = [...roster.peers].filter(([other]) => other !== store && other !== roster.self)
     let hasWitness = false
     for (const [witness] of others.sort(([, a], [, b]) => b.heardAt - a.heardAt).slice(0, WITNESSES))
       this.probe(witness, () => (hasWitness = true))
     const step = (probes: number): void => {
-      const isSilent = this.#contacts.get(store) === contact && !this.#isHeardSince(store, since)
+      const isSilent = this.#peer(store) === peer && !this.#isHeardSince(store, since)
       if (isSilent && probes < Math.floor(CHECK_PROBES * slowdown.factor)) {
-        if (probes > 0 && contact.reporters.size > 0) {
-          this.onSuspicion?.(store, contact.reporters)
-          contact.reporters.clear()
+        if (probes > 0 && reporters.size > 0) {
+          this.onSuspicion?.(store, reporters)
+          reporters.clear()
         }
         this.probe(store)
-        this.#timers.set(CHECK_STEP_MS + distanceOf(contact), () => step(probes + 1))
+        this.#timers.set(CHECK_STEP_MS + distanceOf(peer), () => step(probes + 1))
         return
       }
-      const callbacks = [...contact.onSilent]
-      contact.onSilent.clear()
-      contact.reporters.clear()
+      peer.check = undefined
       if (!(isSilent && hasWitness) || !this.#isCalm) return
-      contact.silentAt = clock.now()
-      for (const callback of callbacks) callback(store)
+      peer.silentAt = clock.now()
+      for (const callback of onSilent) callback(store)
     }
     step(0)
   }
 
   #isHeardSince(store: StoreId, since: number): boolean {
-    return this.#contacts.get(store)!.heardAt > since || this.#components.movedAt(store) > since
+    return this.#peer(store)!.heardAt > since || this.#components.movedAt(store) > since
   }
 }

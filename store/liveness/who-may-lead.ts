@@ -24,7 +24,7 @@ const AFTER_SILENCE_MS = 8000
 export interface LeaderFacts {
   readonly group: { readonly epoch: number; readonly members: readonly StoreId[] } | undefined
   readonly view: { readonly epoch: number; readonly live: ReadonlyMap<StoreId, number> } | undefined
-  readonly closing: { readonly stores: ReadonlyMap<StoreId, number> }
+  readonly closing: { readonly stores: ReadonlySet<StoreId> }
   readonly crashed: ReadonlySet<StoreId>
   readonly slow: { readonly stores: ReadonlySet<StoreId>; readonly acute?: ReadonlySet<StoreId> }
 }

@@ -3,7 +3,7 @@
  * wakeup with another timer if possible. Waking an idle process costs more than the ticks themselves.
  *
  * While the timer fires late, four ticks run at once. The process is then saturated, its retry delays are stretched
- * anyway (../replication/state/retry-timer.ts), and ticks would only delay the work that ends the overload.
+ * anyway (../liveness/slowdown.ts), and ticks would only delay the work that ends the overload.
  *
  * Owns its timer.
  */

@@ -6,7 +6,7 @@
  * receiver becomes a candidate if the sender knows the highest ballot. A store that does not respond within
  * `takeoverMs` is passed over.
  *
- * A leader that has exited or vanished is replaced before membership removes it (see ../liveness/crash-detector.ts).
+ * A leader that has exited or vanished is replaced before membership removes it (see ../liveness/failover.ts).
  *
  * A slow leader transfers its leadership (transfer/handover.ts). Its fault may prevent that, so the fit members take
  * over after a while, in the group's order, if the others are a majority. That needs nothing from the slow store (rule S27).

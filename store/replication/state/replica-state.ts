@@ -20,10 +20,10 @@ import {
 } from '../../log/entries.ts'
 import type { ForcedRecovery } from '../../protocol/agreed-state.ts'
 import type { Ticket } from '../protocol/effects.ts'
-import type { ClosingStores } from '../../liveness/closing.ts'
+import type { ClosingStores } from '../../liveness/roster.ts'
 import { EarlierLeaders } from './earlier-leaders.ts'
 import type { ReplicaLeases } from './leases.ts'
-import type { Slowdown } from './retry-timer.ts'
+import type { Slowdown } from '../../liveness/slowdown.ts'
 import type { DiskQuotas } from './disk-quotas.ts'
 
 export interface ReplicaOptions extends LogOptions {

@@ -55,8 +55,8 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant(
     'distance never grows',
     fitness('store/liveness/contacts'),
-    'contact.roundTrips.shift()',
-    'contact.roundTrips.pop()'
+    'peer.roundTrips.shift()',
+    'peer.roundTrips.pop()'
   ),
   mutant(
     'a backlog counts as distance',
@@ -64,7 +64,7 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
     '...roundTrips, DISTANCE_MS_MAX',
     '...roundTrips'
   ),
-  mutant('a stall counts as distance', contacts('store/liveness/contacts'), 'contact.roundTrips.length === 0', 'false'),
+  mutant('a stall counts as distance', contacts('store/liveness/contacts'), 'peer.roundTrips.length === 0', 'false'),
   mutant('moving data explains any delay', contacts('store/liveness/contacts'), 'delayMs <= QUEUED_MS_MAX && ', ''),
   mutant(
     'a late probe starts no test',
@@ -136,8 +136,8 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant('clients try slow nodes first', fitness('store/client/routing/router'), 'this.#slowStores = slow', ''),
   mutant(
     'a vanished leader waits for the view change',
-    failover('store/partitions/host'),
-    "this.#failover !== 'timed'",
+    failover('store/liveness/failover'),
+    "mode !== 'timed'",
     'false'
   ),
   mutant(
@@ -222,7 +222,7 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant(
     'a report of a silent leader reaches only one follower',
     failover('store/liveness/contacts'),
-    'this.onSuspicion?.(store, contact.reporters)',
+    'this.onSuspicion?.(store, reporters)',
     ''
   ),
   mutant(

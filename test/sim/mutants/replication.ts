@@ -643,26 +643,26 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'a store whose connection closes counts as crashed at once',
     rule: 'S4',
-    file: 'store/liveness/crash-detector.ts',
-    find: "if (kind === 'refused' && this.#closed.has(store)",
-    replace: "if (kind === 'closed' && this.#closed.has(store)",
-    test: 'test/unit/store/replication/crashed-leader.test.ts'
+    file: 'store/liveness/peer.ts',
+    find: "running: { closed: 'disconnected'",
+    replace: "running: { closed: 'exited'",
+    test: 'test/unit/store/liveness/failover.test.ts'
   },
   {
     name: 'each refused connection counts as another crash',
     rule: 'S4',
-    file: 'store/liveness/crash-detector.ts',
-    find: ' && !this.#crashed.has(store)',
-    replace: '',
-    test: 'test/unit/store/replication/crashed-leader.test.ts'
+    file: 'store/liveness/roster.ts',
+    find: 'if (next === undefined) return false',
+    replace: 'if (next === undefined) return this.#crashed.has(store)',
+    test: 'test/unit/store/liveness/failover.test.ts'
   },
   {
     name: 'a store that has moved stays crashed',
     rule: 'S4',
-    file: 'store/liveness/crash-detector.ts',
-    find: 'if (live.get(store) !== this.#live.get(store))',
-    replace: 'if (!live.has(store))',
-    test: 'test/unit/store/replication/crashed-leader.test.ts'
+    file: 'store/liveness/roster.ts',
+    find: 'this.#peers.delete(store) this.#crashed.delete(store)',
+    replace: 'this.#peers.delete(store); if (!live.has(store)) this.#crashed.delete(store)',
+    test: 'test/unit/store/liveness/roster.test.ts'
   },
   {
     name: 'health: a new store waits out the grace period',
@@ -731,10 +731,10 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'a late closing notice applies to the next incarnation',
     rule: 'S4',
-    file: 'store/liveness/closing.ts',
-    find: 'return incarnation >= (this.#live.get(store) ?? Infinity)',
-    replace: 'return this.#live.has(store)',
-    test: 'test/unit/store/replication/state/closing.test.ts'
+    file: 'store/liveness/peer.ts',
+    find: 'this.notice >= this.incarnation',
+    replace: 'this.notice >= 0',
+    test: 'test/unit/store/liveness/roster.test.ts'
   },
   {
     name: 'a closing leader asks only one store to lead',

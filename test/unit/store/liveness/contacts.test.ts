@@ -2,18 +2,21 @@
 import { expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/index.ts'
 import { Contacts } from '../../../../store/liveness/contacts.ts'
+import { Roster } from '../../../../store/liveness/roster.ts'
 
 const [SELF, PEER] = ['self', 'peer'] as StoreId[] as [StoreId, StoreId]
 
 function scene({ isMoving = false } = {}) {
   const state = { nowMs: 0, sent: 0, answered: 0 }
+  const roster = new Roster(SELF, () => new Set())
   const contacts = new Contacts({
+    roster,
     clock: { now: () => state.nowMs, wallNow: () => state.nowMs, setTimer: () => () => {} },
-    slowdown: { factor: 1 },
+    slowdown: { factor: 1, saturatedAt: -Infinity },
     sendProbe: () => ++state.sent,
     movedAt: () => (isMoving ? state.nowMs : -Infinity)
   })
-  contacts.changeView(SELF, new Map([[PEER, 1]]))
+  roster.changeView(0, new Map([[PEER, 1]]))
 
   /** Returns the delay of one probe. The probes that `contacts` adds take `othersMs`. */
   return (tookMs: number, othersMs = tookMs): number | undefined => {

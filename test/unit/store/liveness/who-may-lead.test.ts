@@ -13,7 +13,7 @@ function factsOf({ absent = '', closing, crashed, slow = '', probation = '' }: T
   return {
     group: { epoch: 2, members: ids('ABCDE') },
     view: { epoch, live: new Map([...incarnations('ABCDEF')].filter(([store]) => !absent.includes(store))) },
-    closing: { stores: incarnations(closing) },
+    closing: { stores: new Set(ids(closing)) },
     crashed: new Set(ids(crashed)),
     slow: { stores: new Set(ids(slow + probation)), acute: new Set(ids(slow)) }
   }

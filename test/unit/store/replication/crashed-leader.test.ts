@@ -1,13 +1,10 @@
 /**
  * The next store leads as soon as the leader's process exits, without waiting for a view change.
  *
- * Mutations caught: a closed connection or a refusal alone counts as a crash; every refusal counts; a store that
- * reconnects or moves stays crashed; every member becomes a candidate; a crashed store is chosen as the successor; a
- * follower's crash moves leadership.
+ * Mutations caught: every member becomes a candidate; a crashed store is chosen as the successor; a follower's crash
+ * moves leadership.
  */
 import { describe, expect } from 'vitest'
-import type { LinkEvent } from '../../../../membership/environment/environment.ts'
-import { CrashDetector } from '../../../../store/liveness/crash-detector.ts'
 import { id, of, type ReplicaNet } from './replica-harness.ts'
 import { createNet, formNet, test } from './routes.ts'
 
@@ -117,121 +114,5 @@ describe('a replica', () => {
     const seals = net.sent.filter(of('prepare')).length
     net.pass(10_000)
     expect(net.sent.filter(of('prepare'))).toHaveLength(seals)
-  })
-})
-
-describe('the crash detector', () => {
-  /** Records the detector's reports about stores A and B, whose addresses are their names. Only A can lead. */
-  function watching(): {
-    happens: (address: string, ...kinds: LinkEvent['kind'][]) => void
-    watch: CrashDetector
-    heard: string[]
-  } {
-    const heard: string[] = []
-    let listener: (event: LinkEvent) => void = () => {}
-    const watch = new CrashDetector({
-      transport: {
-        onLink: listen => {
-          listener = listen
-          return () => {
-            listener = () => {}
-          }
-        },
-        connect: address => {
-          heard.push(`connect ${address}`)
-        }
-      },
-      storeAt: address => ('AB'.includes(address) ? id(address) : undefined),
-      mayLeadAfter: store => store === 'A',
-      closed: () => {},
-      crashed: stores => {
-        heard.push(`crashed ${[...stores].join('')}`)
-      }
-    })
-    watch.start()
-    watch.changeView(
-      new Map([
-        [id('A'), 1],
-        [id('B'), 1]
-      ])
-    )
-    return {
-      happens: (address, ...kinds) => {
-        for (const kind of kinds) listener({ kind, address })
-      },
-      watch,
-      heard
-    }
-  }
-
-  test('dials a possible leader whose connection closes, and treats a refusal as a crash', () => {
-    const { happens, heard } = watching()
-    happens('A', 'opened', 'closed')
-    expect(heard).toEqual(['connect A'])
-    happens('A', 'refused')
-    expect(heard).toEqual(['connect A', 'crashed A'])
-  })
-
-  test('does not dial a store that leads nothing, and reports all crashed stores', () => {
-    const { happens, heard } = watching()
-    happens('B', 'opened', 'closed', 'refused')
-    happens('A', 'closed', 'refused')
-    expect(heard).toEqual(['crashed B', 'connect A', 'crashed BA'])
-  })
-
-  test('ignores a refusal alone, silence, and unknown addresses', () => {
-    const { happens, heard } = watching()
-    happens('A', 'refused', 'opened', 'closed', 'unreachable')
-    happens('stranger', 'opened', 'closed', 'refused')
-    expect(heard).toEqual(['connect A'])
-  })
-
-  test('counts each closed connection once, and forgets it when there is a new one', () => {
-    const { happens, heard } = watching()
-    happens('B', 'closed', 'refused', 'refused', 'refused')
-    expect(heard).toEqual(['crashed B'])
-    happens('B', 'opened', 'refused')
-    expect(heard).toEqual(['crashed B'])
-    happens('B', 'closed', 'refused')
-    expect(heard).toEqual(['crashed B', 'crashed B'])
-  })
-
-  test('forgets stores that have left, and ignores events after it stops', () => {
-    const { happens, watch, heard } = watching()
-    happens('B', 'closed', 'refused')
-    watch.changeView(new Map([[id('A'), 1]]))
-    happens('A', 'closed', 'refused')
-    expect(heard.at(-1)).toBe('crashed A')
-    watch.stop()
-    happens('A', 'opened', 'closed')
-    expect(heard).toHaveLength(3)
-  })
-
-  test('forgets a crash when the store restarts, even at another address', () => {
-    const { happens, watch, heard } = watching()
-    happens('A', 'closed', 'refused')
-    happens('the new address of A', 'opened')
-    watch.changeView(
-      new Map([
-        [id('A'), 2],
-        [id('B'), 1]
-      ])
-    )
-    happens('B', 'closed', 'refused')
-    expect(heard.at(-1), 'A lives, and may lead again').toBe('crashed B')
-  })
-
-  test('remembers a crash while other stores come and go', () => {
-    const { happens, watch, heard } = watching()
-    happens('A', 'closed', 'refused')
-    watch.changeView(
-      new Map([
-        [id('A'), 1],
-        [id('B'), 1],
-        [id('C'), 1]
-      ])
-    )
-    happens('B', 'closed', 'refused')
-    expect(heard.at(-1)).toBe('crashed AB')
   })
 })

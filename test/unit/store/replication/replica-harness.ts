@@ -44,7 +44,6 @@ import { type LeaseOptions, Leases } from '../../../../store/replication/state/l
 import type { ReplicaInput } from '../../../../store/replication/state/host.ts'
 import type { Absence, PartitionView, ReplicaOptions } from '../../../../store/replication/state/replica-state.ts'
 import { Replica } from '../../../../store/replication/replica.ts'
-import { Closing } from '../../../../store/liveness/closing.ts'
 import { itemsOf } from '../../../../store/storage/wal/applied-items.ts'
 
 export const id = (name: string): StoreId => name as StoreId
@@ -161,7 +160,7 @@ export class ReplicaNet {
   /** The leases of each store's process, where the test has any. */
   readonly leases = new Map<string, Leases>()
   /** The stores that are about to close, shared by all replicas. */
-  readonly closing = new Closing()
+  readonly closing = { stores: new Set<StoreId>() }
   readonly #seatEpochs = new Map<string, number>()
   /** The incarnation of each store's process. */
   readonly #runs = new Map<string, number>()

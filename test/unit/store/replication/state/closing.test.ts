@@ -1,28 +1,23 @@
 /**
  * A closing store transfers its leaderships, and gets no new ones.
  *
- * Mutations caught: the closing store takes leadership back, or is given it back; the store's next process cannot lead
- * either; the transfer counts as done before the promise is sent, so the next leader waits for the lease; only one
- * store is asked to lead although it is closing too; a store waits although all others are closing.
+ * Mutations caught: the closing store takes leadership back, or is given it back; the transfer counts as done before
+ * the promise is sent, so the next leader waits for the lease; only one store is asked to lead although it is closing
+ * too; a store waits although all others are closing.
  */
 import { describe, expect } from 'vitest'
-import { Closing } from '../../../../../store/liveness/closing.ts'
 import { id, of, type ReplicaNet } from '../replica-harness.ts'
 import { createNet, test } from '../routes.ts'
-
-const live = (incarnation: number): Map<ReturnType<typeof id>, number> =>
-  new Map('ABC'.split('').map(store => [id(store), store === 'A' ? incarnation : 1]))
 
 /** A leads ABC, and each store knows which stores are closing. */
 function formed(): { net: ReplicaNet; closes: (...stores: string[]) => void } {
   const net = createNet('ABC', {}, { leaseMs: 1000, leaseDriftPercent: 5, leaseReadsMin: 1 })
-  net.closing.changeView(live(1))
   net.view(1, 'ABC', 'ABC')
   net.settle()
   return {
     net,
     closes: (...stores) => {
-      for (const store of stores) net.closing.add(id(store), 1)
+      net.closing.stores = new Set([...net.closing.stores, ...stores.map(id)])
     }
   }
 }
@@ -111,38 +106,9 @@ describe('a leader that is about to close', () => {
     net.settle()
     net.crash('A')
     net.restart('A')
-    net.closing.changeView(live(2))
+    net.closing.stores = new Set()
     net.view(2, 'ABC', 'ABC')
     net.pass(2000)
     expect(net.leader).toBe('A')
   })
-})
-
-test('a closing notice applies to one process, as long as that is in the configuration', () => {
-  const closing = new Closing()
-  closing.add(id('A'), 1)
-  expect([...closing.stores.keys()], 'no member').toEqual([])
-  closing.changeView(live(1))
-  closing.add(id('A'), 1)
-  closing.add(id('B'), 1)
-  const before = closing.stores
-  closing.changeView(live(1))
-  expect(closing.stores, 'nothing has changed').toBe(before)
-  closing.changeView(live(2))
-  expect([...closing.stores.keys()]).toEqual(['B'])
-  closing.changeView(new Map())
-  expect(closing.stores.size).toBe(0)
-})
-
-test('a late notice from an earlier process is ignored, and an early notice from the next process is kept', () => {
-  const closing = new Closing()
-  closing.changeView(live(2))
-  closing.add(id('A'), 1)
-  expect(closing.stores.size).toBe(0)
-  closing.add(id('A'), 3)
-  closing.changeView(live(2))
-  closing.changeView(live(3))
-  expect([...closing.stores.keys()]).toEqual(['A'])
-  closing.changeView(live(4))
-  expect(closing.stores.size).toBe(0)
 })
