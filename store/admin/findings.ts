@@ -295,7 +295,8 @@ export function refusedReplicas(
 
 /**
  * A node that only stalls now and then is a note: it has all its data, and other nodes lead, so there is nothing that
- * `waitFor` should wait for. So is a node that is set aside, because no partition needs it once it has been replaced.
+ * `waitFor` should wait for. So is a node that is set aside, because no partition needs it once it has been replaced,
+ * and one that only reports, because its operator distrusts the verdict.
  */
 export function slowNodes(statuses: readonly StatusReport[], aside: readonly string[] = []): Finding[] {
   return statuses.flatMap(({ node, status: { storeId, slow, hungDisk } }): Finding[] => {
@@ -309,6 +310,10 @@ export function slowNodes(statuses: readonly StatusReport[], aside: readonly str
     const { cause = 'cpu' } = slow
     // A later release may report a cause that this one does not know.
     const { symptom, advice } = SLOW_CAUSES[cause] ?? { symptom: cause, advice: 'check its log' }
+    if (slow.isReportOnly === true) {
+      const message = `${node} is slow, but keeps leading because whenSlow is 'report': ${symptom}`
+      return slow.state === 'slow' ? [{ ...note('slow', [node], message), next: advice }] : []
+    }
     if (slow.state === 'probation') {
       const message = `${node} was slow, and resumes leading partitions in ${duration(slow.probationLeftMs)}`
       return [note('slow', [node], slow.cause === undefined ? message : `${message} (cause: ${cause})`)]

@@ -211,7 +211,7 @@ export interface NodeStatus {
   readonly weightless?: true
   /** The progress of leaving the cluster; absent unless the node was asked to leave. */
   readonly leaving?: LeavingStatus
-  /** Present while the node avoids leadership because it is, or recently was, much slower than its peers. */
+  /** Present while the node is, or recently was, much slower than its peers. By default it then avoids leadership. */
   readonly slow?: SlowStatus
   /** Present while a read or a write has been waiting for the disk for 5 seconds or more. */
   readonly hungDisk?: HungDisk

@@ -15,6 +15,7 @@ import { CHANGE_TAG } from '../protocol/cluster-change.ts'
 import { RESERVED_TAGS } from '../protocol/force-order.ts'
 import { LEAVE_TAG, STOP_TAG } from '../protocol/leave-tag.ts'
 import { LEVELS_TAG, RECORDED_LEVEL_TAG } from '../protocol/levels.ts'
+import { REPORT_ONLY_TAG } from '../protocol/slow-status.ts'
 import { EPOCH_TAG } from '../replication/transfer/next-group.ts'
 import { DAMAGED_TAG } from '../scrub/replacement.ts'
 
@@ -32,6 +33,7 @@ const NODE_TAGS: readonly string[] = Object.freeze([
   LEAVE_TAG,
   LEVELS_TAG,
   RECORDED_LEVEL_TAG,
+  REPORT_ONLY_TAG,
   STOP_TAG
 ])
 

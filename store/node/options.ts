@@ -141,6 +141,13 @@ export interface NodeOptions extends AccessOptions {
    */
   readonly durability?: Durability | undefined
   /**
+   * What this node does when it is found much slower than its peers. With `'yield'`, other nodes lead its partitions.
+   * With `'report'`, its status and its log say what was found, but it keeps leading, and is neither avoided nor set
+   * aside for being slow. Use `'report'` on a node that is wrongly found slow.
+   * @default 'yield'
+   */
+  readonly whenSlow?: 'yield' | 'report' | undefined
+  /**
    * The maximum number of client operations in flight on this node, up to 10,000,000. Further operations are rejected
    * with STORE_OVERLOADED, and clients retry them with backoff. Each kind of request can always use an eighth of this
    * number, even if other kinds have reached the limit.
@@ -299,6 +306,7 @@ const NAMES = Object.freeze([
   'tags',
   'standIn',
   'durability',
+  'whenSlow',
   'operationsInFlightMax',
   'commandTimeoutMs',
   'bytesInFlightMax',
@@ -337,6 +345,7 @@ const DEFAULTS: Omit<
   tags: {},
   standIn: false,
   durability: 'sync',
+  whenSlow: 'yield',
   operationsInFlightMax: 20_000,
   commandTimeoutMs: 1000,
   bytesInFlightMax: 64 * 1024 * 1024,
@@ -398,6 +407,8 @@ export function resolveNodeOptions(options: Partial<NodeOptions> = {}): Resolved
   else if (typeof resolved.standIn !== 'boolean') invalid('standIn must be true, false, or { port }')
   if (!['sync', 'os'].includes(resolved.durability))
     invalid(`durability must be 'sync' or 'os', not ${JSON.stringify(resolved.durability)}`)
+  if (!['yield', 'report'].includes(resolved.whenSlow))
+    invalid(`whenSlow must be 'yield' or 'report', not ${JSON.stringify(resolved.whenSlow)}`)
   integer(resolved.operationsInFlightMax, 'operationsInFlightMax', 1, 10_000_000)
   integer(resolved.commandTimeoutMs, 'commandTimeoutMs', 1, 60_000)
   integer(resolved.bytesInFlightMax, 'bytesInFlightMax', 1, 2 ** 40)

@@ -53,6 +53,7 @@ import { keyLimitTags } from '../protocol/key-limit.ts'
 import { LEAVE_TAG, leavingStores, STOP_TAG, stoppingStores } from '../protocol/leave-tag.ts'
 import { type LevelRange, levelTags, RECORDED_LEVEL_TAG } from '../protocol/levels.ts'
 import { EPOCH_TAG } from '../replication/transfer/next-group.ts'
+import { REPORT_ONLY_TAG } from '../protocol/slow-status.ts'
 import { DAMAGED_TAG } from '../scrub/replacement.ts'
 import { Scrubber } from '../scrub/scrubber.ts'
 import type { AdminActions } from './admin-handler.ts'
@@ -138,6 +139,7 @@ export class RunningNode {
         partitions: directory.partitions,
         aloneSince: directory.lockedAt,
         durability: options.durability,
+        isReportOnly: options.whenSlow === 'report',
         unwrittenBytesMax: options.bytesInFlightMax,
         gauge: directory.gauge,
         diskTests: directory.diskTests,
@@ -480,11 +482,12 @@ export class RunningNode {
     })
   }
 
-  /** Adds the detector's tags to the user's, and the tags that announce the node's key size limit and levels. */
+  /** Adds the detector's tags to the user's, and those for the node's key size limit, levels and `whenSlow`. */
   #withNodeTags(tags: Metadata['tags']): Metadata['tags'] {
     const { plugins, directory } = this.#components
     const levels = levelTags(plugins.levels, this.levelRecorder.recorded)
-    return { ...tags, ...plugins.detector.tags, ...keyLimitTags(directory.keyBytesMax), ...levels }
+    const whenSlow = this.#options.whenSlow === 'report' ? { [REPORT_ONLY_TAG]: 'report' } : {}
+    return { ...tags, ...plugins.detector.tags, ...keyLimitTags(directory.keyBytesMax), ...levels, ...whenSlow }
   }
 
   #warnAbout(ignored: readonly IgnoredOption[]): void {

@@ -4,6 +4,7 @@
  * Pure.
  */
 import { duration } from '../../membership/base/index.ts'
+import type { Member } from '../../membership/model/index.ts'
 
 /** For each cause, what the node has observed and what an operator should do. */
 export const SLOW_CAUSES = Object.freeze({
@@ -35,7 +36,14 @@ export interface SlowStatus {
   readonly stalledMs?: number
   /** Milliseconds until the node leads again, unless it is found slow before then. */
   readonly probationLeftMs: number
+  /** Set if the node leads all the same, because its option `whenSlow` is `'report'`. */
+  readonly isReportOnly?: true
 }
+
+/** A hint on a member whose option `whenSlow` is `'report'`, for the findings that its peers make. */
+export const REPORT_ONLY_TAG = 'coterie.slow'
+
+export const isReportOnly = ({ metadata }: Member): boolean => metadata.tags[REPORT_ONLY_TAG] === 'report'
 
 /** The disk is reported as hung once an operation has made no progress for this long. */
 export const HUNG_MS = 5000

@@ -236,6 +236,11 @@ describe('the command line', () => {
       /STORE_INVALID_OPTIONS: partitions must be a power of two/
     ],
     [
+      'an unknown response to slowness',
+      ['start', '--directory', 'x', '--found', '--when-slow', 'ignore'],
+      /STORE_INVALID_OPTIONS: whenSlow must be/
+    ],
+    [
       'an unknown durability',
       ['start', '--directory', 'x', '--found', '--durability', 'none'],
       /STORE_INVALID_OPTIONS: durability must be/

@@ -369,6 +369,11 @@ export const startCommand: CliCommand = {
       time: 'seconds',
       help: 'how often to verify all data in the background, such as 168h; 0 turns it off (default 23h)'
     },
+    'when-slow': {
+      type: 'string',
+      value: 'name',
+      help: 'what to do when this node is found much slower than its peers. yield: let other nodes lead; report: only say so in status and the log (default yield)'
+    },
     'join-timeout': {
       type: 'string',
       value: 'time',

@@ -62,6 +62,7 @@ function read(given: Arguments): StartOptions {
         | 'weight'
         | 'role'
         | 'durability'
+        | 'whenSlow'
         | 'commandTimeoutMs'
         | 'connectionsMax'
         | 'secretFile'
@@ -78,6 +79,7 @@ function read(given: Arguments): StartOptions {
       weight: given.integer('weight'),
       role: given.text('role') as 'voter' | undefined,
       durability: given.text('durability') as 'sync' | undefined,
+      whenSlow: given.text('when-slow') as 'yield' | undefined,
       commandTimeoutMs: given.time('command-timeout'),
       connectionsMax: given.integer('connections-max'),
       secretFile: given.text('secret-file'),

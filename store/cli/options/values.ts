@@ -21,7 +21,7 @@ export interface ValueContext {
 const PLACEHOLDER =
   /\$\{.*?\}|\$\(\w+\)|\$[A-Z_][A-Z0-9_]+|%[A-Za-z_]\w+%|\{\{.*?\}\}|<no value>|<nil>|^(undefined|null|None)(?=[:/\\]|$)/
 /** Options whose value is one of a few lower-case words. */
-const KEYWORDS: readonly string[] = ['role', 'durability', 'preset', 'log', 'log-level', 'anonymous']
+const KEYWORDS: readonly string[] = ['role', 'durability', 'when-slow', 'preset', 'log', 'log-level', 'anonymous']
 
 /** Removes surrounding white space and one pair of quotation marks. */
 export const unquote = (text: string): string =>

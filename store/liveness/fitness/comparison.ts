@@ -21,7 +21,7 @@ const RESEND_MS = 1000
 /** Releases before 0.6 measure for 3 s before they respond. */
 const RESPONSE_MS_MAX = 4000
 
-export type Finding = Required<Omit<SlowStatus, 'state' | 'probationLeftMs'>>
+export type Finding = Required<Omit<SlowStatus, 'state' | 'probationLeftMs' | 'isReportOnly'>>
 
 export interface ComparisonComponents {
   readonly meter: DelayMeter

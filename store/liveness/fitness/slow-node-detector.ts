@@ -15,6 +15,8 @@
  * needs the disk. Safety does not depend on this detector. It only affects which member of a group leads, and a slow
  * store still leads where no other store can.
  *
+ * A store that only reports goes through the same states, but announces nothing, and is in nobody's set of slow stores.
+ *
  * Owns the sampler.
  */
 import type { Environment } from '../../../membership/environment/index.ts'
@@ -50,6 +52,7 @@ export interface SlowNodeDetectorComponents extends Pick<SamplerComponents, 'dis
   readonly contacts: Pick<Contacts, 'probe' | 'startTrial'>
   readonly environment: Pick<Environment, 'clock' | 'log'>
   readonly self: StoreId
+  readonly isReportOnly: boolean
   /** The other stores in the configuration that share a partition with this store, or are about to. */
   readonly peers: () => readonly StoreId[]
   /** True while this node is sending or receiving a transfer, which explains a delay. */
@@ -68,6 +71,8 @@ interface SlowPeer {
 
 export class SlowNodeDetector implements SlowStores {
   readonly sampler: Sampler
+  /** The members that lead even while they are slow. Set before `changeView`. */
+  reportOnlyPeers: ReadonlySet<StoreId> = new Set()
   readonly #components: SlowNodeDetectorComponents
   readonly #meter = new DelayMeter()
   readonly #comparison: Comparison
@@ -114,7 +119,7 @@ export class SlowNodeDetector implements SlowStores {
   }
 
   get hasSlowDisk(): boolean {
-    return this.#own?.finding.cause === 'disk'
+    return this.#own?.finding.cause === 'disk' && !this.#components.isReportOnly
   }
 
   /** Undefined unless this node is slow or on probation. */
@@ -123,7 +128,8 @@ export class SlowNodeDetector implements SlowStores {
     const now = this.#components.environment.clock.now()
     const { finding, at } = this.#own
     const isOver = now - at >= SLOW_MS || (finding.cause === 'cpu' && this.#meter.late === undefined)
-    return { state: isOver ? 'probation' : 'slow', ...finding, probationLeftMs: this.#probation.leftMs(now) }
+    const mode = this.#components.isReportOnly && { isReportOnly: true as const }
+    return { state: isOver ? 'probation' : 'slow', ...finding, probationLeftMs: this.#probation.leftMs(now), ...mode }
   }
 
   start(): void {
@@ -230,7 +236,8 @@ export class SlowNodeDetector implements SlowStores {
   /** Names the slow peers to a store that has joined. Their faults may keep them from learning of it. */
   #introduce(now: number, joiner: StoreId): void {
     for (const [store, { until }] of this.#slowPeers)
-      if (until > now) this.#components.send(joiner, { kind: 'ask', store, probationMs: Math.round(until - now) })
+      if (until > now && !this.reportOnlyPeers.has(store))
+        this.#components.send(joiner, { kind: 'ask', store, probationMs: Math.round(until - now) })
   }
 
   /** The peers to compare with. Slow ones could hide this node's fault, so they count only if few others are left. */
@@ -278,23 +285,25 @@ export class SlowNodeDetector implements SlowStores {
     if (logged.has(finding.cause)) return
     logged.add(finding.cause)
     const { symptom, advice } = SLOW_CAUSES[finding.cause]
+    const effect = this.#components.isReportOnly ? 'but keeps leading' : 'and is transferring its leaderships'
     this.#components.environment.log.warn(
       { ...finding, next: advice },
-      `this node is much slower than its peers and is transferring its leaderships: ${symptom}`
+      `this node is much slower than its peers ${effect}: ${symptom}`
     )
     this.#announce(now)
   }
 
   #recover(): void {
     this.#own = undefined
-    this.#components.environment.log.info({}, 'this node is no longer slow and will lead partitions again')
+    const { environment, isReportOnly } = this.#components
+    environment.log.info({}, `this node is no longer slow${isReportOnly ? '' : ' and will lead partitions again'}`)
     this.#sendToAll({ kind: 'recovered' })
   }
 
   #announce(now: number): void {
     this.#announcedAt = now
     const { state: own, probationLeftMs: forMs = 0 } = this.status ?? {}
-    if (own !== undefined) {
+    if (own !== undefined && !this.#components.isReportOnly) {
       const message = { kind: 'slow', forMs, ...(own === 'probation' && { onProbation: true as const }) } as const
       const others = this.#others()
       const forwarder = others[this.#announcements++ % others.length]
@@ -317,7 +326,9 @@ export class SlowNodeDetector implements SlowStores {
 
   /** Returns true if either set has changed. */
   #updateStores(): boolean {
-    const stores = [...this.#slowPeers.keys(), ...(this.#own === undefined ? [] : [this.#components.self])]
+    const { self, isReportOnly } = this.#components
+    const stores = [...this.#slowPeers.keys()].filter(store => !this.reportOnlyPeers.has(store))
+    if (this.#own !== undefined && !isReportOnly) stores.push(self)
     const acute = stores.filter(store => (this.#slowPeers.get(store) ?? this.status)?.state !== 'probation')
     if (hasExactly(this.#stores, stores) && hasExactly(this.#acute, acute)) return false
     this.#acute = new Set(acute)

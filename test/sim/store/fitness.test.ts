@@ -1,6 +1,8 @@
 /** Which nodes lead while one is sick (rule S27), and what they report. All times are virtual. */
 import { describe, expect, test, vi } from 'vitest'
 import { readiness, ReadinessProbe } from '../../../store/http/health.ts'
+import type { Ending } from '../../../store/liveness/fitness/removals.ts'
+import type { NodeOptions } from '../../../store/node/options.ts'
 import { WAITING_MAX } from '../../../store/partitions/backlog.ts'
 import { StoreWriter } from '../../../store/storage/wal/writer.ts'
 import { createTestWorld } from '../../../store/testing/test-world.ts'
@@ -22,11 +24,16 @@ async function hang(run: ObservedCluster, index: number): Promise<void> {
   await run.until(() => run.leading(index) === 0, 10_000)
 }
 
-async function reboot(run: ObservedCluster, index: number, ending: 'closed' | 'crashed' | 'vanished'): Promise<void> {
+async function reboot(
+  run: ObservedCluster,
+  index: number,
+  ending: Ending,
+  options: Partial<NodeOptions> = {}
+): Promise<void> {
   if (ending === 'closed') await run.cluster.simulation.settle(run.node(index).close())
   run.cluster.crash(index, ending === 'vanished')
   await run.runFor(ending === 'vanished' ? 6000 : 1000)
-  await run.join(index)
+  await run.join(index, options)
   await run.runFor(2000)
 }
 
@@ -212,6 +219,38 @@ test('a crash counts as no more than that if the node is back before its removal
     await run.runFor(3000)
     expect(run.leading(0) > 0).toBe(leads)
   }
+})
+
+describe("a node with whenSlow: 'report'", () => {
+  const options = { whenSlow: 'report' } as const
+  const starved: Fault = (run, index) => run.every(100, () => run.pause(index, 80))
+  const avoided = ({ cluster }: ObservedCluster): string[] =>
+    [...cluster.nodes.values()].flatMap(({ replicas }) => [...replicas.get(0)!.state.slow.stores])
+
+  test.each([
+    ['cpu', starved],
+    ['disk', slowDisk]
+  ])('names the cause %s in a note, and keeps leading', async (cause, fault) => {
+    const run = await ObservedCluster.start({}, 1)
+    await reboot(run, 0, 'closed', options)
+    const usual = run.leading(0)
+    fault(run, 0)
+    await run.until(() => run.node(0).status().slow !== undefined, 45_000)
+    await run.runFor(10_000)
+    run.host(0).resume()
+    expect(run.node(0).status().slow).toMatchObject({ state: 'slow', cause, isReportOnly: true })
+    expect([usual > 0, run.leading(0), avoided(run)]).toEqual([true, usual, []])
+    expect(healthOf(run).state).toBe('healthy')
+    expect(healthOf(run).findings.find(({ kind }) => kind === 'slow')?.message).toMatch(/keeps leading/)
+  })
+
+  test('is not avoided for its removals, until it restarts without the option', async () => {
+    const run = await ObservedCluster.start()
+    for (let removals = 0; removals < 2; removals++) await reboot(run, 0, 'vanished', options)
+    expect([run.node(0).status().slow?.cause, run.leading(0) > 0, avoided(run)]).toEqual(['removals', true, []])
+    await reboot(run, 0, 'vanished')
+    expect([run.leading(0), avoided(run).length]).toEqual([0, 3])
+  })
 })
 
 describe('a node whose disk hangs', () => {

@@ -3,6 +3,7 @@ import { expect } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
 import type { Client } from '../../../store/client/client.ts'
 import type { StoreNode } from '../../../store/node/node.ts'
+import type { NodeOptions } from '../../../store/node/options.ts'
 import type { Disk } from '../../../store/testing/world/disk.ts'
 import type { SimulatedHost } from '../../../store/testing/world/host.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
@@ -89,8 +90,8 @@ export class ObservedCluster {
     expect(end, String(condition)).toBe('condition')
   }
 
-  async join(index: number): Promise<void> {
-    this.cluster.start(index)
+  async join(index: number, options: Partial<NodeOptions> = {}): Promise<void> {
+    this.cluster.start(index, options)
     await this.cluster.simulation.settle(this.cluster.starts.get(index)!)
   }
 

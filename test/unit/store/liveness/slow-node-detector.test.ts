@@ -60,6 +60,7 @@ class Stores {
             }
           },
           self,
+          isReportOnly: false,
           peers: () => [...ids.slice(store + 1), ...ids.slice(0, store)],
           answered: () => (perSecond(store) * this.nowMs) / 1000,
           isCopying: () => isCopying,
