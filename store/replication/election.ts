@@ -7,12 +7,21 @@
  * `takeoverMs` is passed over.
  *
  * A leader that has exited or vanished is replaced before membership removes it (see ../liveness/failover.ts).
- *
- * A slow leader transfers its leadership (transfer/handover.ts). Its fault may prevent that, so the fit members take
- * over after a while, in the group's order, if the others are a majority. That needs nothing from the slow store (rule S27).
+ * A slow leader transfers its leadership (transfer/handover.ts). Its fault may prevent that, so the fit members relieve
+ * it after a while, in the group's order, if they can be elected without it (rule S27).
  *
  * The store that started a generation's highest ballot has that ballot on disk, so it runs again by itself after a
  * restart. If it has left the configuration, all stores that know the ballot expect the same successor.
+ *
+ * Three states change independently. test/unit/store/replication/transcripts/election.txt shows them at work.
+ *
+ *     state    from        to          when
+ *     request  none        unanswered  this store asks the expected leader to lead. It takes over after `takeoverMs`
+ *              unanswered  none        the leader responds, or a higher ballot, a generation or a view arrives
+ *     relief   none        due         a tick finds that this store may take over from a slow leader
+ *              due         none        that store is no longer slow, or a generation begins
+ *     leader   any         working     a message or a view change shows a leader at work, so polls can be rare
+ *              working     stopping    a poll is due, and the log ends with a stop sign that has not committed
  *
  * Pure.
  */
@@ -41,6 +50,15 @@ const POLL_RETRIES = Object.freeze({ stopping: 2, ending: 10, transferring: 30 }
  */
 const RELIEF_RETRIES = 3
 const RELIEF_DOUBLINGS_MAX = 6
+const NONE = Object.freeze({ kind: 'none' })
+
+/** `ballot` was the highest when this store asked, and `since` is the time of the first request with that ballot. */
+type Request = typeof NONE | Readonly<{ kind: 'unanswered'; ballot: Ballot; since: number }>
+/** A slow store has held `ballot` since `since`, and this store has taken over from it `takeovers` times. */
+type Relief = typeof NONE | Readonly<{ kind: 'due'; ballot: Ballot; since: number; takeovers: number }>
+/** The latest leader that was seen at work, when, and since when its stop sign has been noticed. */
+type Sighting = Readonly<{ generation: number; ballot: Ballot; at: number }>
+type Seen = typeof NONE | (Sighting & ({ kind: 'working' } | { kind: 'stopping'; since: number }))
 
 export class Election {
   readonly #state: ReplicaState
@@ -50,15 +68,10 @@ export class Election {
   /** The next request, if one is needed, follows this wait. Its length is multiplied by the slowdown at each tick. */
   #waitingSince = -Infinity
   #waitMs = 0
-  /** Since when a slow store has held the highest ballot, and how often this store has taken over from it. */
-  #relief: { readonly ballot: Ballot; readonly since: number; readonly takeovers: number } | undefined
-  /** The latest leader that was seen at work, when, and since when its stop sign has been noticed. */
-  #seen: { readonly generation: number; readonly ballot: Ballot; readonly at: number; stopAt?: number } | undefined
   readonly #retryTimer: RetryTimer
-  /** When the first unanswered request to the current leader was sent. */
-  #unansweredSince: number | undefined
-  /** The highest known ballot when the last request was sent. */
-  #requestedBallot: Ballot = NO_BALLOT
+  #request: Request = NONE
+  #relief: Relief = NONE
+  #leader: Seen = NONE
 
   constructor(state: ReplicaState, out: EffectQueue, host: ReplicaHost, surplus: SurplusReplica) {
     this.#state = state
@@ -95,14 +108,15 @@ export class Election {
 
   #relieveSlowLeader(now: number): void {
     const { highestBallot: ballot, options, slowdown, slow } = this.#state
-    if (this.#relief !== undefined && !slow.stores.has(this.#relief.ballot.store)) this.#relief = undefined
+    if (this.#relief.kind === 'due' && !slow.stores.has(this.#relief.ballot.store)) this.#relief = NONE
     const rank = this.#reliefRank
     if (rank < 0) return
-    const takeovers = this.#relief?.takeovers ?? 0
-    if (this.#relief?.ballot !== ballot) this.#relief = { ballot, since: now, takeovers }
+    const takeovers = this.#relief.kind === 'due' ? this.#relief.takeovers : 0
+    if (this.#relief.kind === 'none' || this.#relief.ballot !== ballot)
+      this.#relief = { kind: 'due', ballot, since: now, takeovers }
     const retries = (rank + 1) * RELIEF_RETRIES * 2 ** Math.min(takeovers, RELIEF_DOUBLINGS_MAX)
     if (now - this.#relief.since < retries * options.retryMs * slowdown.factor) return
-    this.#relief = { ballot, since: now, takeovers: takeovers + 1 }
+    this.#relief = { kind: 'due', ballot, since: now, takeovers: takeovers + 1 }
     this.lead(now, true)
   }
 
@@ -111,21 +125,12 @@ export class Election {
     const state = this.#state
     const { view, highestBallot, self } = state
     if (state.closing.stores.has(self)) return
-    if (
-      state.fenced ||
-      this.#host.isLeading ||
-      !state.isMember ||
-      view === undefined ||
-      state.missingMajority() !== undefined
-    )
-      return
+    if (state.fenced || this.#host.isLeading || !state.isMember) return
+    if (view === undefined || state.missingMajority() !== undefined) return
     if (!force && this.expected() !== self) return
     const epoch = Math.max(view.epoch, highestBallot.epoch)
-    this.#host.startLeading(
-      now,
-      { epoch, attempt: highestBallot.epoch === epoch ? highestBallot.attempt + 1 : 1, store: self },
-      false
-    )
+    const attempt = highestBallot.epoch === epoch ? highestBallot.attempt + 1 : 1
+    this.#host.startLeading(now, { epoch, attempt, store: self }, false)
   }
 
   /**
@@ -135,29 +140,17 @@ export class Election {
    */
   inherit(now: number): void {
     const { view, promised: ballot, highestBallot, self, hasBase } = this.#state
-    this.#relief = undefined
-    if (this.#successors.length > 0) this.#nominate(now, this.#successors[0]!)
-    if (
-      ballot.store !== self ||
-      this.#declines ||
-      compareBallots(highestBallot, ballot) !== 0 ||
-      !hasBase ||
-      view?.live.has(self) !== true
-    )
-      return
-    if (this.#state.missingMajority() === undefined) this.#host.startLeading(now, ballot, true)
+    this.#relief = NONE
+    // A store that has just joined may not know yet that the owner of the highest ballot is slow.
+    const [successor] = this.#successors
+    if (successor === self) this.lead(now, true)
+    else if (successor !== undefined) this.#ask(successor, highestBallot)
+    if (ballot.store !== self || this.#declines || compareBallots(highestBallot, ballot) !== 0) return
+    if (this.#state.missingMajority() !== undefined || !hasBase || view?.live.has(self) !== true) return
+    this.#host.startLeading(now, ballot, true)
   }
 
-  /** A store that has just joined may not know yet that the owner of the highest ballot is slow. */
-  #nominate(now: number, store: StoreId): void {
-    const { self, group, highestBallot: seen } = this.#state
-    if (store === self) this.lead(now, true)
-    else this.#out.send(store, { kind: 'transferLeader', generation: group!.generation, seen, releaseId: 0 })
-  }
-
-  /**
-   * True if this store may have to lead if `store` crashes: `store` leads, or precedes this store in the group's order.
-   */
+  /** True if this store may have to lead if `store` crashes: `store` leads, or precedes it in the group's order. */
   mayLeadAfter(store: StoreId): boolean {
     const { group, isMember, self } = this.#state
     if (!isMember || this.#host.isLeading) return false
@@ -179,21 +172,17 @@ export class Election {
 
   /** Forgets unanswered requests, because the leader or the configuration has changed. */
   leaderChanged(): void {
-    if (this.#unansweredSince === undefined) return
-    this.#forgetRequests()
-    this.#wait(this.#state.now, this.#retryTimer.delayMs)
+    this.#endRequest(1)
   }
 
   /** Any message from the current leader counts as a response to all requests. */
   heardFromLeader(): void {
-    if (this.#unansweredSince === undefined) return
-    this.#forgetRequests()
-    this.#wait(this.#state.now, POLL_RETRIES.ending * this.#retryTimer.delayMs)
+    this.#endRequest(POLL_RETRIES.ending)
   }
 
   /** Notes a message that only a working leader sends. */
   sawLeader(now: number, { generation, ballot }: { readonly generation: number; readonly ballot: Ballot }): void {
-    this.#seen = { generation, ballot, at: now }
+    this.#leader = { kind: 'working', generation, ballot, at: now }
   }
 
   #wait(now: number, ms: number): void {
@@ -201,14 +190,17 @@ export class Election {
     this.#waitMs = ms
   }
 
-  #forgetRequests(): void {
-    this.#unansweredSince = undefined
+  /** The next request may follow after `retries` times the retry delay. */
+  #endRequest(retries: number): void {
+    if (this.#request.kind === 'none') return
+    this.#request = NONE
     this.#retryTimer.reset()
+    this.#wait(this.#state.now, retries * this.#retryTimer.delayMs)
   }
 
   /** Called when a request was rejected with a higher ballot. Asks that ballot's owner immediately, if still needed. */
   onRedirect(now: number): void {
-    if (this.#unansweredSince === undefined && this.#needsRequest) this.sendRequest(now)
+    if (this.#request.kind === 'none') this.sendRequest(now)
   }
 
   viewChanged(now: number): void {
@@ -229,17 +221,17 @@ export class Election {
    */
   #awaitsTransfers(now: number): boolean {
     const { data, group, highestBallot, isMember, fenced, options, slowdown } = this.#state
-    if (fenced || !this.#hasLeader || this.#declines || this.#unansweredSince !== undefined) return false
-    const seen = this.#seen
+    if (fenced || !this.#hasLeader || this.#declines || this.#request.kind === 'unanswered') return false
+    const seen = this.#leader
     const retryMs = options.retryMs * slowdown.factor
-    if (seen?.generation !== group!.generation || compareBallots(seen.ballot, highestBallot) !== 0) return false
-    if (now - seen.at >= POLL_RETRIES.transferring * retryMs) return false
+    if (seen.kind === 'none' || now - seen.at >= POLL_RETRIES.transferring * retryMs) return false
+    if (seen.generation !== group!.generation || compareBallots(seen.ballot, highestBallot) !== 0) return false
     if (data === undefined) return true
     if (!isMember) return !this.#surplus.present && now - seen.at < POLL_RETRIES.ending * retryMs
     if (data.log.last === data.commit || data.log.entry(data.log.last)!.body.kind !== 'stop') return true
     // The next group follows the stop sign by one round trip.
-    seen.stopAt ??= now
-    return now - seen.stopAt < POLL_RETRIES.stopping * retryMs
+    this.#leader = seen.kind === 'stopping' ? seen : { ...seen, kind: 'stopping', since: now }
+    return now - this.#leader.since < POLL_RETRIES.stopping * retryMs
   }
 
   /**
@@ -259,7 +251,7 @@ export class Election {
     this.#relieveSlowLeader(now)
     if (this.#host.isLeading) return
     if (now >= this.#waitingSince + this.#waitMs * slowdown.factor) this.sendRequest(now)
-    if (this.#unansweredSince === undefined || now - this.#unansweredSince < options.takeoverMs || !hasBase) return
+    if (this.#request.kind === 'none' || now - this.#request.since < options.takeoverMs || !hasBase) return
     // A slow store's own fault is the likelier reason for the silence, so it leaves the takeover to the others.
     const isSlow = unfitStores(this.#state).has(self)
     if (isSlow && whoMayLead(this.#state, { kind: 'relief', of: this.expected() ?? self }).length > 0) return
@@ -277,10 +269,7 @@ export class Election {
     else this.#requestLeader(now, this.#surplus.present ? this.#surplus.ask() : 0)
   }
 
-  /**
-   * True if there is no known leader, the group does not match the latest placement yet, or this replica may be
-   * surplus.
-   */
+  /** True if no leader is known, the group does not match the latest placement yet, or this replica may be surplus. */
   get #needsRequest(): boolean {
     const { group, view, highestBallot, self, fenced } = this.#state
     if (view === undefined || this.#host.isLeading || !view.live.has(self)) return false
@@ -288,7 +277,7 @@ export class Election {
     // A store has no group if it lost its slot during a transfer, before it learned of any group.
     const isSurplus = this.#surplus.present
     if (isSurplus || group === undefined) return isSurplus
-    if (this.#unansweredSince !== undefined || !view.live.has(highestBallot.store) || this.#declines) return true
+    if (this.#request.kind === 'unanswered' || !view.live.has(highestBallot.store) || this.#declines) return true
     return view.slots.length > 0 && view.epoch >= group.epoch && !sameMembers(group.members, view.slots)
   }
 
@@ -302,17 +291,17 @@ export class Election {
   get canDeferTick(): boolean {
     const { view, fenced, highestBallot, self } = this.#state
     const isFollowing = view !== undefined && this.#hasLeader && highestBallot.store !== self && !fenced
-    return (isFollowing && this.#unansweredSince === undefined && this.#reliefRank < 0) || this.idle
+    return (isFollowing && this.#request.kind === 'none' && this.#reliefRank < 0) || this.idle
   }
 
   /** Checks on the leader, so that another store takes over if it does not respond. */
   askForLeader(now: number): void {
-    if (this.#unansweredSince === undefined) this.#requestLeader(now, 0)
+    if (this.#request.kind === 'none') this.#requestLeader(now, 0)
   }
 
   /** @param releaseId the release id if this store asks whether it may delete its replica, otherwise 0 */
   #requestLeader(now: number, releaseId: number): void {
-    const { group, highestBallot, self, fenced } = this.#state
+    const { highestBallot, self, fenced } = this.#state
     const to = this.expected()
     if (to === undefined || to === self || fenced) {
       this.#askSlotHolders(now)
@@ -320,10 +309,13 @@ export class Election {
     }
     this.#scheduleNext(now)
     if (!this.#state.view!.live.has(to)) return
-    if (compareBallots(this.#requestedBallot, highestBallot) !== 0 || this.#unansweredSince === undefined)
-      this.#unansweredSince = now
-    this.#requestedBallot = highestBallot
-    this.#out.send(to, { kind: 'transferLeader', generation: group!.generation, seen: highestBallot, releaseId })
+    if (this.#request.kind === 'none' || compareBallots(this.#request.ballot, highestBallot) !== 0)
+      this.#request = { kind: 'unanswered', ballot: highestBallot, since: now }
+    this.#ask(to, highestBallot, releaseId)
+  }
+
+  #ask(to: StoreId, seen: Ballot, releaseId = 0): void {
+    this.#out.send(to, { kind: 'transferLeader', generation: this.#state.group?.generation ?? 0, seen, releaseId })
   }
 
   #scheduleNext(now: number): void {
@@ -336,18 +328,11 @@ export class Election {
    * generation may have ended without it. A store that knows a later generation responds with that group.
    */
   #askSlotHolders(now: number): void {
-    const { group, view, self } = this.#state
+    const { view, self } = this.#state
     const { slots, forced, live } = view!
     this.#scheduleNext(now)
-    for (const store of new Set([...slots, ...(forced === undefined ? [] : [forced.store])])) {
-      if (store !== self && live.has(store))
-        this.#out.send(store, {
-          kind: 'transferLeader',
-          generation: group?.generation ?? 0,
-          seen: NO_BALLOT,
-          releaseId: 0
-        })
-    }
+    for (const store of new Set([...slots, ...(forced === undefined ? [] : [forced.store])]))
+      if (store !== self && live.has(store)) this.#ask(store, NO_BALLOT)
   }
 
   /** Handles a request to lead while this store is not leading. `seen` is the highest ballot that the sender knows. */
@@ -368,5 +353,19 @@ export class Election {
   onLeading(now: number, ballot: Ballot): void {
     this.#host.observeBallot(now, ballot)
     if (compareBallots(ballot, this.#state.highestBallot) === 0) this.heardFromLeader()
+  }
+
+  get states(): Readonly<{ request: Request; relief: Relief; leader: Seen }> {
+    return { request: this.#request, relief: this.#relief, leader: this.#leader }
+  }
+
+  /** Throws if an invariant is broken. */
+  invariants(): void {
+    const { group, highestBallot, isMember, self } = this.#state
+    for (const state of [this.#request, this.#relief])
+      if (state.kind !== 'none' && (group === undefined || compareBallots(state.ballot, highestBallot) > 0))
+        throw new Error('invariant: a request or a relief concerns a known ballot of the current generation')
+    if (this.#relief.kind === 'due' && (!isMember || this.#relief.ballot.store === self))
+      throw new Error('invariant: only another member relieves a slow leader')
   }
 }

@@ -87,7 +87,7 @@ export class Absences {
   }
 }
 
-interface Grace {
+export interface Grace {
   /** When the grace period ends, at least for one of the stores. */
   readonly until: number
   /** The absent stores that may still return. */

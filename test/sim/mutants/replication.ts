@@ -740,8 +740,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a closing leader asks only one store to lead',
     rule: 'S4',
     file: 'store/replication/transfer/handover.ts',
-    find: 'this.#nominee === preferred',
-    replace: 'this.#nominee !== undefined',
+    find: 'pause.nominee === store',
+    replace: 'pause.nominee !== undefined',
     test: 'test/unit/store/replication/state/closing.test.ts'
   },
   {
@@ -917,8 +917,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a stop sign does not wait for the sync barrier',
     rule: 'S5',
     file: 'store/replication/transfer/handover.ts',
-    find: 'if (holders.length < present.length && this.#logBarrier(now, present)) return false',
-    replace: 'if (holders.length < present.length) this.#logBarrier(now, present)',
+    find: 'if (holders.length < present.length && this.#logBarrier(now, pause, present)) return false',
+    replace: 'if (holders.length < present.length) this.#logBarrier(now, pause, present)',
     test: 'test/unit/store/replication/synced-log.test.ts'
   },
   {

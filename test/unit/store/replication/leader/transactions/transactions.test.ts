@@ -823,14 +823,17 @@ describe('handovers and power loss (X1, X12)', () => {
     const [world, ticket] = prepared()
     const { home } = world
     const id = world.newId()
-    home.replica('A').leader!.pause()
+    // A new order ends the generation, but the pause waits for B, which is to lead next.
+    home.lost = of('*', 'A', 'B')
+    home.write('A', 'a2', 'x')
+    home.view(2, 'ABC', 'BAC')
+    expect(home.replica('A').leader!.phase).toBe('pausing')
     release(world)
     expect([home.answer(ticket), ...values(world)]).toEqual(['waits', ...UNCHANGED])
-    home.view(2, 'ABCD', 'DBC')
-    home.replica('A').leader!.resume(home.now)
+    home.lost = () => false
     world.hold('prepare')
     world.pass(1500)
-    expect([leaderOf(home), home.answers.get(ticket)]).toMatchObject(['D', { kind: 'error', definite: true }])
+    expect([leaderOf(home), home.answers.get(ticket)]).toMatchObject(['B', { kind: 'error', definite: true }])
     world.commit(BOTH, { id })
     release(world, CLEANUP_MS)
     expect([values(world), world.records()]).toEqual([NEW, []])
