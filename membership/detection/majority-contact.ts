@@ -18,7 +18,7 @@ import { hash32 } from '../model/hash.ts'
 import type { MembershipTuning } from '../model/options.ts'
 import type { View } from '../model/view.ts'
 
-/** The initial sample size. It doubles while the responses are inconclusive. */
+/** The initial sample size. It grows to the maximum if the responses are inconclusive after one probe timeout. */
 const SAMPLE_MIN = 20
 /** The maximum sample size, which keeps memory and traffic independent of the cluster size. */
 const SAMPLE_MAX = 100
@@ -49,8 +49,10 @@ export class MajorityContact {
   #view!: View
   /** When each subject last responded, or became a subject. */
   #subjects = new Map<MemberId, number>()
-  /** The sampled members, with the times of the first probe and the latest response. Invariant: size <= SAMPLE_MAX. */
-  readonly #sample = new Map<MemberId, { readonly askedMs: number; answeredMs: number }>()
+  /** When each sampled member last responded. Invariant: size <= SAMPLE_MAX. */
+  readonly #sample = new Map<MemberId, number>()
+  /** The members that were sampled last have until this time to respond. */
+  #sampleDueMs = -Infinity
   #cursor = 0
   /** When a subject was declared faulty. Contact since that time still has to be confirmed. */
   #wantedMs: number | undefined
@@ -91,8 +93,7 @@ export class MajorityContact {
   /** Records a probe response. Returns true if `advance` must be called. */
   answered(now: number, id: MemberId): boolean {
     if (this.#subjects.has(id)) this.#subjects.set(id, now)
-    const other = this.#sample.get(id)
-    if (other !== undefined) other.answeredMs = now
+    if (this.#sample.has(id)) this.#sample.set(id, now)
     return this.#isLost || this.#wantedMs !== undefined
   }
 
@@ -136,13 +137,17 @@ export class MajorityContact {
       this.#settle(now, heardMs)
       return false
     }
-    const lostAtMs = Math.min(heardMs, this.#wantedMs ?? Infinity) + this.#freshMs + this.#tuning.probeTimeoutMs
-    if (now >= lostAtMs) {
+    this.#probeSilent(now)
+    // When a third of the cluster has failed, only the full sample shows a clear majority.
+    const lostAtMs = Math.max(
+      Math.min(heardMs, this.#wantedMs ?? Infinity) + this.#freshMs + this.#tuning.probeTimeoutMs,
+      this.#sampleDueMs
+    )
+    if (now < lostAtMs) this.#dueMs = Math.min(this.#dueMs, lostAtMs)
+    else {
       this.#isLost = true
       this.#wantedMs = undefined
     }
-    this.#probeSilent(now)
-    if (!this.#isLost) this.#dueMs = Math.min(this.#dueMs, lostAtMs)
     return false
   }
 
@@ -168,12 +173,10 @@ export class MajorityContact {
   /** The latest time since which a majority of the cluster is known to have responded. */
   #majorityMs(): number {
     const { electorate, majority, size, votes } = this.#view
-    const sampled = Array.from(this.#sample.values(), ({ answeredMs }) => answeredMs)
+    const sampled = [...this.#sample.values()]
     const bySample = sampled.length < SAMPLE_MIN ? -Infinity : latest(sampled, clearMajority(sampled.length))
     if (electorate.isPartial) {
-      const known = electorate.voters.map(
-        ({ id }) => this.#subjects.get(id) ?? this.#sample.get(id)?.answeredMs ?? -Infinity
-      )
+      const known = electorate.voters.map(({ id }) => this.#subjects.get(id) ?? this.#sample.get(id) ?? -Infinity)
       const exact = latest(known, votes ? majority - 1 : majority)
       return electorate.size > SAMPLE_MAX ? Math.max(exact, bySample) : exact
     }
@@ -190,10 +193,11 @@ export class MajorityContact {
     if (now >= this.#askAtMs) {
       const sinceMs = this.#wantedMs ?? now - this.#freshMs
       this.#extendSample(now)
-      for (const [id, answeredMs] of this.#subjects) if (answeredMs < sinceMs) this.#ask(this.#view.member(id)!)
-      for (const [id, { answeredMs }] of this.#sample) if (answeredMs < sinceMs) this.#ask(this.#view.member(id)!)
+      for (const [id, answeredMs] of [...this.#subjects, ...this.#sample])
+        if (answeredMs < sinceMs) this.#ask(this.#view.member(id)!)
       const { probeIntervalMs, probeTimeoutMs } = this.#tuning
       this.#askAtMs = now + (++this.#rounds < QUICK_ROUNDS ? probeTimeoutMs / QUICK_ROUNDS : probeIntervalMs)
+      if (now < this.#sampleDueMs) this.#askAtMs = Math.min(this.#askAtMs, this.#sampleDueMs)
     }
     this.#dueMs = this.#askAtMs
   }
@@ -209,16 +213,15 @@ export class MajorityContact {
     // A member that hears no subject at all is cut off, and a sample would not help.
     if (!electorate.isPartial && (latest([...this.#subjects.values()], 1) <= freshMs || this.#subjectsMs > freshMs))
       return
-    for (const { askedMs, answeredMs } of this.#sample.values()) {
-      if (answeredMs < askedMs && now < askedMs + this.#tuning.probeTimeoutMs) return
-    }
+    if (now < this.#sampleDueMs && [...this.#sample.values()].includes(-Infinity)) return
     const outsiders = electorate.isPartial ? electorate.voters : members
-    let left = Math.min(Math.max(SAMPLE_MIN, this.#sample.size), SAMPLE_MAX - this.#sample.size)
+    let left = this.#sample.size === 0 ? SAMPLE_MIN : SAMPLE_MAX - this.#sample.size
     for (let i = 0; i < outsiders.length && left > 0; i++) {
       this.#cursor = (this.#cursor + 1) % outsiders.length
       const { id } = outsiders[this.#cursor]!
       if (id === self.id || this.#subjects.has(id) || this.#sample.has(id)) continue
-      this.#sample.set(id, { askedMs: now, answeredMs: -Infinity })
+      this.#sample.set(id, -Infinity)
+      this.#sampleDueMs = now + this.#tuning.probeTimeoutMs
       left--
     }
   }

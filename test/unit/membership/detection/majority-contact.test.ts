@@ -11,6 +11,7 @@ import { MajorityContact } from '../../../../membership/detection/majority-conta
 import { LAN } from '../../../../membership/model/options.ts'
 import { View } from '../../../../membership/model/view.ts'
 import { makeConfiguration } from '../../../../store/testing/plugins/members.ts'
+import { makeRandom } from '../random.ts'
 
 const STEP_MS = 5
 const LOST_MS = LAN.probeIntervalMs + 2 * LAN.probeTimeoutMs
@@ -83,6 +84,19 @@ describe('M14: a verdict is confirmed by a majority that responds after it', () 
       expect(bench.returns).toBe(0)
     })
   }
+
+  test.for([30, 66, 99, 111])('no member of %i loses contact when any third fails', size => {
+    for (let seed = 1; seed <= 12; seed++) {
+      const [bench, random] = [new Fixture(size), makeRandom(seed)]
+      const ranks = new Map(bench.others.map(id => [id, random()]))
+      const gone = new Set(bench.others.toSorted((a, b) => ranks.get(a)! - ranks.get(b)!).slice(0, size / 3))
+      bench.run(2200)
+      bench.answering = id => !gone.has(id)
+      bench.run(4000)
+      expect(bench.confirmedAfterMs()).toBeLessThanOrEqual(LAN.probeTimeoutMs + 4 * STEP_MS)
+      expect([bench.contact.isLost, bench.returns]).toEqual([false, 0])
+    }
+  })
 
   test('an observer with one surviving subject is in contact if other members respond', () => {
     const bench = new Fixture(100)
