@@ -8,6 +8,8 @@
  *   another member reports one of them (rule M10).
  * - While this member is cut off from the majority, it does not reinforce reports, because it cannot tell which members
  *   are alive (rule M14).
+ * - It does not reinforce reports about a subject that it hears well. Without gossip, it passes on the reports of
+ *   others once a removal is overdue, because the two sides of a partial partition do not get each other's (rule M21).
  * - A metadata update is an alert too (rule M13). It is sent without waiting for the batch window, because it is stable
  *   immediately and other members must learn of it before its author votes.
  *
@@ -25,6 +27,7 @@ import {
   type MergedReports,
   type Report,
   type ReportableFaults,
+  reportOf,
   ReportTable
 } from '../protocol/alerts.ts'
 import type { Counters } from '../protocol/counters.ts'
@@ -34,6 +37,8 @@ import { CutDetector } from './cut-detector.ts'
 import { LoneVoterProbe } from './lone-voter-probe.ts'
 import { ProposalDelay } from './proposal-delay.ts'
 import { OwnAlerts } from './own-alerts.ts'
+import type { Settlement } from './removal-tallies.ts'
+import { RENEW_TIMEOUTS } from './tally-timeouts.ts'
 
 /** The minimum interval between checks of changed tallies, as a fraction of the batch window. */
 const CHECK_WINDOWS = 0.1
@@ -48,6 +53,12 @@ export interface AlertingHost {
   probe(joiner: Member, sequence: number): void
   /** Whether this member is cut off from the majority. */
   isCutOff(): boolean
+  /** Whether the subject has responded to all recent probes. */
+  hearsWell(subject: MemberId): boolean
+  /** Whether the application can do without these members, of which some are alive. */
+  canRemove(members: ReadonlySet<MemberId>): boolean
+  /** This member has recognized a partial partition. */
+  settled(settlement: Settlement): void
   /** Restarts monitoring of a subject whose report has expired. */
   resetDetector(subject: MemberId): void
   /** A member sent two different metadata values with the same version. The first to arrive wins. */
@@ -70,6 +81,8 @@ export class Alerting {
   /** When a tally last changed, in this or an earlier configuration. */
   #changedAtMs = 0
   #hasProposed = false
+  /** Whose reports of failures this member sends. */
+  #sends: 'own' | 'all' = 'own'
   readonly #loneVoterProbe: LoneVoterProbe
   /** The tally version at the last check. */
   #checkedVersion = 0
@@ -98,7 +111,11 @@ export class Alerting {
   enter(view: View, broadcaster: Broadcaster): void {
     const delayedAddresses: readonly Address[] = (this.#detector as CutDetector | undefined)?.delayedAddresses() ?? []
     this.#view = view
-    this.#detector = new CutDetector(view.configuration, view.overlay, { ...this.#tuning, delayedAddresses })
+    this.#detector = new CutDetector(view.configuration, view.overlay, {
+      ...this.#tuning,
+      delayedAddresses,
+      canRemove: members => this.#host.canRemove(members)
+    })
     this.#broadcaster = broadcaster
     this.#own = new OwnAlerts(this.#tuning, view, broadcaster)
     this.#delay = new ProposalDelay(this.#tuning, view.electorate.size, this.#changedAtMs)
@@ -106,6 +123,7 @@ export class Alerting {
     this.#contradicted = new Set()
     // Only voters propose.
     this.#hasProposed = !view.votes
+    this.#sends = 'own'
     this.#loneVoterProbe.enter()
     this.#checkedVersion = this.version
     this.#checkAtMs = Infinity
@@ -130,12 +148,22 @@ export class Alerting {
   ): void {
     this.#faulty = faulty
     if (proven.length + silent.length === 0) return
+    this.#renew(now, [...proven, ...silent])
     const faults = `${this.version} ${maybeCutOff} ${proven.join()} ${silent.join()}`
     if (faults === this.#lastFaults) return
     this.#lastFaults = faults
     const waits = maybeCutOff && !proven.some(subject => this.#detector.tally(subject) > 0)
     for (const subject of waits ? silent : [...proven, ...silent]) {
       if (!this.#own.has(`remove ${subject}`)) this.reportRemoval(now, subject)
+    }
+  }
+
+  /** Keeps the reports of lasting failures from lapsing (rule M7). */
+  #renew(now: number, subjects: readonly MemberId[]): void {
+    for (const subject of subjects) {
+      if (now - this.#own.createdAtMs(`remove ${subject}`) < RENEW_TIMEOUTS * this.#tuning.unstableTimeoutMs) continue
+      this.#own.forget(`remove ${subject}`)
+      this.reportRemoval(now, subject)
     }
   }
 
@@ -168,6 +196,7 @@ export class Alerting {
       this.#counters.alertsHeard[report.status] += bitsOf(news.newBits).length
       this.#count(now, news.entry, news.newBits)
       this.#followAttempt(news.entry)
+      if (this.#sends === 'all') this.#passOn(now, news.entry, news.newBits)
       if (news.entry.joiner !== undefined) joiners.push(news.entry.joiner)
     }
     return joiners
@@ -258,7 +287,7 @@ export class Alerting {
 
   /** @param fresh a bit mask of the observers whose report is new */
   #count(now: number, entry: MergedReports, fresh: number): void {
-    if (!this.#addToTally(entry, fresh)) return
+    if (!this.#addToTally(now, entry, fresh)) return
     this.version++
     this.firstAlertAtMs ??= now
     this.#changedAtMs = now
@@ -266,7 +295,7 @@ export class Alerting {
   }
 
   /** Returns whether a tally changed. */
-  #addToTally({ subject, joiner, update, observers }: MergedReports, fresh: number): boolean {
+  #addToTally(now: number, { subject, joiner, update, observers }: MergedReports, fresh: number): boolean {
     if (update !== undefined) return this.#detector.reportUpdate(update)
     let changed = false
     for (const bit of bitsOf(fresh)) {
@@ -277,6 +306,7 @@ export class Alerting {
           : this.#detector.reportJoin(observer, joiner)
       )
         changed = true
+      else if (joiner === undefined) this.#detector.renewRemoval(now, observer, subject)
     }
     return changed
   }
@@ -286,22 +316,36 @@ export class Alerting {
     const deadline = this.#detector.deadline()
     if (deadline === undefined || now < deadline) return
     const { removals, joins } = this.#detector.overdue(now)
-    for (const subject of this.#host.isCutOff() ? [] : removals) {
-      if (this.#view.overlay.observersOf(subject).includes(this.#view.self.id) && this.reportRemoval(now, subject))
-        this.#counters.alertsReinforced++
-    }
+    if (removals.length > 0 && !this.#host.isCutOff()) this.#reinforce(now, removals)
     for (const joiner of joins) if (!this.#own.has(`join ${joiner.id}`)) this.#host.verifyJoiner(joiner)
-    const { promoted, voided, lapsed } = this.#detector.expire(now, this.#heardSubjects())
-    if (promoted.length + voided.length + lapsed.length > 0) this.version++
+    const { promoted, voided, lapsed, settled } = this.#detector.expire(now, this.#heardSubjects())
+    if (promoted.length + voided.length + lapsed.length + settled.length > 0) this.version++
+    if (this.#view.votes) for (const settlement of settled) this.#host.settled(settlement)
     this.#counters.removalsPromoted += promoted.length
     this.#counters.joinsVoided += voided.length
     this.#counters.removalsLapsed += lapsed.length
     for (const joiner of voided) {
       if (this.#own.forget(`join ${joiner.id}`)) this.#host.verifyJoiner(joiner)
     }
-    for (const { subject } of lapsed) {
-      if (this.#own.forget(`remove ${subject}`)) this.#host.resetDetector(subject)
+    for (const { subject, observers } of lapsed) {
+      if (observers.includes(this.#view.self.id) && this.#own.forget(`remove ${subject}`))
+        this.#host.resetDetector(subject)
     }
+  }
+
+  #reinforce(now: number, overdue: readonly MemberId[]): void {
+    for (const subject of overdue)
+      if (!this.#host.hearsWell(subject) && this.reportRemoval(now, subject)) this.#counters.alertsReinforced++
+    const { votes, electorate } = this.#view
+    if (this.#sends === 'all' || !votes || electorate.size > this.#tuning.unicastMembersMax) return
+    this.#sends = 'all'
+    for (const entry of this.#heard.entries()) this.#passOn(now, entry, entry.mask)
+  }
+
+  #passOn(now: number, entry: MergedReports, observers: number): void {
+    const isOthers = (bit: number): boolean => entry.observers[bit] !== this.#view.self.id
+    if (entry.status === 'remove' && bitsOf(observers).some(isOthers))
+      this.#own.enqueue(now, reportOf(entry, observers, false))
   }
 
   /** The subjects that currently respond to this member. */

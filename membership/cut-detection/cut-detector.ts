@@ -5,7 +5,7 @@
  * Rapid (Suresh et al., ATC '18), section 4.2. A cut is stable once at least one subject has H reports and no removal
  * is between L and H. A suspected observer implicitly reports its suspected subjects.
  *
- * Deviations, in addition to those in `tally.ts` and `tally-timeouts.ts`:
+ * Deviations, in addition to those in `tally.ts`, `tally-timeouts.ts` and `disputes.ts`:
  * - Joins never block removals. An unstable join delays the cut by at most one batch window, and only once per address
  *   across configurations (rule M6). Otherwise one partly reachable joiner could keep failed members in the
  *   configuration.
@@ -64,6 +64,11 @@ export interface CutDetectorOptions {
    * @default none
    */
   readonly delayedAddresses?: Iterable<Address>
+  /**
+   * Whether the application can do without these members, which include one side of a partial partition (rule M21).
+   * @default always
+   */
+  readonly canRemove?: (members: ReadonlySet<MemberId>) => boolean
 }
 
 const DEFAULTS: Required<CutDetectorOptions> = Object.freeze({
@@ -71,7 +76,8 @@ const DEFAULTS: Required<CutDetectorOptions> = Object.freeze({
   lowWatermark: 3,
   batchWindowMs: 100,
   unstableTimeoutMs: 2000,
-  delayedAddresses: Object.freeze([])
+  delayedAddresses: Object.freeze([]),
+  canRemove: () => true
 })
 
 /** Whether a stable cut contains joins and whether it contains removals. */
@@ -108,7 +114,7 @@ export class CutDetector {
     const watermarks = { high: settings.highWatermark, low: settings.lowWatermark }
     this.#configuration = configuration
     this.#batchWindowMs = settings.batchWindowMs
-    this.#removals = new RemovalTallies(configuration, overlay, watermarks)
+    this.#removals = new RemovalTallies(configuration, overlay, watermarks, settings.canRemove)
     this.#joins = new JoinTallies(configuration, overlay, watermarks, this.#removals)
     this.#timeouts = new TallyTimeouts(this.#removals, this.#joins, settings.unstableTimeoutMs)
     this.#delayed = new Set(settings.delayedAddresses)
@@ -120,6 +126,11 @@ export class CutDetector {
   /** Returns true if the tally changed. Ignores reports from non-observers and about non-members. */
   reportRemoval(observer: MemberId, subject: MemberId): boolean {
     return this.#removals.report(observer, subject)
+  }
+
+  /** Postpones the lapse of a report that its observer has made again. */
+  renewRemoval(now: number, observer: MemberId, subject: MemberId): void {
+    this.#removals.get(subject)?.renew(now, observer)
   }
 
   /**
@@ -199,8 +210,8 @@ export class CutDetector {
   }
 
   /**
-   * Returns each subject once, after it has been unstable for one timeout. The remaining observers of a member then
-   * report it too (section 4.2, "reinforcement"). The observers of a joiner probe it again and report it if it
+   * Returns each subject once, after it has been unstable for one timeout. The remaining observers of a member may
+   * then report it too (section 4.2, "reinforcement"). The observers of a joiner probe it again and report it if it
    * responds.
    */
   overdue(now: number): UnstableSubjects {
@@ -231,17 +242,17 @@ export class CutDetector {
 
   /** The number of reports, including implicit reports, for a member's removal or a non-member's join. */
   tally(subject: MemberId): number {
-    let most = this.#removals.get(subject)?.count(this.#removals.suspected) ?? 0
+    let most = this.#removals.get(subject)?.count(this.#removals.presumedDead) ?? 0
     if (memberIndex(this.#configuration, subject) >= 0) return most
     for (const tally of this.#joins.tallies())
-      if (tally.subject === subject) most = Math.max(most, tally.count(this.#removals.suspected))
+      if (tally.subject === subject) most = Math.max(most, tally.count(this.#removals.presumedDead))
     return most
   }
 
   /** Members with at least H/2 reports. They have probably failed, whether or not they end up being removed. */
   likelyFailed(): MemberId[] {
-    const { suspected } = this.#removals
-    return this.#removals.filter(tally => tally.count(suspected) * 2 >= tally.high).map(({ subject }) => subject)
+    const { presumedDead } = this.#removals
+    return this.#removals.filter(tally => tally.count(presumedDead) * 2 >= tally.high).map(({ subject }) => subject)
   }
 
   /** @deprecated Use {@link CutDetector.likelyFailed}. */
@@ -260,7 +271,7 @@ export class CutDetector {
         subject: tally.subject,
         status: tally instanceof JoinTally ? 'join' : 'remove',
         reporters: [...tally.reporters],
-        implicit: tally.implicitReporters(this.#removals.suspected),
+        implicit: tally.implicitReporters(this.#removals.presumedDead),
         low: tally.low,
         high: tally.high,
         promoted: tally.promoted

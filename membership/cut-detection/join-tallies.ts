@@ -21,6 +21,8 @@ const JOINERS_MAX = 16_384
 /** The reports about a process that wants to join. */
 export class JoinTally extends Tally {
   readonly joiner: Member
+  /** The time of the first `notice` call after the first report. Undefined until that call. */
+  firstAtMs: number | undefined
 
   constructor(joiner: Member, observers: readonly MemberId[], watermarks: Watermarks) {
     super(joiner.id, observers, watermarks)
@@ -103,7 +105,7 @@ export class JoinTallies {
   }
 
   stateOf(tally: JoinTally): JoinState {
-    if (tally.isStable(this.#removals.suspected)) return this.isBlocked(tally.joiner) ? 'blocked' : 'ready'
+    if (tally.isStable(this.#removals.presumedDead)) return this.isBlocked(tally.joiner) ? 'blocked' : 'ready'
     return this.#removals.isUnstable(tally) ? 'unstable' : 'noise'
   }
 

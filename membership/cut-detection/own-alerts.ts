@@ -19,7 +19,7 @@ export class OwnAlerts {
   readonly #view: View
   readonly #broadcaster: Broadcaster
   /** Keyed by status and subject, in creation order. */
-  readonly #made = new Map<string, Report>()
+  readonly #made = new Map<string, { readonly report: Report; readonly atMs: number }>()
   /** The next attempt number for each key. */
   readonly #attempts = new Map<string, number>()
   /** Alerts not yet sent. */
@@ -39,6 +39,11 @@ export class OwnAlerts {
     return this.#made.has(key)
   }
 
+  /** When the alert was created, or Infinity if there is none. */
+  createdAtMs(key: string): number {
+    return this.#made.get(key)?.atMs ?? Infinity
+  }
+
   /**
    * Adds an alert to the next batch. Returns undefined if the key is already in use or this member does not observe the
    * subject.
@@ -49,10 +54,15 @@ export class OwnAlerts {
     const report = createReport(this.#view.self.id, this.#view.overlay, about, attempt)
     if (report === undefined) return undefined
     this.#attempts.set(key, attempt + 1)
-    this.#made.set(key, report)
+    this.#made.set(key, { report, atMs: now })
+    this.enqueue(now, report)
+    return report
+  }
+
+  /** Adds a report to the next batch, without retransmitting it. */
+  enqueue(now: number, report: Report): void {
     this.#batch.push(report)
     if (this.#batchAtMs === Infinity) this.#batchAtMs = now + this.#tuning.batchWindowMs
-    return report
   }
 
   /**
@@ -99,7 +109,10 @@ export class OwnAlerts {
       this.#repeatAtMs = Infinity
       return
     }
-    this.#broadcast(now, [...this.#made.values()])
+    this.#broadcast(
+      now,
+      Array.from(this.#made.values(), ({ report }) => report)
+    )
     this.#repeatDelayMs = Math.min(this.#repeatDelayMs * 2, this.#tuning.alertRepeatMs * REPEAT_FACTOR_MAX)
     this.#repeatAtMs = now + this.#repeatDelayMs
   }

@@ -6,63 +6,79 @@
  *
  * Pure: time is an argument.
  */
-import type { Configuration, MemberId } from '../model/configuration.ts'
+import type { Configuration, Member, MemberId } from '../model/configuration.ts'
 import { Electorate } from '../model/voters.ts'
 import type { Overlay } from '../model/overlay.ts'
-import { type Watermarks, scaleWatermarks, bySubject, Tally } from './tally.ts'
+import { type BrokenLink, isFirm, parties, sidesOf, witnessed } from './disputes.ts'
+import { RemovalTally } from './removal-tally.ts'
+import { type Watermarks, scaleWatermarks, bySubject, type Tally } from './tally.ts'
+
+/** The outcome of a partial partition (rule M21). */
+export interface Settlement {
+  readonly links: readonly BrokenLink[]
+  /** The members of one side, or none. */
+  readonly losers: readonly MemberId[]
+}
 
 export class RemovalTallies {
   readonly #electorate: Electorate
   readonly #overlay: Overlay
-  /** The number of members in the configuration. */
-  readonly #size: number
+  readonly #members: readonly Member[]
+  readonly #canRemove: (members: ReadonlySet<MemberId>) => boolean
   readonly #watermarks: Watermarks
   /** By member id. Invariant: every tally has at least one report. */
-  readonly #tallies = new Map<MemberId, Tally>()
-  readonly #suspected = new Set<MemberId>()
+  readonly #tallies = new Map<MemberId, RemovalTally>()
+  #presumedDead: ReadonlySet<MemberId> = new Set()
   #stable: ReadonlySet<MemberId> = new Set()
-  /** Whether a tally has changed since `#stable` was computed. */
+  /** Whether a tally has changed since the stages and the two sets were computed. */
   #isOutdated = false
   #version = 0
-  /** Tallies created since the last call of `notice`. */
-  readonly #started = new Set<Tally>()
+  /** Tallies with new reports since the last call of `notice`. */
+  readonly #grown = new Set<RemovalTally>()
 
-  /** @param watermarks H and L for K observers. */
-  constructor(configuration: Configuration, overlay: Overlay, watermarks: Watermarks) {
+  /**
+   * @param watermarks H and L for K observers.
+   * @param canRemove whether the application can do without these members, of which some are alive
+   */
+  constructor(
+    configuration: Configuration,
+    overlay: Overlay,
+    watermarks: Watermarks,
+    canRemove: (members: ReadonlySet<MemberId>) => boolean
+  ) {
     this.#electorate = Electorate.of(configuration)
     this.#overlay = overlay
-    this.#size = configuration.members.length
+    this.#members = configuration.members
+    this.#canRemove = canRemove
     this.#watermarks = watermarks
   }
 
   /** Returns true if the tally changed. Ignores reports from non-observers and about non-members. */
   report(observer: MemberId, subject: MemberId): boolean {
     const tally = this.#tallies.get(subject) ?? this.#newTally(subject)
-    const wasSuspected = tally.isSuspected
     if (!tally.report(observer)) return false
-    if (tally.reporters.size === 1) {
-      this.#tallies.set(subject, tally)
-      this.#started.add(tally)
-    }
-    if (tally.isSuspected !== wasSuspected) {
-      this.#suspected.add(subject)
-      this.#version++
-    }
+    this.#tallies.set(subject, tally)
+    this.#grown.add(tally)
     this.#isOutdated = true
     return true
   }
 
-  tallies(): IterableIterator<Tally> {
+  tallies(): IterableIterator<RemovalTally> {
+    this.#update()
     return this.#tallies.values()
   }
 
-  get(subject: MemberId): Tally | undefined {
+  get(subject: MemberId): RemovalTally | undefined {
     return this.#tallies.get(subject)
   }
 
-  /** Members with at least L reports. Each of them implicitly reports its own suspected subjects. */
-  get suspected(): ReadonlySet<MemberId> {
-    return this.#suspected
+  /**
+   * The members with at least L reports that are in no dispute. Each of them implicitly reports its own suspected
+   * subjects. A disputed member may stay, and so keeps its say on removals and joins.
+   */
+  get presumedDead(): ReadonlySet<MemberId> {
+    this.#update()
+    return this.#presumedDead
   }
 
   /**
@@ -74,14 +90,14 @@ export class RemovalTallies {
     return this.#stable
   }
 
-  /** Incremented whenever `suspected` or `stable` changes. The join tallies depend on both. */
+  /** Incremented whenever `presumedDead` or `stable` changes. The join tallies depend on both. */
   get version(): number {
     this.#update()
     return this.#version
   }
 
   isUnstable(tally: Tally): boolean {
-    return tally.isUnstable(this.#suspected, this.stable)
+    return tally.isUnstable(this.presumedDead, this.stable)
   }
 
   get anyUnstable(): boolean {
@@ -96,12 +112,12 @@ export class RemovalTallies {
    * @param heard members that currently respond to this member. Reports are never retracted, so reports about them are
    * stale.
    */
-  massFailures(heard: ReadonlySet<MemberId>): Tally[] {
+  massFailures(heard: ReadonlySet<MemberId>): RemovalTally[] {
     if (!this.#electorate.isPartial) return []
     const reported = this.filter(
       ({ reporters, subject }) => this.#electorate.isMajority(reporters) && !heard.has(subject)
     )
-    return reported.length * 2 > this.#size - 1 ? reported.filter(({ isSuspected }) => !isSuspected) : []
+    return reported.length * 2 > this.#members.length - 1 ? reported.filter(({ isSuspected }) => !isSuspected) : []
   }
 
   /** The latest `unstableSinceMs` of any voter. */
@@ -114,12 +130,12 @@ export class RemovalTallies {
 
   /** Timestamps the changes since the last call. */
   notice(now: number): void {
-    for (const tally of this.#started) tally.firstAtMs ??= now
-    this.#started.clear()
+    for (const tally of this.#grown) tally.stamp(now)
+    this.#grown.clear()
     // A change in one tally can discredit the reporters of another, so check them all.
     for (const tally of this.#tallies.values()) {
       if (!tally.isSuspected) continue
-      const counts = tally.isStable(this.#suspected) || this.isUnstable(tally)
+      const counts = tally.isStable(this.presumedDead) || this.isUnstable(tally)
       tally.unstableSinceMs = counts ? (tally.unstableSinceMs ?? now) : undefined
       tally.discreditedSinceMs = counts ? undefined : (tally.discreditedSinceMs ?? now)
     }
@@ -128,62 +144,98 @@ export class RemovalTallies {
   /** Marks these subjects as stable regardless of their reports. */
   promote(tallies: readonly Tally[]): void {
     for (const tally of tallies) {
-      tally.promoted = true
-      if (this.#suspected.has(tally.subject)) continue
-      this.#suspected.add(tally.subject)
-      this.#version++
-    }
-    this.#isOutdated = true
-  }
-
-  forget(tallies: readonly Tally[]): void {
-    for (const tally of tallies) {
-      this.#tallies.delete(tally.subject)
-      this.#started.delete(tally)
-      if (this.#suspected.delete(tally.subject)) this.#version++
+      tally.stage = 'promoted'
       this.#isOutdated = true
     }
   }
 
+  /** Promotes the disputed members of the first side that can be removed, if any, and spares all others. */
+  settle(): Settlement {
+    const { stable, presumedDead } = this
+    const disputed = this.filter(
+      tally => tally.stage === 'spared' || (tally.stage === 'disputed' && this.isUnstable(tally))
+    )
+    const links = this.filter(({ subject }) => !presumedDead.has(subject)).flatMap(({ subject, reporters }) =>
+      [...reporters].filter(id => !presumedDead.has(id)).map((id): BrokenLink => [id, subject])
+    )
+    const side = sidesOf(disputed, links, this.#members).find(ids => this.#canRemove(new Set([...stable, ...ids])))
+    const losers = disputed.filter(({ subject }) => side?.includes(subject))
+    for (const tally of disputed) tally.stage = 'spared'
+    this.promote(losers)
+    return { links, losers: losers.map(({ subject }) => subject) }
+  }
+
+  /** Discards a tally's reports up to a time, and returns their observers. */
+  discard(tally: RemovalTally, untilMs: number): MemberId[] {
+    const observers = tally.discard(untilMs)
+    if (tally.reporters.size === 0) this.#tallies.delete(tally.subject)
+    this.#isOutdated = true
+    return observers
+  }
+
   /** Sorted by subject. */
-  filter(predicate: (tally: Tally) => boolean): Tally[] {
-    return [...this.#tallies.values()].filter(predicate).sort(bySubject)
+  filter(predicate: (tally: RemovalTally) => boolean): RemovalTally[] {
+    return [...this.tallies()].filter(predicate).sort(bySubject)
   }
 
   /** @throws Error if an invariant is violated. */
   invariants(): void {
-    for (const tally of this.#tallies.values()) {
-      if (tally.isSuspected !== this.#suspected.has(tally.subject)) {
-        throw new Error(`RemovalTallies: the set of suspected members is wrong about ${tally.subject}.`)
-      }
+    for (const { subject, stage, isSuspected } of this.tallies()) {
+      if (stage !== 'counted' && !isSuspected) throw new Error(`RemovalTallies: ${subject} is ${stage} below L.`)
+      if (this.#presumedDead.has(subject) !== (isSuspected && (stage === 'counted' || stage === 'promoted')))
+        throw new Error(`RemovalTallies: the set of members that are presumed dead is wrong about ${subject}.`)
     }
-    for (const id of this.#suspected)
-      if (!this.#tallies.has(id)) throw new Error(`RemovalTallies: ${id} is suspected without a report.`)
-    if (!this.#isOutdated && !isSameSet(this.#stable, this.#stableSubjects()))
+    for (const id of this.#presumedDead)
+      if (!this.#tallies.has(id)) throw new Error(`RemovalTallies: ${id} is presumed dead without a report.`)
+    if (!isSameSet(this.#stable, this.#stableSubjects()))
       throw new Error('RemovalTallies: the set of stable members is outdated.')
   }
 
   #update(): void {
     if (!this.#isOutdated) return
     this.#isOutdated = false
-    const stable = this.#stableSubjects()
-    if (!isSameSet(stable, this.#stable)) this.#version++
-    this.#stable = stable
+    const suspects = [...this.#tallies.values()].filter(({ isSuspected }) => isSuspected)
+    this.#findDisputes(suspects)
+    const [presumedDead, stable] = [this.#presumedDead, this.#stable]
+    this.#presumedDead = subjectsOf(suspects.filter(({ stage }) => stage === 'counted' || stage === 'promoted'))
+    this.#stable = this.#stableSubjects()
+    if (!isSameSet(presumedDead, this.#presumedDead) || !isSameSet(stable, this.#stable)) this.#version++
   }
 
-  #newTally(subject: MemberId): Tally {
+  #findDisputes(suspects: readonly Tally[]): void {
+    const suspected = subjectsOf(suspects)
+    const open = [...this.#tallies.values()].filter(tally => !isFirm(tally, this.#tallies))
+    const current = parties(open, this.#tallies)
+    const former = open.filter(({ stage }) => stage === 'spared' || stage === 'stale')
+    const [alive, opposed] = [witnessed([...current, ...former], suspected), subjectsOf(current)]
+    for (const tally of suspects) {
+      const { subject, stage } = tally
+      if (stage === 'promoted') continue
+      if (!alive.has(subject)) tally.stage = 'counted'
+      else if (!opposed.has(subject)) tally.stage = 'stale'
+      else if (stage === 'counted') tally.stage = 'disputed'
+    }
+  }
+
+  #newTally(subject: MemberId): RemovalTally {
     const observers = this.#overlay.observersOf(subject)
-    return new Tally(subject, observers, scaleWatermarks(observers.length, this.#overlay.ringCount, this.#watermarks))
+    return new RemovalTally(
+      subject,
+      observers,
+      scaleWatermarks(observers.length, this.#overlay.ringCount, this.#watermarks)
+    )
   }
 
   #stableSubjects(): Set<MemberId> {
     const stable = new Set<MemberId>()
-    for (const tally of this.#tallies.values()) if (tally.isStable(this.#suspected)) stable.add(tally.subject)
+    for (const tally of this.#tallies.values()) if (tally.isStable(this.#presumedDead)) stable.add(tally.subject)
     const { size, voters } = this.#electorate
     if (stable.size >= size && voters.every(({ id }) => stable.has(id))) for (const { id } of voters) stable.delete(id)
     return stable
   }
 }
+
+const subjectsOf = (tallies: readonly Tally[]): Set<MemberId> => new Set(tallies.map(({ subject }) => subject))
 
 function isSameSet<T>(a: ReadonlySet<T>, b: ReadonlySet<T>): boolean {
   if (a.size !== b.size) return false

@@ -3,8 +3,9 @@
  *
  * Rapid (Suresh et al., ATC '18), section 4.2, asks the remaining observers of an unstable subject to report it too
  * ("reinforcement"). That does not help if observers are gone or disagree, so there are three more rules:
- * - A removal between L and H is *promoted* to stable after two timeouts (rule M7).
- * - Failure reports that stay below L *lapse* after ten timeouts (rule M7).
+ * - A removal between L and H is *promoted* to stable after two timeouts (rule M7). If it is disputed, the dispute is
+ *   *settled* instead (rule M21).
+ * - Failure reports that lead to no removal *lapse* after ten timeouts, unless their observers renew them (rule M7).
  * - A join that is not ready after two timeouts is *voided* (rule M6). Its reports are discarded, and observers that
  *   can still reach the joiner report it again.
  *
@@ -15,7 +16,8 @@
  */
 import type { Member, MemberId } from '../model/configuration.ts'
 import { bySubject, type Tally } from './tally.ts'
-import type { RemovalTallies } from './removal-tallies.ts'
+import type { RemovalTallies, Settlement } from './removal-tallies.ts'
+import type { RemovalTally } from './removal-tally.ts'
 import type { JoinTallies, JoinTally } from './join-tallies.ts'
 
 /** The subjects between L and H, sorted by member id. */
@@ -32,12 +34,15 @@ export interface CutExpiry {
   readonly voided: Member[]
   /** Members whose reports were discarded, with the reporting observers, which reset their detectors. */
   readonly lapsed: { readonly subject: MemberId; readonly observers: MemberId[] }[]
+  readonly settled: Settlement[]
 }
 
 /** The number of unstable timeouts after which a removal is promoted or a join is voided. */
 const SETTLE_TIMEOUTS = 2
 /** The number of unstable timeouts after which reports below L lapse. */
 const LAPSE_TIMEOUTS = 10
+/** The number of unstable timeouts after which an observer renews its report of a subject that is still faulty. */
+export const RENEW_TIMEOUTS = LAPSE_TIMEOUTS / 2
 
 export class TallyTimeouts {
   readonly #removals: RemovalTallies
@@ -82,29 +87,31 @@ export class TallyTimeouts {
    */
   expire(now: number, heard: ReadonlySet<MemberId>): CutExpiry {
     this.notice(now)
-    const expiry: CutExpiry = { promoted: [], voided: [], lapsed: [] }
+    const expiry: CutExpiry = { promoted: [], voided: [], lapsed: [], settled: [] }
     // An expiry can change the state of other tallies, so iterate to a fixed point. Every pass but the last expires at
     // least one tally.
     for (let ended = true; ended; ) {
       // Promote first. A promotion may complete a cut that a joiner is waiting for, or make the last voter stable.
-      const unstable = this.#removals.filter(
-        tally => this.#removals.isUnstable(tally) && this.#removalEndsMs(tally) <= now
-      )
+      const isDue = (tally: RemovalTally): boolean => this.#removalEndsMs(tally) <= now
+      const unstable = this.#removals.filter(tally => this.#removals.isUnstable(tally) && isDue(tally))
+      const undisputed = unstable.filter(({ stage }) => stage === 'counted')
       const failures = this.#removals.massFailures(heard)
-      const promoted = failures.some(tally => this.#removalEndsMs(tally) <= now)
-        ? [...unstable, ...failures].sort(bySubject)
-        : unstable
+      const promoted = failures.some(isDue) ? [...undisputed, ...failures].sort(bySubject) : undisputed
       this.#removals.promote(promoted)
+      // A dispute comes last, so that the choice of a side allows for all other removals.
+      if (promoted.length === 0 && unstable.length > 0) expiry.settled.push(this.#removals.settle())
       this.notice(now)
-      const lapsed = this.#removals.filter(tally => this.#removalEndsMs(tally) <= now)
-      this.#removals.forget(lapsed)
+      const lapsed = this.#removals
+        .filter(tally => !this.#removals.isUnstable(tally) && isDue(tally))
+        .map(tally => ({ tally, untilMs: this.#lapsesByReport(tally) ? tally.oldestMs : Infinity }))
+      for (const { tally, untilMs } of lapsed)
+        expiry.lapsed.push({ subject: tally.subject, observers: this.#removals.discard(tally, untilMs).sort() })
       const voided = now < this.#earliestJoinMs() ? [] : this.#joins.filter(tally => this.#joinEndsMs(tally) <= now)
       this.#joins.forget(voided)
       this.notice(now)
       for (const { subject } of promoted) expiry.promoted.push(subject)
-      for (const { subject, reporters } of lapsed) expiry.lapsed.push({ subject, observers: [...reporters].sort() })
       for (const { joiner } of voided) expiry.voided.push(joiner)
-      ended = promoted.length + lapsed.length + voided.length > 0
+      ended = unstable.length + promoted.length + lapsed.length + voided.length > 0
     }
     if (this.#joinsDueMs <= now) this.#checkAllJoins()
     return expiry
@@ -129,14 +136,21 @@ export class TallyTimeouts {
   }
 
   /** When a removal is promoted or lapses, or Infinity. */
-  #removalEndsMs(tally: Tally): number {
-    if (tally.firstAtMs === undefined) return Infinity
+  #removalEndsMs(tally: RemovalTally): number {
+    const { oldestMs, discreditedSinceMs = -Infinity } = tally
+    if (oldestMs === Infinity) return Infinity
     if (this.#removals.isUnstable(tally)) return this.#settledMs(tally)
-    if (!tally.isSuspected || !tally.isStable(this.#removals.suspected)) return this.#lapsesMs(tally)
+    if (this.#lapsesByReport(tally)) return this.#lapsesMs(Math.max(oldestMs, discreditedSinceMs))
+    if (tally.stage === 'stale') return oldestMs
     if (this.#removals.stable.has(tally.subject)) return Infinity
     // Every voter is reported, so none is removed. Their reports must lapse together, or the first voter to be cleared
     // would allow the others to be removed.
     return this.#removals.lastVoterSinceMs + SETTLE_TIMEOUTS * this.#unstableTimeoutMs
+  }
+
+  /** False if all reports of a removal that is not unstable lapse together, or never. */
+  #lapsesByReport(tally: RemovalTally): boolean {
+    return !(tally.isSuspected && tally.isStable(this.#removals.presumedDead)) && tally.stage !== 'stale'
   }
 
   /** When a joiner's reports are discarded, or Infinity. */
@@ -146,7 +160,7 @@ export class TallyTimeouts {
       case 'ready':
         return Infinity
       case 'noise':
-        return this.#lapsesMs(tally)
+        return this.#lapsesMs(tally.firstAtMs)
       default:
         return this.#settledMs(tally)
     }
@@ -178,7 +192,7 @@ export class TallyTimeouts {
     return (unstableSinceMs ?? Infinity) + SETTLE_TIMEOUTS * this.#unstableTimeoutMs
   }
 
-  #lapsesMs({ discreditedSinceMs, firstAtMs }: Tally): number {
-    return (discreditedSinceMs ?? firstAtMs ?? Infinity) + LAPSE_TIMEOUTS * this.#unstableTimeoutMs
+  #lapsesMs(sinceMs: number): number {
+    return sinceMs + LAPSE_TIMEOUTS * this.#unstableTimeoutMs
   }
 }

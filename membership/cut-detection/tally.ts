@@ -33,6 +33,17 @@ export function scaleWatermarks(observerCount: number, ringCount: number, { high
 
 export const bySubject = (a: Tally, b: Tally): number => (a.subject < b.subject ? -1 : a.subject > b.subject ? 1 : 0)
 
+/**
+ * How a tally is judged. A join is always `counted`.
+ * - `counted`: by the watermarks.
+ * - `disputed`: the subject seems to be on one side of a partial partition (rule M21), and is not stable.
+ * - `spared`: the dispute was settled without removing the subject, so no cut waits for it.
+ * - `stale`: the subject was spared, and the other side's reports have lapsed. Its own are about to be discarded too.
+ * - `promoted`: stable regardless of its reports. It was unstable for too long, lost a dispute, or so many members
+ *   failed at once that too few observers are left to reach L (`RemovalTallies.massFailures`).
+ */
+export type TallyStage = 'counted' | 'disputed' | 'spared' | 'stale' | 'promoted'
+
 /** The reports about one subject. */
 export class Tally {
   readonly subject: MemberId
@@ -44,22 +55,16 @@ export class Tally {
   readonly high: number
   /** The observers that reported the subject, in the order of arrival. */
   readonly reporters = new Set<MemberId>()
-  /** The time of the first `notice` call after the first report. Undefined until that call. */
-  firstAtMs: number | undefined
   /** Since when the subject has been unstable or stable without a break. Reaching H does not reset it. */
   unstableSinceMs: number | undefined
   /**
-   * Since when the subject has been *discredited*: it has L reports only if those from members that are about to be
-   * removed are counted, so it is neither unstable nor stable. Undefined otherwise, and always for a join.
+   * Since when the subject has been *discredited*: it has L reports, but is neither unstable nor stable, because it was
+   * spared or its reporters are about to be removed. Undefined otherwise, and always for a join.
    */
   discreditedSinceMs: number | undefined
   /** Whether the remaining observers have been asked to report the subject. */
   reinforced = false
-  /**
-   * True if the subject counts as stable regardless of its reports: it was unstable for too long, or so many members
-   * failed at once that too few observers are left to reach L (`RemovalTallies.massFailures`).
-   */
-  promoted = false
+  stage: TallyStage = 'counted'
 
   constructor(subject: MemberId, observers: readonly MemberId[], { high, low }: Watermarks) {
     this.subject = subject
@@ -73,6 +78,10 @@ export class Tally {
     if (this.reporters.has(observer) || !this.observers.includes(observer)) return false
     this.reporters.add(observer)
     return true
+  }
+
+  get promoted(): boolean {
+    return this.stage === 'promoted'
   }
 
   /** Whether the subject has at least L explicit reports, or was promoted. */
@@ -96,7 +105,7 @@ export class Tally {
 
   /** Whether the subject has at least H reports, explicit or implicit, or was promoted. */
   isStable(suspected: ReadonlySet<MemberId>): boolean {
-    return this.promoted || this.count(suspected) >= this.high
+    return this.promoted || (this.stage === 'counted' && this.count(suspected) >= this.high)
   }
 
   /**
@@ -106,7 +115,7 @@ export class Tally {
    * @param removed the members that the next cut removes
    */
   isUnstable(suspected: ReadonlySet<MemberId>, removed: ReadonlySet<MemberId>): boolean {
-    if (!this.isSuspected || this.isStable(suspected)) return false
+    if (!this.isSuspected || this.stage === 'spared' || this.stage === 'stale' || this.isStable(suspected)) return false
     if (removed.size === 0) return true
     let credible = 0
     for (const reporter of this.reporters) if (!removed.has(reporter)) credible++

@@ -70,6 +70,8 @@ interface Edge {
   heldUntilMs: number
   /** The round trip of the latest probe that was answered in time. */
   roundTripMs?: number
+  /** When a probe was last found unanswered. */
+  missedAtMs?: number
   /** Set while the subject responds from an earlier configuration: its epoch, and its first and latest such response. */
   behind?: { readonly epoch: number; readonly firstMs: number; readonly lastMs: number } | undefined
 }
@@ -249,7 +251,10 @@ export class Monitor {
       this.#pollAtMs = Math.min(this.#pollAtMs, detector.nextAtMs)
       if (sequence === undefined) continue
       counters.probesSent++
-      if (this.#unanswered.has(subject.id)) counters.probesMissed++
+      if (this.#unanswered.has(subject.id)) {
+        counters.probesMissed++
+        edge.missedAtMs = now
+      }
       this.#unanswered.set(subject.id, { sequence, sentMs: now })
       this.#probe(subject, sequence)
     }
@@ -358,6 +363,14 @@ export class Monitor {
     const hasClosed = edge.wasOpen && !this.#open.has(edge.subject.address)
     if (hasClosed || edge.detector.failing || edge.detector.faulty) return 'lost'
     return STAND_IN_TAG in edge.subject.metadata.tags ? 'shielded' : 'observed'
+  }
+
+  /** True if the subject has responded to every probe of the last `probeWindow` intervals (rule M21). */
+  hearsWell(id: MemberId): boolean {
+    const edge = this.#edges.get(id)
+    if (edge === undefined || edge.detector.failing || edge.detector.faulty) return false
+    const { probeIntervalMs, probeWindow } = this.#tuning
+    return this.#now - (edge.missedAtMs ?? -Infinity) > probeWindow * probeIntervalMs
   }
 
   /** The subjects that respond but stay in an earlier configuration, usually because their disks hang (rule M6). */

@@ -8,9 +8,11 @@
  * Pure: time is an argument, and effects go to the `MembershipEffectQueue`.
  */
 import { ADVICE } from '../base/advice.ts'
+import { list } from '../base/words.ts'
 import { ConsensusRunner } from '../consensus/runner.ts'
 import { Alerting } from '../cut-detection/alerting.ts'
 import { MetadataUpdates } from '../cut-detection/metadata-updates.ts'
+import type { Settlement } from '../cut-detection/removal-tallies.ts'
 import type { DetectorFactory } from '../detection/detector.ts'
 import { Monitor, type EdgeCounts, type SubjectReach } from '../detection/monitor.ts'
 import type { Broadcaster, BroadcasterFactory } from '../dissemination/broadcaster.ts'
@@ -20,7 +22,7 @@ import type { Address, LinkEvent } from '../environment/environment.ts'
 import { JoinHandler } from '../joining/join-handler.ts'
 import { Departure } from '../leaving/departure.ts'
 import { withAbsentVoters } from '../model/absent-voters.ts'
-import type { Configuration, Cut, Metadata } from '../model/configuration.ts'
+import type { Configuration, Cut, MemberId, Metadata } from '../model/configuration.ts'
 import type { ProcessIdentity } from '../model/process-identity.ts'
 import { View } from '../model/view.ts'
 import type { MembershipStatus, MembershipEffectQueue, Peer } from '../protocol/effects.ts'
@@ -89,6 +91,11 @@ export class ActiveMember<State> {
         this.#joinHandler.admission.consider(this.#now, joiner)
       },
       isCutOff: () => this.#monitor.isCutOff,
+      hearsWell: subject => this.#monitor.hearsWell(subject),
+      canRemove: members => this.#history.canRemove(members),
+      settled: settlement => {
+        this.#warnOfPartition(settlement)
+      },
       resetDetector: subject => {
         this.#monitor.resetDetector(this.#now, subject)
       },
@@ -298,6 +305,15 @@ export class ActiveMember<State> {
         }
       }
     )
+  }
+
+  #warnOfPartition({ links, losers }: Settlement): void {
+    const addressOf = (id: MemberId): Address => this.#view.member(id)!.address
+    this.#out.warn('some members are running, but cannot reach each other', {
+      links: list(links.map(link => link.map(addressOf).join(' to '))),
+      removing: losers.length === 0 ? 'nobody' : list(losers.map(addressOf).sort()),
+      next: 'check the firewalls and routes between them, in both directions'
+    })
   }
 
   /** Lets the voters that have failed keep their votes, but not those that have asked to leave (rule M19). */

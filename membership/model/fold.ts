@@ -31,4 +31,9 @@ export interface Fold<State> {
    * method, a removed voter loses its vote.
    */
   keepsVote?(state: State, voter: Member): boolean
+  /**
+   * Whether the application can do without these members. If two groups of members cannot reach each other, one group
+   * is removed only if this returns true for it. Otherwise both stay. Without this method, any group can be removed.
+   */
+  canRemove?(state: State, members: readonly Member[]): boolean
 }

@@ -11,7 +11,14 @@
 import { checkDecision, type Decision } from '../consensus/decision.ts'
 import { MembershipError } from '../base/errors.ts'
 import { createBitmap, isBitmapOf, setBit } from '../model/bitmap.ts'
-import { cutDigest, isAbsentVoter, nextConfiguration, type Configuration, type Member } from '../model/configuration.ts'
+import {
+  cutDigest,
+  isAbsentVoter,
+  nextConfiguration,
+  type Configuration,
+  type Member,
+  type MemberId
+} from '../model/configuration.ts'
 import type { Fold } from '../model/fold.ts'
 import type { Position } from '../model/position.ts'
 import type { View } from '../model/view.ts'
@@ -82,6 +89,12 @@ export class ConfigurationHistory<State> {
   /** Whether the fold lets a failed voter keep its vote (rule M19). */
   keepsVote(voter: Member): boolean {
     return this.#fold?.keepsVote?.(this.#state, voter) === true
+  }
+
+  /** Whether the fold can do without one side of a partial partition (rule M21). */
+  canRemove(members: ReadonlySet<MemberId>): boolean {
+    const records = Array.from(members, id => this.#view.member(id)!)
+    return this.#fold?.canRemove?.(this.#state, records) !== false
   }
 
   /** Whether one of the decisions that are kept has admitted a member. */

@@ -47,6 +47,7 @@ import {
   levelsOf,
   OWNERSHIP_LEVEL
 } from './levels.ts'
+import { keepsMajorities } from './majorities.ts'
 import { forgottenIn, keepingAside, storesAside } from './repair-controls.ts'
 import { FORMAT_VERSIONS } from './versions.ts'
 
@@ -349,6 +350,7 @@ export function createAgreedStateFold(strategy: PlacementStrategy<PlacementTable
     },
     keepsVote: ({ controls, abandoned }, { storeId }) =>
       controls.level >= ABSENT_VOTERS_LEVEL && !abandoned.includes(storeId),
+    canRemove: (state, members) => keepsMajorities(state, new Set(members.map(({ storeId }) => storeId))),
     encode: state => {
       let bytes = encoded.get(state)
       if (bytes === undefined) encoded.set(state, (bytes = encodeAgreedState(state)))
@@ -392,7 +394,8 @@ export function restrictToLevels(fold: Fold<AgreedState>, levels: LevelRange): F
     encode: state => fold.encode(state),
     decode: bytes => checked(fold.decode(bytes)),
     objection: (state, joiner) => fold.objection?.(state, joiner),
-    keepsVote: (state, voter) => fold.keepsVote?.(state, voter) === true
+    keepsVote: (state, voter) => fold.keepsVote?.(state, voter) === true,
+    canRemove: (state, members) => fold.canRemove?.(state, members) !== false
   }
 }
 

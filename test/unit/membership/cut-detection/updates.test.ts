@@ -232,6 +232,9 @@ describe('alerting', () => {
         proposed.push(cut)
       },
       isCutOff: () => false,
+      hearsWell: () => false,
+      canRemove: () => true,
+      settled: () => {},
       verifyJoiner: () => {},
       probe: () => {},
       resetDetector: () => {},
