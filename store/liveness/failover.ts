@@ -30,6 +30,8 @@ export interface FailoverComponents {
   readonly disconnected: () => void
   /** Tells a replica that its leader has crashed, or that its own election may have lost a voter. */
   readonly crashed: (partition: number) => void
+  /** Called when a store that counted as crashed turns out to be running. */
+  readonly recovered: () => void
 }
 
 export class Failover {
@@ -58,21 +60,22 @@ export class Failover {
     if (store !== undefined && mode !== 'timed') contacts.check(store, this.#onSilent, reporter)
   }
 
-  readonly #onSilent = (store: StoreId): void => this.#observe(store, 'silent')
+  readonly #onSilent = (store: StoreId): void => this.observe(store, 'silent')
 
   #onLink({ kind, address }: LinkEvent): void {
     const { environment, replicas, storeAt, disconnected } = this.#components
     const store = storeAt(address)
     if (store === undefined) return
-    this.#observe(store, kind)
+    this.observe(store, kind)
     if (kind !== 'closed') return
     disconnected()
     if ([...replicas.values()].some(replica => replica.mayLeadAfter(store))) environment.transport.connect(address)
   }
 
-  #observe(store: StoreId, evidence: Evidence): void {
-    const { environment, roster, replicas, crashed } = this.#components
+  observe(store: StoreId, evidence: Evidence): void {
+    const { environment, roster, replicas, crashed, recovered } = this.#components
     if (!roster.observe(environment.clock.now(), store, evidence)) return
+    if (!roster.crashed.has(store)) return recovered()
     for (const [partition, { leader, expectedLeader, state }] of replicas) {
       const process = expectedLeader === undefined ? undefined : roster.peers.get(expectedLeader)?.process
       // A silent leader may only be pausing, so it is left alone if nobody could be elected without it.

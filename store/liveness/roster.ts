@@ -61,7 +61,7 @@ export class Roster {
     return endings
   }
 
-  /** Returns true if the evidence shows a crash that was not known. */
+  /** Returns true if the store has entered or left `crashed`. */
   observe(now: number, store: StoreId, evidence: Evidence): boolean {
     const peer = this.#peers.get(store)
     if (peer === undefined) return false
@@ -73,7 +73,7 @@ export class Roster {
     peer.process = next
     const wasCrashed = this.#crashed.delete(store)
     if (next === 'exited' || next === 'vanished') this.#crashed.add(store)
-    return !wasCrashed && this.#crashed.has(store)
+    return wasCrashed !== this.#crashed.has(store)
   }
 
   /** Records a close notice, which may arrive after its sender has restarted. */

@@ -97,8 +97,8 @@ export type ReadRequest = Request & { kind: 'read' }
 export type ReplicaInput =
   | Request
   | { readonly kind: 'view'; readonly view: PartitionView }
-  /** These stores have crashed, although they may still be in the configuration. See `ReplicaState.setCrashed`. */
-  | { readonly kind: 'crashed'; readonly stores: ReadonlySet<StoreId> }
+  /** `ReplicaState.crashed` has gained a store that this replica follows, or may need for its election. */
+  | { readonly kind: 'crashed' }
   | { readonly kind: 'message'; readonly from: StoreId; readonly message: GroupMessage }
   /** Completions of effects, matched by `token`. */
   | { readonly kind: 'persisted'; readonly token: number }

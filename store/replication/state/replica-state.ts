@@ -248,6 +248,8 @@ export interface ReplicaContext {
   readonly peers?: Peers | undefined
   readonly leases: ReplicaLeases
   readonly slowdown: Slowdown
+  /** The stores that have crashed, but are still in the configuration. The set changes in place. @default none */
+  readonly crashed?: ReadonlySet<StoreId> | undefined
   /** The stores that are about to close, and so should not lead. */
   readonly closing: ClosingStores
   /** @default none */
@@ -277,6 +279,7 @@ export class ReplicaState implements ReplicaContext {
   readonly peers: Peers
   readonly leases: ReplicaLeases
   readonly slowdown: Slowdown
+  readonly crashed: ReadonlySet<StoreId>
   readonly closing: ClosingStores
   readonly slow: SlowStores
   readonly #cancelled: ReadonlySet<Ticket> | undefined
@@ -297,7 +300,6 @@ export class ReplicaState implements ReplicaContext {
   #slot: DurableState['slot']
   /** The epoch of the placement for which a leader last started a transfer to this store. */
   #placementEpoch = 0
-  #crashed = NO_STORES
   /** True if a majority of the group is known to be in this view. Cached, because every request checks it. */
   #hasMajority = false
 
@@ -310,6 +312,7 @@ export class ReplicaState implements ReplicaContext {
     this.peers = context.peers ?? UNSHARED
     this.leases = leases
     this.slowdown = slowdown
+    this.crashed = context.crashed ?? NO_STORES
     this.closing = closing
     this.slow = slow
     this.#cancelled = cancelled
@@ -349,10 +352,6 @@ export class ReplicaState implements ReplicaContext {
   /** The group of the newest generation that this store knows. */
   get group(): Group | undefined {
     return this.#group
-  }
-  /** The stores that have crashed, although they may still be in the configuration. */
-  get crashed(): ReadonlySet<StoreId> {
-    return this.#crashed
   }
   /**
    * The highest ballot that this store has promised. Invariant: never decreases within a generation, even across
@@ -455,7 +454,7 @@ export class ReplicaState implements ReplicaContext {
 
   /** Like `missingMajority`, but also counts crashed members as missing. */
   crashedMajority(): StoreId[] | undefined {
-    return this.#missing(this.#crashed)
+    return this.#missing(this.crashed)
   }
 
   hasMajorityWithout(stores: ReadonlySet<StoreId>): boolean {
@@ -551,11 +550,6 @@ export class ReplicaState implements ReplicaContext {
   /** Records that the log again has every entry that this store acknowledged in this generation. */
   markLogComplete(): void {
     this.#mayLackEntries = false
-  }
-
-  /** Sets the crashed stores. The set is live: the crash detector removes a store from it when the store reconnects. */
-  setCrashed(stores: ReadonlySet<StoreId>): void {
-    this.#crashed = stores
   }
 
   /** The caller must delete the old data. */

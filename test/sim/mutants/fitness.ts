@@ -140,6 +140,7 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
     "mode !== 'timed'",
     'false'
   ),
+  mutant('replicas see no crashed store', failover('store/partitions/host'), 'crashed: this.roster.crashed,', ''),
   mutant(
     'a node that hears nobody deposes leaders',
     failover('store/liveness/contacts'),

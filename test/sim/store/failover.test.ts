@@ -92,6 +92,21 @@ test('a leader that was replaced during a pause gets its partitions back, but no
   await run.until(() => run.leading(0) === usual, 5000)
 })
 
+test('every replica sees a crashed store, also a leader that has served throughout, until the store is back', async () => {
+  const run = await ObservedCluster.start({}, 0)
+  const crashedSets = (): string[] => {
+    const replicas = [1, 2].flatMap(index => [...run.node(index).replicas.values()])
+    return [...new Set(replicas.map(({ state }) => [...state.crashed].join()))]
+  }
+  const usual = run.leading(1) + run.leading(2)
+  run.host(0).pause()
+  await put(run)
+  expect([usual > 0, run.node(1).status().members, crashedSets()]).toEqual([true, 3, [run.node(0).storeId]])
+  run.host(0).resume()
+  await run.runFor(500)
+  expect(crashedSets()).toEqual([''])
+})
+
 test('a leader that only a client cannot reach stays in office', async () => {
   const run = await ObservedCluster.start()
   run.cluster.simulation.network.faults.partition([run.node(0).address], run.cluster.clientHosts)

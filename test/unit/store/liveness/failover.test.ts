@@ -37,7 +37,8 @@ function scene(...replicas: FailoverReplica[]) {
     replicas: new Map(replicas.entries()),
     storeAt: address => (roster.peers.has(id(address)) ? id(address) : undefined),
     disconnected: () => {},
-    crashed: partition => void calls.push(`tell ${partition} of ${[...roster.crashed].join('')}`)
+    crashed: partition => void calls.push(`tell ${partition} of ${[...roster.crashed].join('')}`),
+    recovered: () => void calls.push('recovered')
   })
   roster.changeView(0, new Map(['self', 'A', 'B'].map(name => [id(name), 1])))
   failover.start()
@@ -71,9 +72,9 @@ test('a refusal alone, an unreachable address and an unknown address prove nothi
 test('each closed connection counts once, and a new one clears it', () => {
   const { happens, calls } = scene(leading(false))
   happens('B', 'closed', 'refused', 'refused', 'refused', 'opened', 'refused')
-  expect(calls).toEqual(['tell 0 of B'])
+  expect(calls.splice(0)).toEqual(['tell 0 of B', 'recovered'])
   happens('B', 'closed', 'refused')
-  expect(calls).toEqual(['tell 0 of B', 'tell 0 of B'])
+  expect(calls).toEqual(['tell 0 of B'])
 })
 
 test('where the others are no majority, a silent leader is left alone, but one that has exited is not', () => {
@@ -81,7 +82,16 @@ test('where the others are no majority, a silent leader is left alone, but one t
   failover.reportSilence('A', 'client')
   expect(calls.splice(0)).toEqual(['tell 0 of A'])
   happens('A', 'opened', 'closed', 'refused')
-  expect(calls).toEqual(['connect A', 'tell 0 of A', 'tell 1 of A'])
+  expect(calls).toEqual(['recovered', 'connect A', 'tell 0 of A', 'tell 1 of A'])
+})
+
+test('the first message from a vanished store is reported, so that a slow leader can be relieved again', () => {
+  const { failover, calls } = scene(leading(true))
+  failover.observe(id('A'), 'heard')
+  failover.reportSilence('A', 'client')
+  expect(calls).toEqual([])
+  for (let messages = 0; messages < 2; messages++) failover.observe(id('A'), 'heard')
+  expect(calls).toEqual(['recovered'])
 })
 
 test('events after the stop are ignored', () => {

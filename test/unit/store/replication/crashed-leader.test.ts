@@ -10,7 +10,10 @@ import { createNet, formNet, test } from './routes.ts'
 
 /** Tells these stores that other stores have crashed. */
 function notice(net: ReplicaNet, at: string, crashed: string): void {
-  for (const store of at) net.input(store, { kind: 'crashed', stores: new Set(crashed.split('').map(id)) })
+  for (const store of at) {
+    for (const other of crashed) net.foundCrashed.get(store)!.add(id(other))
+    net.input(store, { kind: 'crashed' })
+  }
   net.settle()
 }
 
@@ -58,13 +61,10 @@ describe('a replica', () => {
     const net = formNet()
     net.crash('A')
     net.crash('C')
-    const crashed = new Set([id('A')])
-    net.input('B', { kind: 'crashed', stores: crashed })
-    net.settle()
+    notice(net, 'B', 'A')
     const early = net.write('B', 'x', '1')
     expect(net.answer(early)).toBe('waits')
-    crashed.add(id('C'))
-    net.input('B', { kind: 'crashed', stores: crashed })
+    notice(net, 'B', 'C')
     for (const ticket of [early, net.write('B', 'x', '2'), net.read('B', 'x')]) {
       expect(net.answers.get(ticket)).toMatchObject({
         code: 'PARTITION_UNAVAILABLE',
@@ -74,7 +74,7 @@ describe('a replica', () => {
       })
     }
     net.restart('C')
-    crashed.delete(id('C'))
+    net.foundCrashed.get('B')!.delete(id('C'))
     net.pass(1000)
     expect(net.leader).toBe('B')
   })

@@ -161,6 +161,8 @@ export class ReplicaNet {
   readonly leases = new Map<string, Leases>()
   /** The stores that are about to close, shared by all replicas. */
   readonly closing = { stores: new Set<StoreId>() }
+  /** The stores that each store's process has found crashed. */
+  readonly foundCrashed = new Map<string, Set<StoreId>>()
   readonly #seatEpochs = new Map<string, number>()
   /** The incarnation of each store's process. */
   readonly #runs = new Map<string, number>()
@@ -274,6 +276,8 @@ export class ReplicaNet {
       state?.dataId === undefined ? [] : [...(logs.get(state.dataId)?.values() ?? [])].sort((a, b) => a.seq - b.seq)
     const leases = this.#leaseOptions === undefined ? undefined : new Leases(this.now, nonce, this.#leaseOptions)
     if (leases !== undefined) this.leases.set(name, leases)
+    const crashed = new Set<StoreId>()
+    this.foundCrashed.set(name, crashed)
     const { closing, slowdown } = this
     const components = {
       self: id(name),
@@ -281,6 +285,7 @@ export class ReplicaNet {
       intake: { defers: () => this.deferring.has(name), waitMs: () => this.waitsMs.get(name) ?? 0, received: () => {} },
       nonce,
       durability: this.#durability,
+      crashed,
       closing,
       slowdown,
       quotas: { isFull: (store: StoreId) => this.full.has(store), refuses: () => false, admit: () => undefined },

@@ -3,7 +3,7 @@ import { describe, expect, vi } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
 import { Handover } from '../../../../../store/replication/transfer/handover.ts'
 import { Verification } from '../../../../../store/replication/transfer/verification.ts'
-import { of, type ReplicaNet } from '../replica-harness.ts'
+import { id, of, type ReplicaNet } from '../replica-harness.ts'
 import { createNet, test } from '../routes.ts'
 
 function formed(keys = 1): ReplicaNet {
@@ -203,6 +203,16 @@ describe('a view change', () => {
     net.pass(1000)
     expect(handoverOf(net).settledEpoch).toBeGreaterThan(1)
   })
+})
+
+test('a saturated leader asks all members to confirm it if one has crashed', () => {
+  const net = formed()
+  Object.assign(net.slowdown, { isSaturated: true })
+  net.crash('B')
+  net.foundCrashed.get('A')!.add(id('B'))
+  const ticket = net.read('A', 'k0')
+  net.settle()
+  expect(net.answers.has(ticket)).toBe(true)
 })
 
 test('a saturated leader asks a majority to confirm it, and all members if that takes too long', () => {
