@@ -19,6 +19,7 @@ import { openDespiteFakeTimers } from './environment/system.ts'
 import { emitGuarded } from './environment/user-callbacks.ts'
 import { whenAborted } from './base/when-aborted.ts'
 import { leaveTimeout } from './leaving/departure.ts'
+import type { BlockedJoin } from './joining/blocked-joins.ts'
 import { Lifecycle } from './lifecycle.ts'
 import { MachineRunner, type ReportedEffect } from './machine-runner.ts'
 import { frozenMetrics, type MembershipCounters, type MembershipMetrics } from './metrics.ts'
@@ -282,6 +283,11 @@ export class Membership<State = undefined> extends EventEmitter<MembershipEvents
    */
   get waitsFor(): string | undefined {
     return this.#runner.machine?.waitsFor
+  }
+
+  /** @internal The joiners that lack the reports of some observers. */
+  get blockedJoins(): BlockedJoin[] {
+    return this.#runner.machine?.blockedJoins ?? []
   }
 
   /** @internal The number of joiners that wait at the formation gate. */

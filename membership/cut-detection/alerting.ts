@@ -243,6 +243,11 @@ export class Alerting {
     return this.#hasProposed ? expiryMs : Math.min(expiryMs, this.#loneVoterProbe.nextAtMs(now) ?? this.#delay.endsAtMs)
   }
 
+  /** See `CutDetector.missingReports`. */
+  missingReports(joiner: Member): MemberId[] | undefined {
+    return this.#detector.missingReports(joiner)
+  }
+
   /** Members with at least H/2 reports. Consensus does not wait for their votes. */
   likelyFailed(): Set<MemberId> {
     return new Set(this.#detector.likelyFailed())

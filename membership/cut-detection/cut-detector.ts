@@ -249,6 +249,13 @@ export class CutDetector {
     return most
   }
 
+  /** The observers that have not reported a joiner: none once it is stable, and undefined while it has no tally. */
+  missingReports(joiner: Member): MemberId[] | undefined {
+    const tally = this.#joins.get(joiner)
+    if (tally === undefined) return undefined
+    return tally.isStable(this.#removals.presumedDead) ? [] : tally.observers.filter(id => !tally.reporters.has(id))
+  }
+
   /** Members with at least H/2 reports. They have probably failed, whether or not they end up being removed. */
   likelyFailed(): MemberId[] {
     const { presumedDead } = this.#removals

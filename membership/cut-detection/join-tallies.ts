@@ -85,6 +85,10 @@ export class JoinTallies {
     return true
   }
 
+  get(joiner: Member): JoinTally | undefined {
+    return this.#tallies.get(recordDigest(joiner))
+  }
+
   tallies(): IterableIterator<JoinTally> {
     return this.#tallies.values()
   }

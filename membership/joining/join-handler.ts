@@ -9,6 +9,7 @@
  */
 import { REFUSAL_PHRASES } from '../base/refusal-phrases.ts'
 import { Admission } from './admission.ts'
+import { BlockedJoins } from './blocked-joins.ts'
 import { isAbsentVoter, isVoter, type Cut, type Member, type MemberId } from '../model/configuration.ts'
 import type { Mailbox, Peer } from '../protocol/effects.ts'
 import { FormationGate } from './formation-gate.ts'
@@ -33,6 +34,8 @@ const SILENT_TIMEOUTS = 2
 export interface JoinHandlerHost {
   /** Reports a joiner that has responded at its advertised address. */
   reportJoin(joiner: Member): void
+  /** See `CutDetector.missingReports`. */
+  missingReports(joiner: Member): readonly MemberId[] | undefined
   /** Proposes the stable cut immediately. Returns false if there is none. */
   proposeNow(): boolean
   /** The fold's reason to refuse a joiner, if any. */
@@ -49,6 +52,7 @@ export interface JoinHandlerHost {
 export class JoinHandler {
   readonly admission: Admission
   readonly guard: SuccessorGuard
+  readonly blocked: BlockedJoins
   readonly #options: ResolvedOptions
   readonly #out: Mailbox
   readonly #host: JoinHandlerHost
@@ -75,6 +79,7 @@ export class JoinHandler {
       objection: joiner => host.objection(joiner),
       snapshot: () => host.snapshot()
     })
+    this.blocked = new BlockedJoins(options, out, joiner => host.missingReports(joiner))
   }
 
   /** Which process acts for each member of this configuration, and at which address. */
@@ -91,6 +96,7 @@ export class JoinHandler {
     this.guard.enter(view.configuration, this.#successors)
     this.#gate = view.size === 1 ? (this.#gate ?? this.#openGate(first)) : undefined
     this.#gate?.stay()
+    this.blocked.enter(view)
     this.admission.enter(now, view)
   }
 
@@ -128,6 +134,7 @@ export class JoinHandler {
     const { counters } = this.#out
     if (this.#gate === undefined) {
       this.admission.answer(now, peer, ask, believed)
+      if (believed?.configurationId === this.#view.position.configurationId) this.blocked.asked(now, peer, ask.member)
     } else {
       const held = ask.founding || this.#gate.hold(now, ask.member)
       const { clusterId } = this.#view.position

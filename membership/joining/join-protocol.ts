@@ -20,6 +20,7 @@ import { MembershipError } from '../base/errors.ts'
 import { hashFraction } from '../model/hash.ts'
 import { describeCluster, ClusterProbe } from './cluster-probe.ts'
 import { JoinRequests, type SinceProgressMs } from './join-requests.ts'
+import { ObserverCheck } from './observer-check.ts'
 import {
   type ClusterName,
   clusterToJoin,
@@ -115,8 +116,9 @@ export class JoinProtocol {
    * certificate.
    */
   readonly #connectErrors = new Map<Address, string>()
-  /** Identifies addresses of other clusters. Used only after a refusal from another cluster. */
+  /** Identifies addresses of other clusters. Used only after a refusal from another cluster, or an overdue join. */
   readonly #clusterProbe: ClusterProbe
+  readonly #observerCheck: ObserverCheck
   #hasSeenForeign = false
   /** The reason given in the last refusal from another cluster. */
   #refusal = ''
@@ -141,6 +143,9 @@ export class JoinProtocol {
     this.#nextMs = startedMs
     this.#firstDeadlineMs = this.#deadlineMs = startedMs + timeoutMs
     this.#clusterProbe = new ClusterProbe(self, clusterToJoin(options.clusterName, clusterId), out)
+    this.#observerCheck = new ObserverCheck(options, address => {
+      this.#clusterProbe.ask(address)
+    })
     this.#ask = {
       kind: 'join-ask',
       protocol: WIRE_VERSIONS.membership,
@@ -185,8 +190,12 @@ export class JoinProtocol {
     return `waiting to join the cluster '${this.#options.clusterName}': ${this.#reason ?? FOUND[this.#found]}${asked === '' ? '' : ` (asked ${asked})`}`
   }
 
-  /** Describes one unusable address as a suffix for a message, or returns an empty string. */
-  get addressProblem(): string {
+  /** Describes the silent observers and one unusable address as a suffix for a message, or returns an empty string. */
+  problems(now: number): string {
+    return this.#observerCheck.describe(now) + this.#addressProblem
+  }
+
+  get #addressProblem(): string {
     const unusable = [...this.#unusable].map(([address, { text }]) => [address, text])
     const [first] = [...unusable, ...this.#connectErrors]
     return first === undefined ? '' : `; ${first.join(' ')}`
@@ -243,7 +252,7 @@ export class JoinProtocol {
     // A former member waits for its cluster indefinitely.
     if (this.#deadlineMs === Infinity || this.#mayBeAdmitted || !addresses.every(known => this.#unusable.has(known)))
       return undefined
-    const problem = this.otherVersion === undefined ? this.addressProblem : `; ${this.otherVersion}`
+    const problem = this.otherVersion === undefined ? this.#addressProblem : `; ${this.otherVersion}`
     return new MembershipError('MEMBERSHIP_JOIN_REFUSED', `No known address ${wanted}${problem}.`)
   }
 
@@ -286,7 +295,7 @@ export class JoinProtocol {
     if (now >= this.#deadlineMs) {
       const foreign = this.#clusterProbe.foreignCount === 0 ? '' : `; ${this.#clusterProbe.describe()}`
       const reason =
-        this.otherVersion ?? `${why?.() ?? this.#reason ?? FOUND[this.#found]}${foreign}${this.addressProblem}`
+        this.otherVersion ?? `${why?.() ?? this.#reason ?? FOUND[this.#found]}${foreign}${this.problems(now)}`
       return new MembershipError('MEMBERSHIP_JOIN_TIMEOUT', `Not admitted in time: ${reason}.`, { definite: false })
     }
     if (now < this.#nextMs) return undefined
@@ -319,6 +328,9 @@ export class JoinProtocol {
         this.#chosen ??= answer.position.clusterId
         if (answer.position.clusterId !== this.#chosen) break
         if (answer.position.epoch < this.#position.epoch || answer.position.configurationId === this.#requested) break
+        // What a member has said since the first contact is more specific.
+        if (this.#reason === undefined || answer.position.configurationId !== this.#position.configurationId)
+          this.#reason = `the observers of epoch ${answer.position.epoch} were contacted, but the join has not been decided`
         this.#requested = answer.position.configurationId
         this.#position = answer.position
         this.#setLastResponder(peer)
@@ -326,7 +338,7 @@ export class JoinProtocol {
         if (answer.observers.length > 0) this.#mayBeAdmitted = true
         for (const address of answer.observers)
           this.#out.send(address, { kind: 'join-request', ask: this.#ask, position: answer.position })
-        this.#reason = `the observers of epoch ${answer.position.epoch} were contacted, but the join has not been decided`
+        this.#observerCheck.contacted(now, answer)
         this.#retryAfter(now, this.#options.joinRetryMaxMs)
         break
       case 'join-held':
@@ -379,6 +391,7 @@ export class JoinProtocol {
   identified(reply: ProbeReply): MembershipError | undefined {
     const probe = this.#clusterProbe
     probe.answered(reply)
+    this.#observerCheck.replied(reply)
     // A former member waits for its cluster indefinitely.
     if (
       this.#deadlineMs === Infinity ||

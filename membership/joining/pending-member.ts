@@ -241,7 +241,7 @@ export class PendingMember<State> {
     if (otherVersion !== undefined) return `waiting for the other nodes to be upgraded: ${otherVersion}`
     if (this.#isHeld) return 'its directory was restored from a snapshot, and it waits for a forced recovery'
     const text = this.#restart?.waitsFor(now) ?? this.#vote?.waitsFor(now) ?? this.#joining?.waitsFor
-    return text === undefined ? undefined : text + (this.#joining?.addressProblem ?? '')
+    return text === undefined ? undefined : text + (this.#joining?.problems(now) ?? '')
   }
 
   get nextAtMs(): number {

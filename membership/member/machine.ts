@@ -11,6 +11,7 @@ import type { SeedGroup } from '../environment/address.ts'
 import type { Address, LinkEvent } from '../environment/environment.ts'
 import { LocalClock } from '../detection/local-clock.ts'
 import type { EdgeCounts, SubjectReach } from '../detection/monitor.ts'
+import type { BlockedJoin } from '../joining/blocked-joins.ts'
 import {
   PendingMember,
   type FirstConfiguration,
@@ -128,6 +129,11 @@ export class MembershipMachine<State> {
   /** The number of joiners that wait at the formation gate. */
   get heldCount(): number {
     return this.#member?.heldCount ?? 0
+  }
+
+  /** The joiners that lack the reports of some observers. */
+  get blockedJoins(): BlockedJoin[] {
+    return this.#member?.blockedJoins ?? []
   }
 
   /** Describes what this process is waiting for before it can become a member. */

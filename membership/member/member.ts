@@ -19,6 +19,7 @@ import type { Broadcaster, BroadcasterFactory } from '../dissemination/broadcast
 import { rootVoteOf } from '../dissemination/tree.ts'
 import { agentsToNotify } from '../dissemination/voters-only.ts'
 import type { Address, LinkEvent } from '../environment/environment.ts'
+import type { BlockedJoin } from '../joining/blocked-joins.ts'
 import { JoinHandler } from '../joining/join-handler.ts'
 import { Departure } from '../leaving/departure.ts'
 import { withAbsentVoters } from '../model/absent-voters.ts'
@@ -122,6 +123,7 @@ export class ActiveMember<State> {
         this.#monitor.reached(joiner.id)
         this.#alerting.reportJoin(this.#now, joiner, this.#monitor.stuck())
       },
+      missingReports: joiner => this.#alerting.missingReports(joiner),
       proposeNow: () => this.#alerting.proposeNow(this.#now),
       objection: joiner => this.#history.objection(joiner),
       snapshot: () => this.#history.snapshot(),
@@ -269,6 +271,10 @@ export class ActiveMember<State> {
   /** The number of joiners that wait at the formation gate. */
   get heldCount(): number {
     return this.#joinHandler.heldCount
+  }
+
+  get blockedJoins(): BlockedJoin[] {
+    return this.#joinHandler.blocked.list(this.#now)
   }
 
   get edges(): EdgeCounts {

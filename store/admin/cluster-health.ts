@@ -17,6 +17,7 @@ import { expiringCertificates } from './certificate-findings.ts'
 import { type FaultTolerance, faultTolerance } from './fault-tolerance.ts'
 import {
   announcedChange,
+  blockedJoins,
   departingNodes,
   failureDomains,
   fewPartitions,
@@ -177,7 +178,7 @@ function assessFindings(
   const joinFlags = joinFlagsOf(statuses, seed)
   const links = brokenLinks(states)
   const unhealthy = withLinkAdvice(unhealthyMembers(states, cluster, missing.length), links[0])
-  const memberFindings = [...unhealthy, ...joiningNodes(statuses, states), ...links]
+  const memberFindings = [...unhealthy, ...joiningNodes(statuses, states), ...blockedJoins(statuses), ...links]
   if (placement === undefined) {
     const held = Math.max(...statuses.map(({ status }) => status.heldJoiners ?? 0))
     const findings = [...conflicts, tooFewNodes(members + held, expect, joinFlags), ...memberFindings]

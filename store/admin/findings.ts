@@ -205,6 +205,23 @@ export function joiningNodes(statuses: readonly StatusReport[], members: MemberS
   ]
 }
 
+/** Nodes that cannot join, grouped by the members that block them. */
+export function blockedJoins(statuses: readonly StatusReport[]): Finding[] {
+  const blockersOf = new Map<string, readonly string[]>()
+  for (const { blockedJoins = [] } of newest(statuses.map(({ status }) => status))) {
+    // A member that misses the reports of others lists too many.
+    for (const { address, blockers } of blockedJoins)
+      if (blockers.length < (blockersOf.get(address)?.length ?? Infinity)) blockersOf.set(address, blockers)
+  }
+  const groups = new Map([...blockersOf.values()].map(blockers => [blockers.join(), blockers]))
+  return [...groups].map(([key, blockers]) => {
+    const nodes = [...blockersOf.keys()].filter(address => blockersOf.get(address)!.join() === key).sort()
+    const message = `${list(nodes)} cannot join without the confirmation of ${list(blockers)}`
+    const next = 'check that all these nodes can connect to each other, in both directions'
+    return { ...note('joining', nodes, message), next }
+  })
+}
+
 /** Members that do not respond, have failed, or are cut off. */
 export function unhealthyMembers(
   states: MemberStates,

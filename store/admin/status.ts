@@ -154,6 +154,11 @@ export interface NodeStatus {
   /** The number of running nodes that this node will admit once the rest of `expect` has started; absent if none. */
   readonly heldJoiners?: number
   /**
+   * Up to 64 nodes that keep asking this node to join, each with the members that have not confirmed that they reach
+   * it; absent if none.
+   */
+  readonly blockedJoins?: readonly { readonly address: string; readonly blockers: readonly string[] }[]
+  /**
    * The stores that this node saw leave before they were fully drained, up to the latest 256. A store is listed until
    * it returns, or until its grace period is over and every partition on this node has replaced its replica.
    */

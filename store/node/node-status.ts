@@ -35,6 +35,7 @@ export function nodeStatus(sources: StatusSources, rebalancesSince: number): Nod
   const waitsFor = membership?.waitsFor
   const observed = membership?.reach
   const heldJoiners = membership?.heldCount ?? 0
+  const blockedJoins = membership?.blockedJoins ?? []
   const awaitsQuorum = running?.forcing.awaitsQuorum()
   const stats = directory?.rebalanceStats ?? new RebalanceStats()
   const announcement = running?.announcement.status
@@ -67,6 +68,7 @@ export function nodeStatus(sources: StatusSources, rebalancesSince: number): Nod
     members: view?.configuration.members.length ?? 0,
     ...(observed === undefined ? {} : { observed }),
     ...(heldJoiners === 0 ? {} : { heldJoiners }),
+    ...(blockedJoins.length === 0 ? {} : { blockedJoins }),
     missing: running?.placement.missingStores() ?? [],
     dead: running?.placement.deadStores() ?? [],
     placementDigest: placement?.digest ?? '',

@@ -344,6 +344,21 @@ test('reports a cluster that is still waiting for nodes', () => {
   expect(joining).toMatchObject({ state: 'waiting', findings: [{ kind: 'joining' }] })
 })
 
+test('names the members that block joins, once for the nodes that they all block', () => {
+  const blocked = (address: string, ...blockers: string[]) => ({ address, blockers })
+  const { findings } = assessHealth(
+    [
+      up('a', 'abc', { blockedJoins: [blocked('y', 'a', 'b', 'c'), blocked('z', 'b')] }),
+      up('b', 'abc', { blockedJoins: [blocked('y', 'c'), blocked('x', 'c')] })
+    ],
+    cluster(undefined, 'abc')
+  )
+  expect(findings.filter(({ kind }) => kind === 'joining').map(({ message }) => message)).toEqual([
+    'x and y cannot join without the confirmation of c',
+    'z cannot join without the confirmation of b'
+  ])
+})
+
 test('the health is unknown if a member returns its status, but not its view', () => {
   expect(assessHealth([up('a', 'abc')], undefined)).toMatchObject({
     state: 'unknown',

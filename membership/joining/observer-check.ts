@@ -1,0 +1,47 @@
+/**
+ * Finds the observers that do not respond to a joiner whose join is overdue, so that its log, status and error can name
+ * them (rule M6). It uses only probes, to which members of every release respond.
+ *
+ * Pure: time is an argument.
+ */
+import { listAddresses } from '../environment/address.ts'
+import type { Address } from '../environment/environment.ts'
+import type { MembershipTuning } from '../model/options.ts'
+import type { JoinObservers, ProbeReply } from '../protocol/messages.ts'
+
+export class ObserverCheck {
+  readonly #tuning: MembershipTuning
+  readonly #probe: (address: Address) => void
+  /** The configuration whose observers the joiner contacts, and since when. */
+  #contact: { readonly configurationId: string; readonly sinceMs: number } | undefined
+  /** When each observer was sent the first probe since its last response. Invariant: the keys are observers. */
+  readonly #unanswered = new Map<Address, number>()
+
+  constructor(tuning: MembershipTuning, probe: (address: Address) => void) {
+    this.#tuning = tuning
+    this.#probe = probe
+  }
+
+  /** Called each time that the joiner contacts its observers. */
+  contacted(now: number, { position: { configurationId }, observers }: JoinObservers): void {
+    if (this.#contact?.configurationId !== configurationId) this.#contact = { configurationId, sinceMs: now }
+    for (const address of this.#unanswered.keys()) if (!observers.includes(address)) this.#unanswered.delete(address)
+    const isOverdue = now >= this.#contact.sinceMs + this.#tuning.unstableTimeoutMs
+    for (const address of isOverdue ? observers : [...this.#unanswered.keys()]) {
+      if (!this.#unanswered.has(address)) this.#unanswered.set(address, now)
+      this.#probe(address)
+    }
+  }
+
+  replied({ sender }: ProbeReply): void {
+    this.#unanswered.delete(sender.address)
+  }
+
+  /** Names the silent observers as a suffix for a message, or returns an empty string. */
+  describe(now: number): string {
+    const silent = [...this.#unanswered].filter(([, sinceMs]) => now >= sinceMs + this.#tuning.probeTimeoutMs)
+    if (silent.length === 0) return ''
+    const addresses = listAddresses(silent.map(([address]) => address).sort())
+    return `; this process cannot reach the ${silent.length === 1 ? 'member' : 'members'} ${addresses}`
+  }
+}
