@@ -57,7 +57,7 @@ export function whoMayLead(facts: LeaderFacts, occasion: Occasion): readonly Sto
       const voters = rest.filter(view.epoch < group.epoch ? store => !closing.stores.has(store) : stays)
       return voters.length < majorityOf(group.members.length) ? [] : ranked(rest).filter(store => !unfit.has(store))
     }
-    case 'damage': // Only the leader knows of damage. A slow store with good data is better than a damaged one (rule D3).
+    case 'damage': // Only the leader knows of damage. A slow but intact store beats a damaged one (rule D3).
       return ranked(occasion.intact)
     case 'transfer': // A silence only delays the transfer. Choosing another store would move the leadership twice.
       return occasion.sinceSilenceMs < AFTER_SILENCE_MS ? [] : ranked([occasion.to])

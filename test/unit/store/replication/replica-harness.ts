@@ -163,6 +163,10 @@ export class ReplicaNet {
   readonly closing = { stores: new Set<StoreId>() }
   /** The stores that each store's process has found crashed. */
   readonly foundCrashed = new Map<string, Set<StoreId>>()
+  /** The stores that should not lead, shared by all replicas. */
+  readonly unfit = { stores: new Set<StoreId>() }
+  /** Called after each input, before its effects are performed. */
+  onStep: ((name: string, effects: readonly Effect[]) => void) | undefined
   readonly #seatEpochs = new Map<string, number>()
   /** The incarnation of each store's process. */
   readonly #runs = new Map<string, number>()
@@ -287,6 +291,7 @@ export class ReplicaNet {
       durability: this.#durability,
       crashed,
       closing,
+      slow: this.unfit,
       slowdown,
       quotas: { isFull: (store: StoreId) => this.full.has(store), refuses: () => false, admit: () => undefined },
       ...(leases === undefined ? {} : { leases })
@@ -325,6 +330,7 @@ export class ReplicaNet {
     if (!store.up) return
     const effects = store.replica.apply(this.now, input)
     store.replica.invariants()
+    this.onStep?.(name, effects)
     store.logMemory.evict(true)
     for (const effect of effects) this.#perform(store, effect)
   }

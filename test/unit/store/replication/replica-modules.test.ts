@@ -94,6 +94,17 @@ describe('an election', () => {
     expect(host.asked).toEqual(['lead with 1/1'])
   })
 
+  test('breaks an invariant if a request outlives its generation', () => {
+    const { host, election } = create('B')
+    host.state.observeBallot(ballot(2, 1, 'C'))
+    election.askForLeader(0)
+    election.invariants()
+    host.state.enterGeneration(host.state.group!)
+    expect(() => election.invariants()).toThrow('a known ballot of the current generation')
+    election.leaderChanged()
+    election.invariants()
+  })
+
   test('stretches its wait only while the process is overloaded', () => {
     const { host, election } = create('C', 'BC')
     const slowdown = { factor: 8 }

@@ -70,6 +70,12 @@ describe('a transfer to a store that has completed its slot (S11)', () => {
 })
 
 describe('stop signs (S5)', () => {
+  test('a pause that the handover has not started, and so would never end, breaks an invariant', () => {
+    const replica = formNet().replica('A')
+    replica.leader!.pause()
+    expect(() => replica.invariants()).toThrow('a handover cannot be preparing while its leader is pausing')
+  })
+
   test('a new store gets a full transfer, then a stop sign ends the group and the next group serves', () => {
     const net = formNet()
     fill(net, 30)
