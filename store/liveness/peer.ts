@@ -23,6 +23,12 @@ export const TRANSITIONS: Readonly<Record<ProcessState, Partial<Record<Evidence,
   vanished: { opened: 'running', heard: 'running', closed: 'exited' }
 }
 
+/** Why a peer should not lead. One that was removed too often is `unaware` until it announces its probation. */
+export interface Unfitness {
+  readonly state: 'slow' | 'probation' | 'unaware'
+  readonly until: number
+}
+
 /** The node or the client that got no response from a store. */
 export type Reporter = Address | 'client'
 
@@ -35,6 +41,7 @@ export interface Probe {
 export class Peer {
   readonly incarnation: number
   process: ProcessState = 'running'
+  unfit: Unfitness | undefined
   /** The incarnation in the store's latest close notice. A notice may arrive before the view that has its sender. */
   notice: number
   /** True if this node is closing and the store is disconnected, so that none of its processes can take over. */

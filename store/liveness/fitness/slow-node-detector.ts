@@ -23,6 +23,7 @@ import type { Environment } from '../../../membership/environment/index.ts'
 import type { MembershipCounters } from '../../../membership/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { Contacts } from '../contacts.ts'
+import type { Peer, Unfitness } from '../peer.ts'
 import type { DelayMessage } from '../../peers/delay-messages.ts'
 import type { SlowStores } from '../../replication/state/replica-state.ts'
 import { Comparison, type Finding } from './comparison.ts'
@@ -49,6 +50,7 @@ const SLOW_MS = 10_000
 export type ProbeCounts = Pick<MembershipCounters, 'probesMissed' | 'probesLate'>
 
 export interface SlowNodeDetectorComponents extends Pick<SamplerComponents, 'disk' | 'answered'> {
+  readonly records: ReadonlyMap<StoreId, Peer>
   readonly contacts: Pick<Contacts, 'probe' | 'startTrial'>
   readonly environment: Pick<Environment, 'clock' | 'log'>
   readonly self: StoreId
@@ -61,12 +63,6 @@ export interface SlowNodeDetectorComponents extends Pick<SamplerComponents, 'dis
   readonly send: (to: StoreId, message: DelayMessage) => void
   /** Called when `stores` has changed, except by `changeView`. */
   readonly changed: () => void
-}
-
-/** A peer that should not lead. One that was removed too often is `unaware` until it announces its probation. */
-interface SlowPeer {
-  readonly state: SlowStatus['state'] | 'unaware'
-  readonly until: number
 }
 
 export class SlowNodeDetector implements SlowStores {
@@ -82,7 +78,6 @@ export class SlowNodeDetector implements SlowStores {
   #acute: ReadonlySet<StoreId> = new Set()
   /** The incarnation of each store in the configuration. */
   #live: ReadonlyMap<StoreId, number> = new Map()
-  readonly #slowPeers = new Map<StoreId, SlowPeer>()
   /** Why and when this node was last found slow, and the causes in its log so far. Undefined in the normal state. */
   #own: { readonly finding: Finding; readonly at: number; readonly logged: Set<Finding['cause']> } | undefined
   /** When the latest view change that explains a delay happened. */
@@ -141,7 +136,7 @@ export class SlowNodeDetector implements SlowStores {
     this.#stopped = true
   }
 
-  /** Must be called before the replicas get the view, so that they hand nothing to a store that returns on probation. */
+  /** Called once `records` has the new view. */
   changeView(live: ReadonlyMap<StoreId, number>, endingOf: (store: StoreId) => Ending): void {
     const { environment, self } = this.#components
     const [now, before] = [environment.clock.now(), this.#live]
@@ -154,7 +149,6 @@ export class SlowNodeDetector implements SlowStores {
     for (const [store, incarnation] of before) {
       if (live.get(store) === incarnation) continue
       this.#removedAt.set(store, now)
-      this.#slowPeers.delete(store)
       this.sampler.endNetworkTest()
       if (wasPresent) this.#removals.removed(now, store, endingOf(store))
     }
@@ -163,7 +157,7 @@ export class SlowNodeDetector implements SlowStores {
       this.#introduce(now, store)
       if (before.size > 0) this.#newcomers.add(store)
       const probationMs = this.#removals.returned(now, store)
-      if (probationMs > 0) this.#slowPeers.set(store, { until: now + probationMs, state: 'unaware' })
+      if (probationMs > 0) this.#addPeer(now, store, 'unaware', probationMs)
       else if (this.#removals.isSuspect(store))
         this.#components.contacts.startTrial(store, () => this.#onFailedTrial(store))
     }
@@ -195,7 +189,7 @@ export class SlowNodeDetector implements SlowStores {
           this.#sendToAll({ kind: 'ask', store: from, probationMs: Math.min(message.forMs ?? 0, VALID_MS) })
         break
       case 'recovered':
-        if (!this.#isUnaware(from, now)) this.#slowPeers.delete(from)
+        if (!this.#isUnaware(from, now)) this.#components.records.get(from)!.unfit = undefined
         break
     }
     if (this.#updateStores()) changed()
@@ -204,14 +198,14 @@ export class SlowNodeDetector implements SlowStores {
   /** A lossy store would be handed its leaderships before its own announcement gets through. */
   #onFailedTrial(store: StoreId): void {
     const now = this.#components.environment.clock.now()
-    if (!this.#slowPeers.has(store)) this.#addPeer(now, store, 'unaware', PROBATION_MS)
+    if (this.#unfit(store) === undefined) this.#addPeer(now, store, 'unaware', PROBATION_MS)
     this.#announce(now)
     if (this.#updateStores()) this.#components.changed()
   }
 
   /** True if a store that expects to lead again at `endsAt` has missed that its removals have extended its probation. */
   #isUnaware(store: StoreId, endsAt: number): boolean {
-    const known = this.#slowPeers.get(store)
+    const known = this.#unfit(store)
     return known?.state === 'unaware' && endsAt < known.until - ANNOUNCE_MS
   }
 
@@ -222,28 +216,32 @@ export class SlowNodeDetector implements SlowStores {
     this.sampler.testIdleDisk(now)
   }
 
-  #addPeer(now: number, store: StoreId, state: SlowPeer['state'], forMs: number): void {
-    if (store !== this.#components.self && this.#live.has(store))
-      this.#slowPeers.set(store, { state, until: now + Math.min(forMs, PROBATION_MS_MAX) })
+  #addPeer(now: number, store: StoreId, state: Unfitness['state'], forMs: number): void {
+    const peer = store === this.#components.self ? undefined : this.#components.records.get(store)
+    if (peer !== undefined) peer.unfit = { state, until: now + Math.min(forMs, PROBATION_MS_MAX) }
+  }
+
+  #unfit(store: StoreId): Unfitness | undefined {
+    return this.#components.records.get(store)?.unfit
   }
 
   /** Handles what one member says about another. That never shortens what this node knows. */
   #onNamed(now: number, store: StoreId, forMs: number): void {
-    const { state = 'slow', until = now } = this.#slowPeers.get(store) ?? {}
+    const { state = 'slow', until = now } = this.#unfit(store) ?? {}
     if (now + forMs > until) this.#addPeer(now, store, state, forMs)
   }
 
   /** Names the slow peers to a store that has joined. Their faults may keep them from learning of it. */
   #introduce(now: number, joiner: StoreId): void {
-    for (const [store, { until }] of this.#slowPeers)
-      if (until > now && !this.reportOnlyPeers.has(store))
-        this.#components.send(joiner, { kind: 'ask', store, probationMs: Math.round(until - now) })
+    for (const [store, { unfit }] of this.#components.records)
+      if (unfit !== undefined && unfit.until > now && !this.reportOnlyPeers.has(store))
+        this.#components.send(joiner, { kind: 'ask', store, probationMs: Math.round(unfit.until - now) })
   }
 
   /** The peers to compare with. Slow ones could hide this node's fault, so they count only if few others are left. */
   #referencePeers(): StoreId[] {
     const peers = this.#components.peers()
-    const fit = peers.filter(store => !this.#slowPeers.has(store))
+    const fit = peers.filter(store => this.#unfit(store) === undefined)
     return (fit.length >= 2 ? fit : peers).slice(0, PEERS_MAX)
   }
 
@@ -266,7 +264,8 @@ export class SlowNodeDetector implements SlowStores {
     this.#newcomers.clear()
     const cause = this.#own?.finding.cause
     if (now - this.#announcedAt >= (cause === 'network' ? LOSSY_ANNOUNCE_MS : ANNOUNCE_MS)) this.#announce(now)
-    for (const [store, { until }] of this.#slowPeers) if (now >= until) this.#slowPeers.delete(store)
+    for (const peer of this.#components.records.values())
+      if (now >= (peer.unfit?.until ?? Infinity)) peer.unfit = undefined
     if (this.#updateStores()) changed()
     if (cause !== undefined && cause !== 'removals') return cause
     // The disk's stalls show without a test, and tests alone must not keep an idle disk busy.
@@ -310,9 +309,9 @@ export class SlowNodeDetector implements SlowStores {
       for (const store of others)
         this.#components.send(store, store === forwarder ? { ...message, forward: true } : message)
     }
-    for (const [store, { until, state }] of this.#slowPeers)
-      if (state === 'unaware' && until > now)
-        this.#components.send(store, { kind: 'ask', probationMs: Math.round(until - now) })
+    for (const [store, { unfit }] of this.#components.records)
+      if (unfit?.state === 'unaware' && unfit.until > now)
+        this.#components.send(store, { kind: 'ask', probationMs: Math.round(unfit.until - now) })
   }
 
   /** Every member routes calls and informs clients, so all of them need to know. */
@@ -326,10 +325,12 @@ export class SlowNodeDetector implements SlowStores {
 
   /** Returns true if either set has changed. */
   #updateStores(): boolean {
-    const { self, isReportOnly } = this.#components
-    const stores = [...this.#slowPeers.keys()].filter(store => !this.reportOnlyPeers.has(store))
+    const { self, isReportOnly, records } = this.#components
+    const stores: StoreId[] = []
+    for (const [store, { unfit }] of records)
+      if (unfit !== undefined && !this.reportOnlyPeers.has(store)) stores.push(store)
     if (this.#own !== undefined && !isReportOnly) stores.push(self)
-    const acute = stores.filter(store => (this.#slowPeers.get(store) ?? this.status)?.state !== 'probation')
+    const acute = stores.filter(store => (this.#unfit(store) ?? this.status)?.state !== 'probation')
     if (hasExactly(this.#stores, stores) && hasExactly(this.#acute, acute)) return false
     this.#acute = new Set(acute)
     this.#stores = new Set(stores)

@@ -7,7 +7,9 @@ import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import type { StoreId } from '../../../../membership/model/configuration.ts'
+import type { Ending } from '../../../../store/liveness/fitness/removals.ts'
 import { SlowNodeDetector } from '../../../../store/liveness/fitness/slow-node-detector.ts'
+import { Roster } from '../../../../store/liveness/roster.ts'
 
 /** The delay of a store's timer that is due at a given time. */
 type Lateness = (store: number, dueMs: number, watch: SlowNodeDetector) => number
@@ -22,6 +24,7 @@ class Stores {
   readonly demotions: { store: number; atMs: number; cause: unknown }[] = []
   messages = 0
   isMute = false
+  readonly #rosters: Roster[]
   readonly #timers = new Map<number | symbol, { atMs: number; fire: () => void }>()
 
   /** @param arrivalMs when the response to a probe arrives. If set, store 0 tests its links */
@@ -35,6 +38,7 @@ class Stores {
     } = {}
   ) {
     const ids = Array.from({ length: size }, (_, store) => String(store) as StoreId)
+    this.#rosters = ids.map(self => new Roster(self, () => new Set()))
     this.watches = ids.map(
       (self, store) =>
         new SlowNodeDetector({
@@ -60,6 +64,7 @@ class Stores {
             }
           },
           self,
+          records: this.#rosters[store]!.peers,
           isReportOnly: false,
           peers: () => [...ids.slice(store + 1), ...ids.slice(0, store)],
           answered: () => (perSecond(store) * this.nowMs) / 1000,
@@ -92,9 +97,14 @@ class Stores {
         })
     )
     for (const watch of this.watches) {
-      watch.changeView(new Map(ids.map(id => [id, 1])), () => 'crashed')
+      this.changeView(watch, new Map(ids.map(id => [id, 1])), 'crashed')
       watch.start()
     }
+  }
+
+  changeView(watch: SlowNodeDetector, live: ReadonlyMap<StoreId, number>, ending: Ending): void {
+    this.#rosters[this.watches.indexOf(watch)]!.changeView(this.nowMs, live)
+    watch.changeView(live, () => ending)
   }
 
   run(ms: number): this {
@@ -204,7 +214,7 @@ test.each([
   const stores = new Stores(3, first)
   for (let round = 0; round < 6; round++) {
     const live = new Map(['0', '1', '2', ...extraIn(round)].map(id => [id as StoreId, 1]))
-    stores.watches[0]!.changeView(live, () => 'closed')
+    stores.changeView(stores.watches[0]!, live, 'closed')
     stores.run(8000)
   }
   expect(stores.demotions.length > 0).toBe(isSlow)
@@ -220,7 +230,7 @@ test('a store that is slow only while it leads gets ever longer probations', () 
 
 test('peers forget a slow store that has restarted, or has been silent for its whole probation', () => {
   const stores = new Stores(3, first).run(20_000)
-  stores.watches[1]!.changeView(new Map([['0' as StoreId, 2]]), () => 'crashed')
+  stores.changeView(stores.watches[1]!, new Map([['0' as StoreId, 2]]), 'crashed')
   expect(stores.watches.map(({ stores }) => stores.size)).toEqual([1, 0, 1])
   stores.isMute = true
   expect(stores.run(20_000).watches[2]!.stores.size).toBe(1)
@@ -233,7 +243,7 @@ test('a store that has not heard of the probation for its removals cannot end it
   stores.isMute = true
   for (const incarnation of [2, 3]) {
     const live = new Map([flapping, '1' as StoreId].map(id => [id, id === flapping ? incarnation : 1]))
-    watch.changeView(live, () => 'vanished')
+    stores.changeView(watch, live, 'vanished')
   }
   watch.receive(flapping, { kind: 'slow', forMs: 1000, onProbation: true })
   watch.receive(flapping, { kind: 'recovered' })
@@ -267,9 +277,9 @@ test('a joiner learns of a slow store although it has dropped the first notice',
       incarnations.flatMap((incarnation, store) => (incarnation > 0 ? [[String(store) as StoreId, incarnation]] : []))
     )
   slow.stop()
-  joiner.changeView(viewOf(0, 0, 2), () => 'closed')
-  member.changeView(viewOf(1, 1, 2), () => 'closed')
-  joiner.changeView(viewOf(1, 1, 2), () => 'closed')
+  stores.changeView(joiner, viewOf(0, 0, 2), 'closed')
+  stores.changeView(member, viewOf(1, 1, 2), 'closed')
+  stores.changeView(joiner, viewOf(1, 1, 2), 'closed')
   expect([...joiner.stores]).toEqual([])
   stores.run(2500)
   expect([...joiner.stores]).toEqual(['0'])
