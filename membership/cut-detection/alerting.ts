@@ -18,7 +18,7 @@
 import type { Broadcaster } from '../dissemination/broadcaster.ts'
 import { rootVoteOf } from '../dissemination/tree.ts'
 import type { Address } from '../environment/environment.ts'
-import { type Cut, cutDigest, type Member, type MemberId, type Update } from '../model/configuration.ts'
+import { type Cut, cutDigest, type Member, type MemberId, normalizeCut, type Update } from '../model/configuration.ts'
 import type { MembershipTuning } from '../model/options.ts'
 import type { View } from '../model/view.ts'
 import {
@@ -177,6 +177,11 @@ export class Alerting {
     this.#report(now, `join ${joiner.id}`, { joiner, stuck })
   }
 
+  /** Retransmits this member's report of a joiner, if there is one, because another member lacks it (rule M22). */
+  repeatJoin(now: number, joiner: Member): void {
+    this.#own.repeatSoon(now, `join ${joiner.id}`)
+  }
+
   /** Announces this member's new metadata. Call at most once per configuration. */
   reportUpdate(now: number, update: Update): void {
     this.#report(now, 'update', { update })
@@ -257,6 +262,12 @@ export class Alerting {
   proposeNow(now: number): boolean {
     if (!this.#hasProposed) this.#propose(now, this.#detector.proposal(now))
     return this.#hasProposed
+  }
+
+  /** Proposes to admit only this joiner, unless the tallies are about to produce a cut of their own (rule M22). */
+  proposeAlone(now: number, joiner: Member): void {
+    if (this.#hasProposed || this.#detector.outline(now) !== undefined) return
+    if (this.#detector.unstable().removals.length === 0) this.#propose(now, normalizeCut([joiner], []))
   }
 
   explain(): TallyExplanation[] {

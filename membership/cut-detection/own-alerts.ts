@@ -88,6 +88,11 @@ export class OwnAlerts {
     if (this.#batch.length > 0) this.#batchAtMs = now
   }
 
+  /** Makes the next retransmission due now, if an alert with this key has been sent. */
+  repeatSoon(now: number, key: string): void {
+    if (this.#made.has(key) && this.#batch.length === 0) this.#repeatAtMs = now
+  }
+
   advance(now: number): void {
     if (now >= this.#batchAtMs) this.#sendBatch(now)
     if (now >= this.#repeatAtMs) this.#repeat(now)

@@ -410,8 +410,7 @@ export class Monitor {
   }
 
   get counts(): EdgeCounts {
-    const dueMs = this.#now - OVERDUE_INTERVALS * this.#tuning.probeIntervalMs
-    const overdue = [...this.#edges.keys()].filter(id => this.#contact.answeredMs(id) < dueMs).length
+    const overdue = [...this.#edges.keys()].filter(id => this.#isOverdue(id)).length
     return { observed: this.#edges.size, failing: this.failing(), faulty: this.faulty().length, overdue }
   }
 
@@ -424,6 +423,17 @@ export class Monitor {
       else if (detector.faulty && intervals >= probeFailures) unreachable.push(subject.address)
     }
     return { reached, unreachable }
+  }
+
+  /** False if a subject has yet to respond for the first time, has missed a probe, or is failing (rule M22). */
+  get reachesAll(): boolean {
+    return [...this.#edges].every(
+      ([id, { roundTripMs, detector }]) => roundTripMs !== undefined && !detector.failing && !this.#isOverdue(id)
+    )
+  }
+
+  #isOverdue(id: MemberId): boolean {
+    return this.#contact.answeredMs(id) < this.#now - OVERDUE_INTERVALS * this.#tuning.probeIntervalMs
   }
 
   /** The number of subjects whose latest probes or connections failed. */

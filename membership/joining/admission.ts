@@ -40,6 +40,8 @@ export const SERVED_MIN = 16
 const SERVED_BYTES = 16 * 1024 * 1024
 /** Number of unanswered probes after which a joiner counts as unreachable. */
 const PROBES_MAX = 5
+/** Number of probes by which the first has timed out. */
+const PROBES_IN_VAIN = 4
 
 interface PendingJoin {
   readonly joiner: Member
@@ -206,6 +208,11 @@ export class Admission {
       })
       this.#pending.set(joiner.id, { joiner, peer, round })
     } else if (peer !== undefined) pending.peer = peer
+  }
+
+  /** Whether this member is probing a joiner, which has left several probes unanswered. */
+  probesInVain(joiner: MemberId): boolean {
+    return (this.#pending.get(joiner)?.round.probes ?? 0) >= PROBES_IN_VAIN
   }
 
   /** Remembers a joiner named in an alert, because this member may observe it in the next configuration. */

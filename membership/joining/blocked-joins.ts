@@ -67,16 +67,16 @@ export class BlockedJoins {
 
   /**
    * Handles a joiner's request to an observer, and tells the joiner if it is blocked.
-   * @returns the observers that its tally lacks now. Empty until it has waited for `unstableTimeoutMs`.
+   * @returns true if the join is overdue: the joiner has waited for `unstableTimeoutMs` in this configuration
    */
-  asked(now: number, peer: Peer, joiner: Member): readonly MemberId[] {
+  asked(now: number, peer: Peer, joiner: Member): boolean {
     const waiting = this.#track(now, joiner)
-    if (waiting === undefined || now < waiting.sinceMs + this.#tuning.unstableTimeoutMs) return []
+    if (waiting === undefined || now < waiting.sinceMs + this.#tuning.unstableTimeoutMs) return false
     const missing = this.#missingReports(joiner)
     if (missing !== undefined) waiting.missing = missing.filter(id => waiting.missing?.includes(id) ?? true)
     const blockers = this.#blockersOf(waiting)
     if (blockers.length > 0) this.#explain(peer, joiner, blockers)
-    return missing ?? []
+    return true
   }
 
   /** The blocked joiners that still ask to join. */

@@ -13,11 +13,13 @@ import { BlockedJoins } from './blocked-joins.ts'
 import { isAbsentVoter, isVoter, type Cut, type Member, type MemberId } from '../model/configuration.ts'
 import type { Mailbox, Peer } from '../protocol/effects.ts'
 import { FormationGate } from './formation-gate.ts'
+import { JoinRelay, type JoinRelayHost } from './join-relay.ts'
 import {
   clusterOf,
   type ConfigurationSnapshot,
   type JoinAsk,
   type ProbeReply,
+  type RelayedJoin,
   type Returned
 } from '../protocol/messages.ts'
 import { NOWHERE, type Position } from '../model/position.ts'
@@ -31,11 +33,11 @@ import { RETURNED_MAX } from '../protocol/fields.ts'
 /** How many probe timeouts a predecessor may stay silent before its successor is accepted (rule M20). */
 const SILENT_TIMEOUTS = 2
 
-export interface JoinHandlerHost {
+export interface JoinHandlerHost extends Omit<JoinRelayHost, 'verify'> {
   /** Reports a joiner that has responded at its advertised address. */
   reportJoin(joiner: Member): void
-  /** See `CutDetector.missingReports`. */
-  missingReports(joiner: Member): readonly MemberId[] | undefined
+  /** Retransmits this member's report of the joiner, if there is one. */
+  repeatJoin(joiner: Member): void
   /** Proposes the stable cut immediately. Returns false if there is none. */
   proposeNow(): boolean
   /** The fold's reason to refuse a joiner, if any. */
@@ -53,6 +55,7 @@ export class JoinHandler {
   readonly admission: Admission
   readonly guard: SuccessorGuard
   readonly blocked: BlockedJoins
+  readonly relay: JoinRelay
   readonly #options: ResolvedOptions
   readonly #out: Mailbox
   readonly #host: JoinHandlerHost
@@ -75,11 +78,18 @@ export class JoinHandler {
     this.admission = new Admission(options, out, {
       reachable: joiner => {
         host.reportJoin(joiner)
+        this.relay.reached(joiner.id)
       },
       objection: joiner => host.objection(joiner),
       snapshot: () => host.snapshot()
     })
     this.blocked = new BlockedJoins(options, out, joiner => host.missingReports(joiner))
+    this.relay = new JoinRelay(options, out, {
+      ...host,
+      verify: joiner => {
+        this.admission.consider(this.#now, joiner)
+      }
+    })
   }
 
   /** Which process acts for each member of this configuration, and at which address. */
@@ -97,6 +107,7 @@ export class JoinHandler {
     this.#gate = view.size === 1 ? (this.#gate ?? this.#openGate(first)) : undefined
     this.#gate?.stay()
     this.blocked.enter(view)
+    this.relay.enter(view)
     this.admission.enter(now, view)
   }
 
@@ -134,7 +145,8 @@ export class JoinHandler {
     const { counters } = this.#out
     if (this.#gate === undefined) {
       this.admission.answer(now, peer, ask, believed)
-      if (believed?.configurationId === this.#view.position.configurationId) this.blocked.asked(now, peer, ask.member)
+      const isObserver = believed?.configurationId === this.#view.position.configurationId
+      if (isObserver && this.blocked.asked(now, peer, ask.member)) this.relay.forward(ask)
     } else {
       const held = ask.founding || this.#gate.hold(now, ask.member)
       const { clusterId } = this.#view.position
@@ -154,6 +166,17 @@ export class JoinHandler {
     // The joiner may have crashed before persisting this configuration, and the next decision may need its vote (rule
     // M4).
     if (isolated && this.#successors.formerOf(ask.member) !== undefined) this.#out.reply(peer, this.#host.snapshot())
+  }
+
+  /** Checks a relayed request like a direct one. This member reports the joiner if it can reach it (rule M22). */
+  relayed(now: number, peer: Peer, { ask, position }: RelayedJoin): void {
+    const refusal = this.admission.refusal(ask, position)
+    if (refusal !== undefined) return this.#out.reply(peer, refusal)
+    this.guard.screen(now, peer, ask, atMs => {
+      this.#host.repeatJoin(ask.member)
+      if (this.admission.probesInVain(ask.member.id)) this.relay.consent(peer, ask.member)
+      else this.admission.consider(atMs, ask.member)
+    })
   }
 
   /** Handles a probe response from a non-member. */

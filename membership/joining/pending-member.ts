@@ -307,6 +307,8 @@ export class PendingMember<State> {
         else this.#fail(this.#joining?.identified(message))
         break
       case 'join-request':
+      case 'join-relay':
+      case 'join-consent':
       case 'alerts':
       case 'leave':
       case 'confirm':

@@ -1,8 +1,8 @@
 /**
  * Routes a member's incoming messages, after comparing the sender's configuration with its own.
  *
- * - Alerts, votes and leave requests are valid only in the configuration in which they were sent. A sender that is
- *   behind gets the decisions it missed.
+ * - Alerts, votes, leave requests and relayed joins are valid only in the configuration in which they were sent. A
+ *   sender that is behind gets the decisions it missed.
  * - If the sender is in a later configuration, this member fetches the decisions it missed (rule M12).
  * - If the sender has a different configuration for the same epoch, agreement has been violated, and this member halts.
  * - From a process of another cluster, or of none, only probes and probe responses are handled.
@@ -27,9 +27,11 @@ import {
   type Confirm,
   type ConsensusEnvelope,
   type DecisionsMessage,
+  type JoinConsent,
   type MembershipMessage,
   type Probe,
-  type ProbeReply
+  type ProbeReply,
+  type RelayedJoin
 } from '../protocol/messages.ts'
 import { unpackAlerts } from '../protocol/packed-messages.ts'
 import type { CatchUp } from '../view-change/catch-up.ts'
@@ -139,6 +141,8 @@ export class Inbox<State> {
       case 'consensus':
       case 'leave':
       case 'confirm':
+      case 'join-relay':
+      case 'join-consent':
         this.#inConfiguration(peer, message)
         break
       case 'confirmed':
@@ -168,11 +172,13 @@ export class Inbox<State> {
       case 'returned':
         joinHandler.returned(this.#now, peer, message)
         break
+      case 'join-refused':
+        joinHandler.relay.refused(message)
+        break
       case 'present':
       case 'join-observers':
       case 'join-held':
       case 'join-redirect':
-      case 'join-refused':
       case 'admitted':
         // Late responses to this process's own join.
         break
@@ -234,7 +240,7 @@ export class Inbox<State> {
   /** Handles messages that are valid only in the configuration in which they were sent. */
   #inConfiguration(
     peer: Peer,
-    message: Alerts | ConsensusEnvelope | Confirm | (MembershipMessage & { kind: 'leave' })
+    message: Alerts | ConsensusEnvelope | Confirm | RelayedJoin | JoinConsent | (MembershipMessage & { kind: 'leave' })
   ): void {
     const { alerting, departure, history, out, joinHandler } = this.#to
     const { sender, position } = message
@@ -268,6 +274,12 @@ export class Inbox<State> {
           out.reply(peer, { kind: 'confirmed', sender: own, position: mine, round: message.round })
         break
       }
+      case 'join-relay':
+        joinHandler.relayed(this.#now, peer, message)
+        break
+      case 'join-consent':
+        joinHandler.relay.consented(message)
+        break
       case 'leave':
         departure.alsoLeaves(sender.id)
         if (this.#view.overlay.observersOf(sender.id).includes(this.#view.self.id))

@@ -124,6 +124,14 @@ export class ActiveMember<State> {
         this.#alerting.reportJoin(this.#now, joiner, this.#monitor.stuck())
       },
       missingReports: joiner => this.#alerting.missingReports(joiner),
+      repeatJoin: joiner => {
+        this.#alerting.repeatJoin(this.#now, joiner)
+      },
+      relaysJoins: () => this.#history.relaysJoins(),
+      reachesAll: () => this.#monitor.reachesAll,
+      proposeAlone: joiner => {
+        if (!this.#viewChanger.isPending) this.#alerting.proposeAlone(this.#now, joiner)
+      },
       proposeNow: () => this.#alerting.proposeNow(this.#now),
       objection: joiner => this.#history.objection(joiner),
       snapshot: () => this.#history.snapshot(),

@@ -35,6 +35,8 @@ const KINDS = Object.freeze([
   'probe-reply',
   'join-ask',
   'join-request',
+  'join-relay',
+  'join-consent',
   'join-observers',
   'join-held',
   'join-redirect',

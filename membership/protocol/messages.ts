@@ -144,6 +144,10 @@ export const MembershipMessage = union({
   'join-observers': object({ position, observers: list(address, ADDRESSES_MAX) }),
   /** Phase 2 of a join, sent to each observer. */
   'join-request': object({ ask: union({ 'join-ask': joinAsk }), position }),
+  /** An observer passes a request on to an observer that has not reported the joiner (rule M22). */
+  'join-relay': object({ ...fromMember, ask: union({ 'join-ask': joinAsk }) }),
+  /** The response to `join-relay`, unless that is `join-refused`: the sender cannot reach `member`, but accepts it. */
+  'join-consent': object({ ...fromMember, member: memberId }),
   /** The first member's response while it waits for more joiners. `expected` is 0 if any number is enough. */
   'join-held': object({ clusterId: id<ClusterId>(), held: natural(), expected: natural() }),
   /** The response of a process that is not a member: other addresses to try. */
@@ -245,6 +249,8 @@ export type Probe = wire.OfKind<MembershipMessage, 'probe'>
 export type ProbeReply = wire.OfKind<MembershipMessage, 'probe-reply'>
 export type JoinAsk = wire.OfKind<MembershipMessage, 'join-ask'>
 export type JoinObservers = wire.OfKind<MembershipMessage, 'join-observers'>
+export type RelayedJoin = wire.OfKind<MembershipMessage, 'join-relay'>
+export type JoinConsent = wire.OfKind<MembershipMessage, 'join-consent'>
 export type JoinHeld = wire.OfKind<MembershipMessage, 'join-held'>
 export type JoinRedirect = wire.OfKind<MembershipMessage, 'join-redirect'>
 export type JoinRefused = wire.OfKind<MembershipMessage, 'join-refused'>

@@ -97,6 +97,11 @@ export class ConfigurationHistory<State> {
     return this.#fold?.canRemove?.(this.#state, records) !== false
   }
 
+  /** Whether the fold lets members relay join requests (rule M22). */
+  relaysJoins(): boolean {
+    return this.#fold?.relaysJoins?.(this.#state) === true
+  }
+
   /** Whether one of the decisions that are kept has admitted a member. */
   hasAdmitted(member: Member): boolean {
     return this.#decisions.some(({ cut }) => cut.joins.some(({ id }) => id === member.id))

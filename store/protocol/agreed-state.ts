@@ -351,6 +351,7 @@ export function createAgreedStateFold(strategy: PlacementStrategy<PlacementTable
     keepsVote: ({ controls, abandoned }, { storeId }) =>
       controls.level >= ABSENT_VOTERS_LEVEL && !abandoned.includes(storeId),
     canRemove: (state, members) => keepsMajorities(state, new Set(members.map(({ storeId }) => storeId))),
+    relaysJoins: ({ controls }) => controls.level >= OWNERSHIP_LEVEL,
     encode: state => {
       let bytes = encoded.get(state)
       if (bytes === undefined) encoded.set(state, (bytes = encodeAgreedState(state)))
@@ -395,7 +396,8 @@ export function restrictToLevels(fold: Fold<AgreedState>, levels: LevelRange): F
     decode: bytes => checked(fold.decode(bytes)),
     objection: (state, joiner) => fold.objection?.(state, joiner),
     keepsVote: (state, voter) => fold.keepsVote?.(state, voter) === true,
-    canRemove: (state, members) => fold.canRemove?.(state, members) !== false
+    canRemove: (state, members) => fold.canRemove?.(state, members) !== false,
+    relaysJoins: state => fold.relaysJoins?.(state) === true
   }
 }
 

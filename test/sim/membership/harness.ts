@@ -86,6 +86,8 @@ export class MembershipCluster {
   lookup: HostLookup | undefined
   /** Whether failed voters keep their votes (rule M19). Set it before the first process starts. */
   keepsVotes = false
+  /** Whether members relay join requests (rule M22). Set it before the first process starts. */
+  relaysJoins = false
   readonly #usedIds = new Set<MemberId>()
   readonly #components: Pick<MembershipComponents<number>, 'detector' | 'broadcaster'>
 
@@ -140,7 +142,11 @@ export class MembershipCluster {
           transport: tampered(transport, tampering),
           ...(this.lookup === undefined ? {} : { lookup: this.lookup })
         },
-        fold: this.keepsVotes ? { ...fold, keepsVote: () => true } : fold,
+        fold: {
+          ...fold,
+          ...(this.keepsVotes && { keepsVote: () => true }),
+          ...(this.relaysJoins && { relaysJoins: () => true })
+        },
         ...this.#components,
         ...components,
         ...(durable ? { storage: environment.storage('membership') } : {}),

@@ -11,6 +11,8 @@ export class LinkCluster extends MembershipCluster {
     super({ seed, traceLines: Infinity })
     this.keepsVotes = true
     this.#voters = voters
+    // A sole voter sends no consensus message, which is what usually prompts a check of its disk.
+    if (voters === 1) this.watchDisks()
   }
 
   async formOf(size: number): Promise<this> {

@@ -1,4 +1,7 @@
-/** Mutants of the short paths of a join: the tree (rule M18), pushes (S20), untouched groups (S21) and yielding (M10). */
+/**
+ * Mutants of the paths of a join: relayed requests (rule M22), the tree (M18), pushes (S20), untouched groups (S21) and
+ * yielding (M10).
+ */
 import { type Mutant, mutantsOf } from './mutant.ts'
 
 const TREE = { rule: 'M18', file: 'membership/dissemination/tree.ts', test: 'test/sim/membership/tree.test.ts' }
@@ -8,11 +11,38 @@ const PUSH = { rule: 'S20', file: 'store/replication/transfer/sender.ts', test: 
 const UNTOUCHED = { rule: 'S21', file: 'store/replication/state/replica-state.ts', test: PUSH_TEST }
 const PROBES = { rule: 'M10', test: 'test/unit/membership/detection/monitor.test.ts' }
 const REJOIN = { rule: 'M12', test: 'test/sim/membership/rejoin.test.ts' }
+const RELAY = {
+  rule: 'M22',
+  file: 'membership/joining/join-relay.ts',
+  test: 'test/sim/membership/relayed-joins.test.ts'
+}
+const RELAY_STORE = 'test/sim/store/broken-link-joins.test.ts'
 const COST = 'test/sim/store/join-cost.test.ts'
 
 const mutant = mutantsOf('join')
 
 export const JOIN_MUTANTS: readonly Mutant[] = [
+  mutant('a member with a broken link consents to a joiner', RELAY, 'if (this.#host.reachesAll()) ', ''),
+  mutant(
+    'one consent stands in for two reports',
+    RELAY,
+    'missing?.length === 1',
+    'missing !== undefined && missing.length > 0'
+  ),
+  mutant('a late consent admits a dead joiner', RELAY, 'this.#host.verify(relayed.joiner)', 'this.reached(member)'),
+  mutant('joins are relayed at every level', { ...RELAY, test: RELAY_STORE }, ' || !this.#host.relaysJoins()', ''),
+  mutant(
+    'a relayed request lacks the write mark',
+    { ...RELAY, test: RELAY_STORE },
+    "kind: 'join-relay', ask,",
+    "kind: 'join-relay', ask: { ...ask, mark: undefined as never },"
+  ),
+  mutant(
+    'a lost report is not repeated for a relayed request',
+    { ...RELAY, file: 'membership/joining/join-handler.ts' },
+    'this.#host.repeatJoin(ask.member)',
+    ''
+  ),
   mutant(
     'the tree waits for a silent root',
     TREE,

@@ -35,6 +35,8 @@ const valid: Record<string, unknown>[] = [
   { kind: 'probe-reply', sender, position, member, clusterName: 'test', to: 'b', sequence: 4 },
   ask,
   { kind: 'join-request', ask, position },
+  { kind: 'join-relay', sender, position, ask },
+  { kind: 'join-consent', sender, position, member: 'b' },
   { kind: 'join-observers', position, observers: ['10.0.0.2:7000'] },
   { kind: 'join-held', clusterId: 'c', held: 3, expected: 9 },
   { kind: 'join-redirect', cluster: { clusterId: 'c1', clusterName: 'one' }, addresses: ['10.0.0.2:7000'] },
