@@ -13,7 +13,7 @@ export const LONG_FILES = [
   'test/sim/store/{batches,blackout,blocks,close-warning,deletions,deposed,determinism,disks,drain,few-partitions}',
   'test/sim/store/{broken-workers,failover,fitness,local-pauses}',
   'test/sim/store/{file-snapshots,force,gap,grace,growth,health,join-cost,large-values,leave-check,leave-on-stop}',
-  'test/sim/store/{idle-syncs,left-reports,tunnel}',
+  'test/sim/store/{group-cuts,idle-syncs,left-reports,tunnel}',
   'test/sim/store/{links,list-append,liveness,locks,lost-quorum,move-pace,move-progress,nearby,operators,overload}',
   'test/sim/store/{planned-changes,power,queue-races,queues,relay,replica-count,restart,restart-moves,restore,scans}',
   'test/sim/store/{scrub,seeds,slow-disk,small-records,snapshots,space,staggered-joins,steady-leaders,strangers}',

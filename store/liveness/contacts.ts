@@ -1,10 +1,10 @@
 /**
- * Probes the direct path to a store: for its delay, for silence and for loss.
+ * Probes the direct path to a store: for its delay, for silence, for loss, and for a break in either direction.
  *
  * A probe is that of the lease protocol, to which every release responds at once and without its disk. Probes and their
  * responses stay in order, so a response shows that all earlier probes without one were lost.
  *
- * Owns the timers of the checks and trials in progress.
+ * Owns the timers of the checks, trials and doubts in progress.
  */
 import { type Clock, ioTimeouts, TimerSet } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
@@ -35,6 +35,10 @@ const ROUND_TRIPS_MAX = 20
 const DISTANCE_MS_MAX = 1500
 /** A trial sends this many probes per round. It ends with a round without a loss, or once as many have been lost. */
 const TRIAL = Object.freeze({ probes: 8, intervalMs: 200, roundsMax: 25 })
+/** A doubted path is probed this often, and is broken after this long without a response. */
+const DOUBT = Object.freeze({ stepMs: 500, limitMs: 2000 })
+/** After an outage of this node, a path gets as long again to recover, up to this, because TCP backs off. */
+const GRACE_MS_MAX = 30_000
 /** The number of other stores that a check probes, to show that the fault is not this node's own. */
 const WITNESSES = 2
 /** Maximum number of probes per store that await a response. The oldest is forgotten first. */
@@ -48,6 +52,14 @@ export interface ContactsComponents {
   readonly sendProbe: (to: StoreId) => number
   /** When a part of a large message or of a backlog last moved between this node and a store. */
   readonly movedAt: (store: StoreId) => number
+  /** Called when the path to a store has become broken, or has stopped being so. */
+  readonly pathChanged: (store: StoreId) => void
+}
+
+export interface ContactsOptions {
+  /** While this process is saturated, and always with `timed`, a path is broken only after this long. */
+  readonly takeoverMs: number
+  readonly failover?: 'early' | 'timed'
 }
 
 const distanceOf = ({ roundTrips }: Peer): number =>
@@ -56,11 +68,15 @@ const distanceOf = ({ roundTrips }: Peer): number =>
 export class Contacts {
   /** Called when a store has missed a probe of a check, if callers have reported it since the last call. */
   onSuspicion: ((store: StoreId, reporters: ReadonlySet<Reporter>) => void) | undefined
+  /** Called when the path to a store has become broken. */
+  onBroken: ((store: StoreId) => void) | undefined
+  readonly #options: ContactsOptions
   readonly #components: ContactsComponents
   readonly #timers: TimerSet
   #stopped = false
 
-  constructor(components: ContactsComponents) {
+  constructor(components: ContactsComponents, options: ContactsOptions) {
+    this.#options = options
     this.#components = components
     this.#timers = new TimerSet(ioTimeouts(components.clock))
   }
@@ -91,13 +107,13 @@ export class Contacts {
   }
 
   /**
-   * True if a check has found a store silent and nothing has arrived since, or if several probes in a row have had no
-   * response for seconds, and no data explains that.
+   * True if the path to a store is broken, if a check has found it silent and nothing has arrived since, or if several
+   * probes in a row have had no response for seconds, and no data explains that.
    */
   isUnresponsive(store: StoreId): boolean {
     const { clock, movedAt } = this.#components
     const peer = this.#peer(store)
-    if (peer !== undefined && peer.silentAt > peer.heardAt) return true
+    if (peer !== undefined && (peer.path === 'broken' || peer.silentAt > peer.heardAt)) return true
     const sentAt = peer?.probes[CHECK_PROBES]?.sentAt
     return sentAt !== undefined && clock.now() - Math.max(sentAt, movedAt(store)) >= UNRESPONSIVE_MS
   }
@@ -158,13 +174,73 @@ export class Contacts {
     round(0)
   }
 
+  isUnreachable(store: StoreId): boolean {
+    return this.#peer(store)?.path === 'broken'
+  }
+
+  /**
+   * Probes a store until it responds. The path is broken once it has not done so for 2 s in which other stores have
+   * responded promptly, and no data has moved on the link. A pause of this process counts as one step.
+   */
+  doubt(store: StoreId): void {
+    const { clock, slowdown, movedAt, pathChanged } = this.#components
+    const peer = this.#peer(store)
+    if (peer?.path !== 'open') return
+    peer.path = 'doubted'
+    let state: 'alone' | 'witnessed' | 'over' = 'witnessed'
+    /** Negative during the grace period after an outage. */
+    let silentMs = 0
+    const onResponse = (): void => {
+      if (state === 'over') return
+      state = 'over'
+      const wasBroken = peer.path === 'broken'
+      peer.path = 'open'
+      if (wasBroken) pathChanged(store)
+    }
+    const onWitness = (delayMs: number): void => {
+      if (state === 'alone' && delayMs < DOUBT.stepMs) state = 'witnessed'
+    }
+    const judge = (since: number): void => {
+      const { takeoverMs, failover } = this.#options
+      silentMs = Math.max(-GRACE_MS_MAX, silentMs + (state === 'witnessed' ? DOUBT.stepMs : -DOUBT.stepMs))
+      if (movedAt(store) > since) silentMs = Math.min(silentMs, 0)
+      const limitMs = this.#isCalm && failover !== 'timed' ? DOUBT.limitMs : Math.max(DOUBT.limitMs, takeoverMs)
+      if (silentMs < limitMs * slowdown.factor) {
+        state = 'alone'
+        for (const witness of this.#witnesses(store, ({ path }) => path === 'open')) this.probe(witness, onWitness)
+        return
+      }
+      peer.path = 'broken'
+      pathChanged(store)
+      this.onBroken?.(store)
+    }
+    const step = (): void => {
+      const since = clock.now()
+      this.probe(store, onResponse)
+      this.#timers.set(DOUBT.stepMs + distanceOf(peer), () => {
+        if (state === 'over' || this.#peer(store) !== peer) return
+        step()
+        if (peer.path === 'doubted') judge(since)
+      })
+    }
+    step()
+  }
+
+  /** The other stores that were heard from last. */
+  #witnesses(store: StoreId, mayServe: (peer: Peer) => boolean = () => true): StoreId[] {
+    const { self, peers } = this.#components.roster
+    return [...peers]
+      .filter(([other, peer]) => other !== store && other !== self && mayServe(peer))
+      .sort(([, a], [, b]) => b.heardAt - a.heardAt)
+      .slice(0, WITNESSES)
+      .map(([witness]) => witness)
+  }
+
   #runCheck(store: StoreId, peer: Peer, since: number): void {
-    const { clock, slowdown, roster } = this.#components
+    const { clock, slowdown } = this.#components
     const { onSilent, reporters } = peer.check!
-    const others = [...roster.peers].filter(([other]) => other !== store && other !== roster.self)
     let hasWitness = false
-    for (const [witness] of others.sort(([, a], [, b]) => b.heardAt - a.heardAt).slice(0, WITNESSES))
-      this.probe(witness, () => (hasWitness = true))
+    for (const witness of this.#witnesses(store)) this.probe(witness, () => (hasWitness = true))
     const step = (probes: number): void => {
       const isSilent = this.#peer(store) === peer && !this.#isHeardSince(store, since)
       if (isSilent && probes < Math.floor(CHECK_PROBES * slowdown.factor)) {
@@ -180,6 +256,7 @@ export class Contacts {
       if (!(isSilent && hasWitness) || !this.#isCalm) return
       peer.silentAt = clock.now()
       for (const callback of onSilent) callback(store)
+      this.doubt(store)
     }
     step(0)
   }

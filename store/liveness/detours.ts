@@ -5,6 +5,8 @@
  * once per second. It ends after several prompt responses in a row, so no call has to try a link that is still broken
  * or lossy.
  *
+ * A relay may be on the same side of a partial partition as this node. A detour remembers the relays that have failed.
+ *
  * Pure: time is an argument.
  */
 import type { StoreId } from '../../membership/model/index.ts'
@@ -15,14 +17,23 @@ const RESPONSES_MIN = 10
 
 export class Detours {
   readonly #contacts: Pick<Contacts, 'probe' | 'isUnresponsive'>
-  readonly #detours = new Map<StoreId, { probedAt: number; responses: number }>()
+  readonly #detours = new Map<StoreId, { probedAt: number; responses: number; readonly failed: Set<StoreId> }>()
 
   constructor(contacts: Pick<Contacts, 'probe' | 'isUnresponsive'>) {
     this.#contacts = contacts
   }
 
   start(now: number, store: StoreId): void {
-    this.#detours.set(store, { probedAt: now, responses: 0 })
+    this.#detours.set(store, { probedAt: now, responses: 0, failed: new Set() })
+  }
+
+  /** Records that `relay` cannot reach `store` either. */
+  relayFailed(store: StoreId, relay: StoreId): void {
+    this.#detours.get(store)?.failed.add(relay)
+  }
+
+  hasFailed(store: StoreId, relay: StoreId): boolean {
+    return this.#detours.get(store)?.failed.has(relay) === true
   }
 
   end(store: StoreId): void {

@@ -29,6 +29,12 @@ export interface Unfitness {
   readonly until: number
 }
 
+/**
+ * Whether the process responds to this node. Messages that it sends unasked do not count, because a link may lose only
+ * one direction. A `doubted` or `broken` path is probed until one response makes it `open` again.
+ */
+export type PathState = 'open' | 'doubted' | 'broken'
+
 /** The node or the client that got no response from a store. */
 export type Reporter = Address | 'client'
 
@@ -42,6 +48,7 @@ export class Peer {
   readonly incarnation: number
   process: ProcessState = 'running'
   unfit: Unfitness | undefined
+  path: PathState = 'open'
   /** The incarnation in the store's latest close notice. A notice may arrive before the view that has its sender. */
   notice: number
   /** True if this node is closing and the store is disconnected, so that none of its processes can take over. */

@@ -7,6 +7,7 @@
  *     request     a store without a leader: whom to ask?  last     -        last
  *     crash       a follower whose leader has crashed     never    never    last
  *     relief      can the group do without this store?    never    never    never  only if the rest are a majority
+ *     stranded    a store that reaches no majority        never    -        last   only those that it cannot reach
  *     damage      a leader that knows of damaged data     never    -        last   only intact stores
  *     transfer    a leader that is about to hand over     never    -        -      not soon after a silence
  *
@@ -32,6 +33,7 @@ export interface LeaderFacts {
 export type Occasion =
   | { readonly kind: 'preference' | 'request' | 'crash' }
   | { readonly kind: 'relief'; readonly of: StoreId }
+  | { readonly kind: 'stranded'; readonly self: StoreId; readonly unreachable: readonly StoreId[] }
   | { readonly kind: 'damage'; readonly intact: readonly StoreId[] }
   | { readonly kind: 'transfer'; readonly to: StoreId; readonly sinceSilenceMs: number }
 
@@ -56,6 +58,13 @@ export function whoMayLead(facts: LeaderFacts, occasion: Occasion): readonly Sto
       // A view that is older than the group may lack members that have joined.
       const voters = rest.filter(view.epoch < group.epoch ? store => !closing.stores.has(store) : stays)
       return voters.length < majorityOf(group.members.length) ? [] : ranked(rest).filter(store => !unfit.has(store))
+    }
+    case 'stranded': {
+      // The members that it still reaches may be stranded with it. It keeps trying if the others are no majority.
+      const others = group.members.filter(store => store !== occasion.self && view.live.has(store))
+      const majority = majorityOf(group.members.length)
+      const reached = 1 + others.filter(store => !occasion.unreachable.includes(store)).length
+      return reached >= majority || others.length < majority ? [] : ranked(occasion.unreachable)
     }
     case 'damage': // Only the leader knows of damage. A slow but intact store beats a damaged one (rule D3).
       return ranked(occasion.intact)

@@ -47,6 +47,8 @@ export interface RelayComponents {
   readonly clock: Clock
   /** Receives the response to a forwarded request. It may be a redirect to another leader. */
   readonly respond: (ticket: Ticket, response: ReplicaResponse) => void
+  /** True if this node has found that a store does not respond to it either. */
+  readonly isUnreachable: (address: Address) => boolean
   /** This node's epoch, for the errors that the relay creates. */
   readonly epoch: () => number
 }
@@ -96,8 +98,8 @@ export class Relay {
    */
   forward(ticket: Ticket, request: DataRequest, forwards: number, bytes: number, response: ReplicaResponse): boolean {
     const { relay, ...rest } = request
-    const to = relay === undefined || forwards >= LEADERS_MAX ? undefined : leaderIn(response)
-    if (to === undefined || !relay!.around.includes(to)) return false
+    const to = relay === undefined || forwards >= LEADERS_MAX ? undefined : targetOf(response, relay.around)
+    if (to === undefined || this.#components.isUnreachable(to)) return false
     const { requestsMax, bytesMax } = this.#limits
     const isFull = this.#numbers.size >= requestsMax || (this.#bytes > 0 && this.#bytes + bytes > bytesMax)
     if (isFull && !isRenewal(request)) return false
@@ -295,15 +297,21 @@ function isOrdered(request: DataRequest): boolean {
   return request.kind === 'write' && isSmall(stepsBytes(request.operations), request.operations.length)
 }
 
-/** The leader's address, if the response is a redirect that names a leader. */
-function leaderIn(response: ReplicaResponse): Address | undefined {
+/**
+ * The leader's address, if the response redirects to one that the client cannot reach. A node outside the group can
+ * only guess. If most replicas are out of the client's reach, it picks one of those: the client has tried the others.
+ */
+function targetOf(response: ReplicaResponse, around: readonly Address[]): Address | undefined {
   if (
     response.kind !== 'error' ||
     !response.definite ||
     (response.code !== 'NOT_LEADER' && response.code !== 'NOT_OWNER')
   )
     return undefined
-  return response.hints?.[0]?.address
+  const hints = response.hints?.map(({ address }) => address) ?? []
+  const beyond = hints.filter(address => around.includes(address))
+  const isGuess = response.code === 'NOT_OWNER' && 2 * beyond.length > hints.length
+  return isGuess || beyond[0] === hints[0] ? beyond[0] : undefined
 }
 
 const RESPONSE_KINDS: ReadonlySet<unknown> = new Set<NodeResponse['kind']>([

@@ -162,6 +162,7 @@ export class RunningNode {
           MemberTags.of(node!.membership).setLater(EPOCH_TAG, String(after))
         },
         probes: () => node!.membership.counters,
+        unreachable: () => node?.membership.reach?.unreachable ?? [],
         slowStoresChanged: stores => {
           clients?.slowStoresChanged(stores)
           if (node !== undefined) node.#sick.wake()

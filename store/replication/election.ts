@@ -10,6 +10,9 @@
  * A slow leader transfers its leadership (transfer/handover.ts). Its fault may prevent that, so the fit members relieve
  * it after a while, in the group's order, if they can be elected without it (rule S27).
  *
+ * A *stranded* store gets no responses from a majority of its group. It does not lead, and nominates one of those
+ * members, which may still hear it. No store deposes a leader that was elected while it was unreachable (rule S38).
+ *
  * The store that started a generation's highest ballot has that ballot on disk, so it runs again by itself after a
  * restart. If it has left the configuration, all stores that know the ballot expect the same successor.
  *
@@ -72,6 +75,8 @@ export class Election {
   #request: Request = NONE
   #relief: Relief = NONE
   #leader: Seen = NONE
+  /** The latest ballot that another member has reported while its owner was unreachable from here. */
+  #beyondCut: Ballot | undefined
 
   constructor(state: ReplicaState, out: EffectQueue, host: ReplicaHost, surplus: SurplusReplica) {
     this.#state = state
@@ -86,8 +91,27 @@ export class Election {
     const { group, view, highestBallot, fenced } = this.#state
     if (group === undefined || view === undefined) return undefined
     if (fenced) return view.live.has(view.forced!.store) ? view.forced!.store : undefined
-    if (this.#hasLeader && !this.#declines) return highestBallot.store
-    return whoMayLead(this.#state, { kind: 'request' })[0]
+    const best =
+      this.#hasLeader && !this.#declines ? highestBallot.store : whoMayLead(this.#state, { kind: 'request' })[0]
+    return best === this.#state.self ? (this.#heir ?? best) : best
+  }
+
+  /** The member that should lead instead of this store, if this store is stranded. */
+  get #heir(): StoreId | undefined {
+    const { group, peers, self, isMember } = this.#state
+    const isUnreachable = (store: StoreId): boolean => peers.isUnreachable(store)
+    if (!isMember || !group!.members.some(isUnreachable)) return undefined
+    return whoMayLead(this.#state, { kind: 'stranded', self, unreachable: group!.members.filter(isUnreachable) })[0]
+  }
+
+  get isStranded(): boolean {
+    return this.#heir !== undefined
+  }
+
+  /** True if the leader's silence means nothing: it has won another member's promise since it became unreachable. */
+  get #isLeaderBeyondCut(): boolean {
+    const { highestBallot, peers } = this.#state
+    return this.#beyondCut === highestBallot && peers.isUnreachable(highestBallot.store)
   }
 
   /** The members that may take over, if the highest ballot belongs to a slow store that the group can do without. */
@@ -126,7 +150,7 @@ export class Election {
     const { view, highestBallot, self } = state
     if (state.closing.stores.has(self)) return
     if (state.fenced || this.#host.isLeading || !state.isMember) return
-    if (view === undefined || state.missingMajority() !== undefined) return
+    if (view === undefined || state.missingMajority() !== undefined || this.isStranded) return
     if (!force && this.expected() !== self) return
     const epoch = Math.max(view.epoch, highestBallot.epoch)
     const attempt = highestBallot.epoch === epoch ? highestBallot.attempt + 1 : 1
@@ -165,7 +189,7 @@ export class Election {
   onCrashes(now: number): void {
     const { self, crashed } = this.#state
     const leader = this.expected()
-    if (leader === undefined || !crashed.has(leader)) return
+    if (leader === undefined || !crashed.has(leader) || this.#isLeaderBeyondCut) return
     const [next] = whoMayLead(this.#state, { kind: 'crash' })
     if (next === self) this.lead(now, true)
   }
@@ -200,6 +224,8 @@ export class Election {
 
   /** Called when a request was rejected with a higher ballot. Asks that ballot's owner immediately, if still needed. */
   onRedirect(now: number): void {
+    const { highestBallot, peers } = this.#state
+    if (peers.isUnreachable(highestBallot.store)) this.#beyondCut = highestBallot
     if (this.#request.kind === 'none') this.sendRequest(now)
   }
 
@@ -251,7 +277,10 @@ export class Election {
     this.#relieveSlowLeader(now)
     if (this.#host.isLeading) return
     if (now >= this.#waitingSince + this.#waitMs * slowdown.factor) this.sendRequest(now)
-    if (this.#request.kind === 'none' || now - this.#request.since < options.takeoverMs || !hasBase) return
+    if (this.#request.kind === 'none') return
+    // After a repair, the leader gets the full time to respond.
+    if (this.#isLeaderBeyondCut || this.isStranded) this.#request = { ...this.#request, since: now }
+    if (now - this.#request.since < options.takeoverMs || !hasBase) return
     // A slow store's own fault is the likelier reason for the silence, so it leaves the takeover to the others.
     const isSlow = unfitStores(this.#state).has(self)
     if (isSlow && whoMayLead(this.#state, { kind: 'relief', of: this.expected() ?? self }).length > 0) return
@@ -278,6 +307,7 @@ export class Election {
     const isSurplus = this.#surplus.present
     if (isSurplus || group === undefined) return isSurplus
     if (this.#request.kind === 'unanswered' || !view.live.has(highestBallot.store) || this.#declines) return true
+    if (highestBallot.store === self && this.isStranded) return true
     return view.slots.length > 0 && view.epoch >= group.epoch && !sameMembers(group.members, view.slots)
   }
 
@@ -311,6 +341,7 @@ export class Election {
     if (!this.#state.view!.live.has(to)) return
     if (this.#request.kind === 'none' || compareBallots(this.#request.ballot, highestBallot) !== 0)
       this.#request = { kind: 'unanswered', ballot: highestBallot, since: now }
+    else this.#state.peers.doubt(to)
     this.#ask(to, highestBallot, releaseId)
   }
 

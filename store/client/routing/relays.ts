@@ -83,14 +83,15 @@ export class Relays {
   }
 
   /**
-   * If no replica of the partition is reachable, returns another member, which may be able to reach them.
+   * If most replicas of the partition are unreachable, returns another member, which may be able to reach them. The
+   * other replicas may be on this client's side of a partial partition.
    * @param tried the nodes that the call has already tried
    * @param start a random number from 0 to 1 that selects the first member to consider, so that clients spread out
    */
   choose(partition: number, tried: readonly Address[], start: number): Address | undefined {
     if (!this.#health.hasUnreachable) return undefined
     const replicas = this.#router.candidates(partition)
-    if (replicas.length === 0 || !replicas.every(address => this.#health.isUnreachable(address))) return undefined
+    if (2 * replicas.filter(address => this.#health.isUnreachable(address)).length <= replicas.length) return undefined
     if (tried.filter(address => !replicas.includes(address)).length >= NON_REPLICAS_MAX) return undefined
     const { members } = this.#router
     const from = Math.floor(start * members.length)

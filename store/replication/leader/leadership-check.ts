@@ -112,6 +112,7 @@ export class LeadershipCheck implements LeaderModule {
   tick(now: number): void {
     if (this.#rounds.length === 0 || now - this.#sentAt < this.#retryTimer.delayMs) return
     this.#retryTimer.missed()
+    for (const member of this.#term.group.members) this.#state.peers.doubt(member)
     this.#send(now)
   }
 

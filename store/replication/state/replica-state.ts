@@ -209,6 +209,10 @@ export interface Peers {
   movedAt(store: StoreId): number
   /** When the store's current process was last found silent (rule S28), or -Infinity. */
   silentAt(store: StoreId): number
+  /** Reports that a response from the store is overdue, so that the path to it is tested. */
+  doubt(store: StoreId): void
+  /** True while the store does not respond to this node, although other stores do (rule S38). */
+  isUnreachable(store: StoreId): boolean
   /** For how long one of the open prepares of an attempt has made no progress. */
   prepareIdleMs(attempt: string): number
   /** Counts payload that the same process has been sent before. */
@@ -261,12 +265,15 @@ export interface ReplicaContext {
 
 const NO_STORES: ReadonlySet<StoreId> = new Set()
 const ANY_ORDER: Intake = Object.freeze({ defers: () => false, waitMs: () => 0, received() {} })
-const UNSHARED: Peers = Object.freeze({
+/** For a node's only replica. */
+export const UNSHARED: Peers = Object.freeze({
   admit: () => true,
   prepareIdleMs: () => 0,
   transferAckAt: () => -Infinity,
   movedAt: () => -Infinity,
   silentAt: () => -Infinity,
+  doubt() {},
+  isUnreachable: () => false,
   resent() {}
 })
 const NONE_SLOW: SlowStores = Object.freeze({ stores: NO_STORES })

@@ -7,6 +7,7 @@ import { CLIENT_MUTANTS } from './client.ts'
 import { COPY_MUTANTS } from './copies.ts'
 import { DISTANCE_MUTANTS } from './distance.ts'
 import { FITNESS_MUTANTS } from './fitness.ts'
+import { GROUP_CUT_MUTANTS } from './group-cuts.ts'
 import { JOIN_MUTANTS } from './join.ts'
 import { LINK_MUTANTS } from './links.ts'
 import { MARGIN_MUTANTS } from './margin.ts'
@@ -48,6 +49,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...COPY_MUTANTS,
   ...DISTANCE_MUTANTS,
   ...FITNESS_MUTANTS,
+  ...GROUP_CUT_MUTANTS,
   ...JOIN_MUTANTS,
   ...LINK_MUTANTS,
   ...MARGIN_MUTANTS,

@@ -9,13 +9,17 @@ const [SELF, PEER] = ['self', 'peer'] as StoreId[] as [StoreId, StoreId]
 function scene({ isMoving = false } = {}) {
   const state = { nowMs: 0, sent: 0, answered: 0 }
   const roster = new Roster(SELF, () => new Set())
-  const contacts = new Contacts({
-    roster,
-    clock: { now: () => state.nowMs, wallNow: () => state.nowMs, setTimer: () => () => {} },
-    slowdown: { factor: 1, saturatedAt: -Infinity },
-    sendProbe: () => ++state.sent,
-    movedAt: () => (isMoving ? state.nowMs : -Infinity)
-  })
+  const contacts = new Contacts(
+    {
+      roster,
+      clock: { now: () => state.nowMs, wallNow: () => state.nowMs, setTimer: () => () => {} },
+      slowdown: { factor: 1, saturatedAt: -Infinity },
+      sendProbe: () => ++state.sent,
+      movedAt: () => (isMoving ? state.nowMs : -Infinity),
+      pathChanged: () => {}
+    },
+    { takeoverMs: 10_000 }
+  )
   roster.changeView(0, new Map([[PEER, 1]]))
 
   /** Returns the delay of one probe. The probes that `contacts` adds take `othersMs`. */

@@ -62,6 +62,7 @@ function relay(limits = { requestsMax: 2, bytesMax: 1000 }): Parts {
     {
       transport,
       links,
+      isUnreachable: address => address === 'beyond:1',
       clock,
       respond: (ticket, answer) => {
         answers.push([ticket, answer])
@@ -96,6 +97,21 @@ test('relays to a leader that the client cannot reach, and accepts a response on
   one.receive(written, 'l:1')
   one.receive(written, 'l:1')
   expect(answers).toEqual([[1, { kind: 'written', seq: 9 }]])
+})
+
+test('does not relay to a leader that this node cannot reach either', () => {
+  const asked = { ...request(1), relay: { around: ['beyond:1'], waitMs: 700 } }
+  expect(relay().relay.forward(1, asked, 0, 1, redirect('beyond:1'))).toBe(false)
+})
+
+test('outside the group, relays to an unreachable replica only if most are, or if it is the first', () => {
+  const { relay: one, sent } = relay()
+  const guess = (...addresses: string[]): ReplicaResponse =>
+    ({ ...redirect('x:1'), code: 'NOT_OWNER', hints: addresses.map(address => ({ address })) }) as never
+  expect(one.forward(1, request(1), 0, 1, guess('x:1', 'y:1', 'l:1'))).toBe(false)
+  expect(one.forward(1, request(1), 0, 1, guess('x:1', 'm:1', 'l:1'))).toBe(true)
+  expect(one.forward(2, request(2), 0, 1, guess('l:1', 'x:1', 'y:1'))).toBe(true)
+  expect(sent.map(({ to }) => to)).toEqual(['m:1', 'l:1'])
 })
 
 test('tries at most two leaders, and respects the limits on requests and bytes', () => {

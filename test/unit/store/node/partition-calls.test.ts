@@ -26,7 +26,7 @@ function node(level: number, replica?: object, response?: ReplicaResponse) {
       reads: {},
       links: new LinkProgress({}),
       slow: { stores: new Set() },
-      contacts: { check: () => {}, isUnresponsive: () => false },
+      contacts: { isUnreachable: () => false, check: () => {}, isUnresponsive: () => false },
       reportSilence: () => {},
       replica: () => replica,
       apply: (_partition: number, { ticket }: { ticket: never }) => calls.respond(ticket, response!)

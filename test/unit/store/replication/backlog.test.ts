@@ -21,6 +21,8 @@ function leader() {
     transferAckAt: () => -Infinity,
     movedAt: () => -Infinity,
     silentAt: () => -Infinity,
+    doubt() {},
+    isUnreachable: () => false,
     resent: bytes => resent.push(bytes)
   }
   Object.assign(host.state, { peers })

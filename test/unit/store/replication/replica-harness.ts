@@ -42,7 +42,12 @@ import { PacketBuilder, unpack } from '../../../../store/peers/packets.ts'
 import type { GroupMessage } from '../../../../store/replication/protocol/messages.ts'
 import { type LeaseOptions, Leases } from '../../../../store/replication/state/leases.ts'
 import type { ReplicaInput } from '../../../../store/replication/state/host.ts'
-import type { Absence, PartitionView, ReplicaOptions } from '../../../../store/replication/state/replica-state.ts'
+import {
+  type Absence,
+  type PartitionView,
+  type ReplicaOptions,
+  UNSHARED
+} from '../../../../store/replication/state/replica-state.ts'
 import { Replica } from '../../../../store/replication/replica.ts'
 import { itemsOf } from '../../../../store/storage/wal/applied-items.ts'
 
@@ -148,6 +153,8 @@ export class ReplicaNet {
   readonly counted: number[] = []
   /** Messages that are lost from now on. */
   lost: Matching = () => false
+  /** Pairs such as `AB`: A has found that B does not respond to it. */
+  unreachable = new Set<string>()
   now = 0
   partition = 0
   /** The messages to other partitions that no test has taken yet. */
@@ -286,6 +293,7 @@ export class ReplicaNet {
     const components = {
       self: id(name),
       transfers,
+      peers: { ...UNSHARED, isUnreachable: (store: StoreId) => this.unreachable.has(name + store) },
       intake: { defers: () => this.deferring.has(name), waitMs: () => this.waitsMs.get(name) ?? 0, received: () => {} },
       nonce,
       durability: this.#durability,

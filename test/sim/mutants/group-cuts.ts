@@ -1,0 +1,37 @@
+/** Mutants of the store's handling of cuts between groups. */
+import type { Mutant } from './mutant.ts'
+
+const ELECTION = { rule: 'S38', test: 'test/unit/store/replication/stranded.test.ts' } as const
+
+export const GROUP_CUT_MUTANTS: readonly Mutant[] = [
+  {
+    ...ELECTION,
+    name: 'group cuts: a stranded leader stays in office',
+    file: 'store/replication/replica.ts',
+    find: 'this.#leader !== undefined && this.#election.isStranded',
+    replace: 'this.#leader?.serving === false && this.#election.isStranded'
+  },
+  {
+    ...ELECTION,
+    name: 'group cuts: the ends of a broken link depose each other',
+    file: 'store/replication/election.ts',
+    find: 'this.#beyondCut = highestBallot',
+    replace: 'this.#beyondCut = undefined'
+  },
+  {
+    rule: 'S38',
+    name: 'group cuts: a node in an outage blames its peers',
+    file: 'store/liveness/contacts.ts',
+    find: ': -DOUBT.stepMs',
+    replace: ': DOUBT.stepMs',
+    test: 'test/unit/store/liveness/broken-paths.test.ts'
+  },
+  {
+    rule: 'S38',
+    name: 'group cuts: a relay that has failed is chosen again',
+    file: 'store/liveness/detours.ts',
+    find: '?.failed.add(relay)',
+    replace: '?.failed.delete(relay)',
+    test: 'test/sim/store/group-cuts.test.ts'
+  }
+]
