@@ -13,8 +13,8 @@
  *
  * For `--scenario liveness`:
  *
- *     --fault F,G     skips the random faults, and gives one node each of these lasting faults in turn, or `all`
- *     --nodes N       the size of the cluster, at least 3 (3 with --fault, otherwise 3, 5 or 12)
+ *     --fault F,G     skips the random faults, and causes each of these lasting faults in turn, or `all`
+ *     --nodes N       the size of the cluster, at least 3 (3 or 9 with --fault, otherwise 3, 5 or 12)
  *     --settle MS     virtual time until operations must be fast again (45000)
  *     --control       gives the sick nodes weight 0, so that they do not lead
  *     --brief         fewer operations, as in liveness.test.ts
@@ -26,7 +26,7 @@ import { parseArgs } from 'node:util'
 import { createSystemClock } from '../../membership/environment/system.ts'
 import type { Durability } from '../../store/replication/protocol/effects.ts'
 import { positiveInteger, runProgram, UsageError } from '../program.ts'
-import { LASTING_FAULTS, type LastingFault } from './store/lasting-faults.ts'
+import { GROUP_CUTS, LASTING_FAULTS } from './store/lasting-faults.ts'
 import { type LinkScenarioResult, runLinkScenario } from './store/link-scenario.ts'
 import { type LivenessOptions, runLivenessScenario } from './store/liveness-scenario.ts'
 import { type QueueScenarioResult, runQueueScenario } from './store/queue-scenario.ts'
@@ -138,9 +138,11 @@ async function runAll(
   )
 }
 
-function parseFault(name: string): LastingFault {
-  const fault = LASTING_FAULTS.find(known => known === name)
-  if (fault === undefined) throw new UsageError(`--fault must be ${LASTING_FAULTS.join(', ')} or all, not '${name}'`)
+const FAULTS = [...LASTING_FAULTS, ...GROUP_CUTS]
+
+function parseFault(name: string): (typeof FAULTS)[number] {
+  const fault = FAULTS.find(known => known === name)
+  if (fault === undefined) throw new UsageError(`--fault must be ${FAULTS.join(', ')} or all, not '${name}'`)
   return fault
 }
 
@@ -164,7 +166,7 @@ function livenessRuns(flags: {
   }
   if (Number(nodes) < 3) throw new UsageError(`--nodes must be at least 3, not '${nodes}'`)
   if (fault === undefined) return [options]
-  return (fault === 'all' ? LASTING_FAULTS : fault.split(',').map(parseFault)).map(one => ({ ...options, fault: one }))
+  return (fault === 'all' ? FAULTS : fault.split(',').map(parseFault)).map(one => ({ ...options, fault: one }))
 }
 
 async function main(): Promise<number> {

@@ -66,6 +66,12 @@ const FAULTS = {
 export type LastingFault = keyof typeof FAULTS
 export const LASTING_FAULTS = Object.keys(FAULTS) as readonly LastingFault[]
 
+/** Cuts between two groups of nodes, which the other nodes and the clients both reach. No node is to blame. */
+export const GROUP_CUTS = ['groups-cut', 'groups-one-way'] as const
+export type GroupCut = (typeof GROUP_CUTS)[number]
+
+export const isGroupCut = (fault: string | undefined): fault is GroupCut => GROUP_CUTS.includes(fault as GroupCut)
+
 export const isDiskFault = (fault: LastingFault): boolean => /^(disk|syncs|reads)-/.test(fault)
 
 interface SickNodeOptions {
@@ -215,4 +221,37 @@ export function inflict(cluster: StoreCluster, sick: readonly SickNodeOptions[])
     version = faults.version
   })
   return descriptions
+}
+
+/**
+ * Cuts two groups of up to a third of the nodes apart, and describes them. Each group is either random, or part of one
+ * zone. Every node still reaches a majority, and every group of an odd size has a member that reaches its majority.
+ */
+export function cutGroups(cluster: StoreCluster, cut: GroupCut): string {
+  const { simulation, nodes, options } = cluster
+  const random = simulation.random.fork(cut)
+  const indexes = random.shuffle([...nodes.keys()])
+  const third = Math.floor(indexes.length / 3)
+  const { zones } = options
+  const halves =
+    zones !== undefined && random.chance(0.5)
+      ? [0, 1].map(zone => indexes.filter(index => index % zones === zone))
+      : [indexes, indexes.slice(third)]
+  const [one, other] = halves.map(half => half.slice(0, Math.max(1, third - random.below(2)))) as [number[], number[]]
+  const { faults } = simulation.network
+  let version: number | undefined
+  // The timer that ends an earlier, random fault clears its links.
+  simulation.addInvariant(() => {
+    if (faults.version === version) return
+    for (const from of one.map(addressOf)) {
+      for (const to of other.map(addressOf)) {
+        faults.setLink(from, to, BLOCKED)
+        if (cut === 'groups-cut') faults.setLink(to, from, BLOCKED)
+      }
+    }
+    version = faults.version
+  })
+  const description = `${cut} from nodes ${one.join(', ')} to nodes ${other.join(', ')}`
+  simulation.trace('test', `lasting fault: ${description}`)
+  return description
 }

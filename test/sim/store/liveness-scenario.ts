@@ -2,6 +2,7 @@
  * One run that checks progress while faults last, like TigerBeetle's liveness mode. After random faults (faults.ts), a
  * core of nodes heals (liveness-core.ts), and the others get faults that never do (lasting-faults.ts). After a settling
  * time, no operation (liveness-probes.ts) may fail, at most 1% may take over a second, and a node must be able to join.
+ * In one random run of seven, all nodes heal instead, and two groups of them are cut apart.
  *
  * Nodes and clients have their default timing. The oracle checks safety throughout, and a second client's history must
  * be linearizable.
@@ -11,16 +12,25 @@ import { checkHistory } from '../../../store/testing/verify/checker.ts'
 import { runWorkload, type WorkloadResult } from '../../../store/testing/verify/workload.ts'
 import { StoreCluster } from './cluster.ts'
 import { StoreFaults } from './faults.ts'
-import { inflict, isDiskFault, LASTING_FAULTS, type LastingFault } from './lasting-faults.ts'
+import {
+  cutGroups,
+  GROUP_CUTS,
+  type GroupCut,
+  inflict,
+  isDiskFault,
+  isGroupCut,
+  LASTING_FAULTS,
+  type LastingFault
+} from './lasting-faults.ts'
 import { Core } from './liveness-core.ts'
 import { isSlow, LivenessProbes, type Probe } from './liveness-probes.ts'
 import { LivenessReport } from './liveness-report.ts'
 import { formWithPast } from './past.ts'
 
 export interface LivenessOptions {
-  /** Skips the random faults, and gives one node this fault. @default random faults on as many nodes as is fair */
-  readonly fault?: LastingFault
-  /** At least 3. @default 3 with `fault`, otherwise 3, 5 or 12, depending on the seed */
+  /** Skips the random faults, and causes only this one. @default random faults on as many nodes as is fair */
+  readonly fault?: LastingFault | GroupCut
+  /** At least 3. @default 9 with a cut, 3 with another `fault`, otherwise 3, 5 or 12, depending on the seed */
   readonly nodes?: number
   /** The time under random faults. @default 20,000 */
   readonly durationMs?: number
@@ -48,6 +58,9 @@ export interface LivenessResult {
 const TRIO = { size: 3 }
 /** The clusters of random runs. Shared zones and five replicas allow several sick nodes. */
 const SHAPES = [{ size: 3 }, { size: 5, zones: 4 }, { size: 12, zones: 4 }, TRIO, { size: 5, replicas: 5 }]
+
+/** Without `zones`, each node has its own, so that a cut cannot be ended by removing one. */
+const CUT_SHAPES = [{ size: 9 }, { size: 9, zones: 3 }]
 
 const SETTLE_MS = 45_000
 /**
@@ -96,6 +109,7 @@ class LivenessScenario {
   readonly #core: Core
   readonly #pace: typeof FULL
   readonly #isTrio: boolean
+  readonly #cut: GroupCut | undefined
   #sickness: readonly string[] = []
   /** When the sick nodes that were down have first joined, and when sick disks without a replica have got one. */
   readonly #lateJoinsMs: number[] = []
@@ -105,7 +119,11 @@ class LivenessScenario {
   #isStopped = false
 
   constructor(seed: number, options: LivenessOptions) {
-    const shape = SHAPES[options.fault === undefined ? seed % SHAPES.length : 0]!
+    const { fault } = options
+    const shapes = fault === undefined ? SHAPES : isGroupCut(fault) ? CUT_SHAPES : SHAPES.slice(0, 1)
+    const shape = shapes[seed % shapes.length]!
+    const randomCut = fault === undefined && seed % 7 === 6 ? GROUP_CUTS[seed % GROUP_CUTS.length] : undefined
+    this.#cut = isGroupCut(fault) ? fault : randomCut
     const { nodes: size = shape.size, durability = 'sync' } = options
     this.#options = options
     this.#pace = options.brief === true ? BRIEF : FULL
@@ -156,14 +174,18 @@ class LivenessScenario {
       }
     )
     this.#keepProbing(probes)
-    if (this.#options.fault === undefined) {
+    const { fault } = this.#options
+    if (fault === undefined) {
       await this.#disturb()
-      await this.#healCore()
+      await (this.#cut === undefined ? this.#healCore() : this.#healAll())
+    } else await simulation.runFor(random.between(3000, 5000))
+    if (this.#cut !== undefined) {
+      this.#faults.victims.count(`lasting ${this.#cut}`)
+      this.#sickness = [cutGroups(cluster, this.#cut)]
     } else {
-      this.#core.sick = [simulation.seed % cluster.options.size]
-      await simulation.runFor(random.between(3000, 5000))
+      if (fault !== undefined) this.#core.sick = [simulation.seed % cluster.options.size]
+      await this.#sicken(probes, fault as LastingFault | undefined)
     }
-    await this.#sicken(probes)
     const counts = await this.#checkProgress(probes, work)
     return {
       traceDigest: simulation.traceDigest,
@@ -214,12 +236,18 @@ class LivenessScenario {
     if (!isReady()) throw new Error(`the random faults have ended, but ${core.obstacle()}`)
   }
 
-  async #sicken(probes: LivenessProbes): Promise<void> {
+  /** A cut leaves no connected majority to a group that lacks a member, so it begins only at rest. */
+  async #healAll(): Promise<void> {
+    this.#faults.heal([])
+    await this.#cluster.rest(2 * RECOVERY_MS_MAX)
+  }
+
+  async #sicken(probes: LivenessProbes, fault: LastingFault | undefined): Promise<void> {
     const { simulation, nodes } = this.#cluster
     const { sick, indexes: core } = this.#core
     const weight = this.#options.control === true ? 0 : 1
     const random = simulation.random.fork('lasting faults')
-    const plan = sick.map(index => ({ index, core, weight, fault: this.#options.fault ?? random.pick(LASTING_FAULTS) }))
+    const plan = sick.map(index => ({ index, core, weight, fault: fault ?? random.pick(LASTING_FAULTS) }))
     if (weight === 0) {
       const running = sick.flatMap(index => nodes.get(index) ?? [])
       // A node that the random faults have removed must rejoin before it can change its weight.
