@@ -1,6 +1,7 @@
 /** A process joins beside one broken link, and the member that it cannot reach keeps its veto (rule M22). */
 import { describe, expect, test } from 'vitest'
 import { seedsToRun } from '../../effort.ts'
+import type { Tampering } from '../store/tampering.ts'
 import { addressOf } from './harness.ts'
 import { LinkCluster } from './link-cluster.ts'
 
@@ -177,21 +178,22 @@ test.each([6, 9])('a zone that a partial partition of %i members removes stays o
   await cluster.converge()
 })
 
-test('a member repeats a report that the others lack when they relay the request', async () => {
-  const cluster = await formed(1, 4)
-  const { counters } = cluster.at(1).membership
-  const setLossy = (blocked: boolean): void => {
-    for (const other of [0, 2, 3])
-      cluster.simulation.network.faults.setLink(addressOf(1), addressOf(other), { blocked })
+test('a flaky member repeats a report that the others lack when they relay the request', async () => {
+  const cluster = await formed(1, 3)
+  let isLossy = true
+  // The member gets no reports from the others, so it cannot propose the join itself.
+  const flaky: Tampering = {
+    incoming: message => (message.kind === 'alerts' ? undefined : message),
+    outgoing: message => (isLossy && message.kind === 'alerts' ? undefined : message)
   }
-  // The report and its first retransmission are lost. The second is due 3.1 s after the start.
-  setLossy(true)
+  cluster.launch(3, {}, flaky)
+  await cluster.converge(4)
   cluster.launch(4)
-  await cluster.simulation.runFor(1300)
-  expect(counters.alertsMade.join).toBe(1)
-  setLossy(false)
-  await cluster.simulation.runFor(1700)
-  expect(cluster.addresses).toHaveLength(5)
+  // Its regular retransmissions follow after 1, 3 and 7 s.
+  await cluster.simulation.runFor(3500)
+  expect(cluster.addresses).toHaveLength(4)
+  isLossy = false
+  await cluster.until(() => cluster.addresses.length === 5, 3000)
 })
 
 /**

@@ -32,10 +32,10 @@ export const JOIN_MUTANTS: readonly Mutant[] = [
   mutant('a late consent admits a dead joiner', RELAY, 'this.#host.verify(relayed.joiner)', 'this.reached(member)'),
   mutant('joins are relayed at every level', { ...RELAY, test: RELAY_STORE }, ' || !this.#host.relaysJoins()', ''),
   mutant(
-    'a relayed request lacks the write mark',
+    'a relayed request hides the write mark',
     { ...RELAY, test: RELAY_STORE },
     "kind: 'join-relay', ask,",
-    "kind: 'join-relay', ask: { ...ask, mark: undefined as never },"
+    "kind: 'join-relay', ask: { ...ask, mark: { run: 0, start: Number.MAX_SAFE_INTEGER } },"
   ),
   mutant(
     'a lost report is not repeated for a relayed request',
