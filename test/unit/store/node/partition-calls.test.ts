@@ -27,7 +27,7 @@ function node(level: number, replica?: object, response?: ReplicaResponse) {
       links: new LinkProgress({}),
       slow: { stores: new Set() },
       contacts: { isUnreachable: () => false, check: () => {}, isUnresponsive: () => false },
-      reportSilence: () => {},
+      failover: { reportSilence: () => {} },
       replica: () => replica,
       apply: (_partition: number, { ticket }: { ticket: never }) => calls.respond(ticket, response!)
     },
