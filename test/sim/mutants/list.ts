@@ -5,6 +5,7 @@ import { BACKUP_MUTANTS } from './backup.ts'
 import { BLOCK_MUTANTS } from './blocks.ts'
 import { CLIENT_MUTANTS } from './client.ts'
 import { COPY_MUTANTS } from './copies.ts'
+import { DISPUTE_MUTANTS } from './disputes.ts'
 import { DISTANCE_MUTANTS } from './distance.ts'
 import { FITNESS_MUTANTS } from './fitness.ts'
 import { GROUP_CUT_MUTANTS } from './group-cuts.ts'
@@ -42,6 +43,7 @@ import { WRITE_ORDER_MUTANTS } from './write-order.ts'
 
 export const MUTANTS: readonly Mutant[] = [
   ...ABSENT_VOTER_MUTANTS,
+  ...DISPUTE_MUTANTS,
   ...ACCESS_MUTANTS,
   ...BACKUP_MUTANTS,
   ...BLOCK_MUTANTS,

@@ -411,6 +411,20 @@ describe('M7 and M9: timeouts', () => {
     expect(fixture.detector.reportRemoval(observers[0]!, fixture.id(0))).toBe(true)
   })
 
+  it('a renewed report outlasts the others', () => {
+    const { detector, overlay, configuration } = new Fixture(30)
+    const subject = configuration.members[0]!.id
+    const [lasting, passing] = overlay.observersOf(subject) as [MemberId, MemberId]
+    detector.reportRemoval(lasting, subject)
+    detector.proposal(0)
+    detector.reportRemoval(passing, subject)
+    detector.proposal(4 * UNSTABLE_MS)
+    detector.renewRemoval(5 * UNSTABLE_MS, lasting, subject)
+    expect(detector.expire(10 * UNSTABLE_MS).lapsed).toEqual([{ subject, observers: [passing] }])
+    expect(detector.deadline()).toBe(15 * UNSTABLE_MS)
+    expect(detector.expire(15 * UNSTABLE_MS).lapsed).toEqual([{ subject, observers: [lasting] }])
+  })
+
   it('two members that report each other both stay, and their reports lapse', () => {
     const fixture = new Fixture(2)
     fixture.remove(fixture.id(0))
@@ -426,6 +440,69 @@ describe('M7 and M9: timeouts', () => {
     expect(fixture.detector.deadline()).toBeUndefined()
     fixture.remove(fixture.id(0))
     expect(removalsOf(fixture.detector.proposal(2 * UNSTABLE_MS))).toEqual([fixture.id(0)])
+  })
+})
+
+describe('M21: disputes', () => {
+  /** Nine members without zones, of which two groups of three report each other. */
+  function dispute(): { fixture: Fixture; a: MemberId[]; b: MemberId[]; c: MemberId[] } {
+    const fixture = new Fixture(9)
+    const [a, b, c] = [0, 3, 6].map(first => [0, 1, 2].map(index => fixture.id(first + index)))
+    for (const one of a!) {
+      for (const other of c!) {
+        fixture.detector.reportRemoval(one, other)
+        fixture.detector.reportRemoval(other, one)
+      }
+    }
+    fixture.detector.proposal(0)
+    expect(fixture.detector.expire(2 * UNSTABLE_MS)).toMatchObject({ promoted: [], settled: [{ losers: [] }] })
+    return { fixture, a: a!, b: b!, c: c! }
+  }
+
+  it('spared members delay no cut, and are removed when they fail', () => {
+    const { fixture, a, b } = dispute()
+    fixture.remove(b[0]!)
+    fixture.remove(a[0]!, Infinity, [b[0]!])
+    fixture.remove(b[0]!, Infinity, [a[0]!])
+    expect(removalsOf(fixture.detector.proposal(2 * UNSTABLE_MS))).toEqual([a[0], b[0]])
+  })
+
+  it('a spared member keeps its say on a join', () => {
+    const { fixture, a } = dispute()
+    const joiner = makeMember('joiner')
+    for (const { id } of fixture.configuration.members) if (id !== a[0]) fixture.detector.reportJoin(id, joiner)
+    expect(fixture.detector.proposal(2 * UNSTABLE_MS)).toBeUndefined()
+    fixture.detector.reportJoin(a[0]!, joiner)
+    expect(joinsOf(fixture.detector.proposal(2 * UNSTABLE_MS))).toEqual([joiner.id])
+  })
+
+  it('after a repair, no side is removed because the reports of the other have lapsed first', () => {
+    for (let seed = 1; seed <= scaled(40); seed++) {
+      const [{ fixture, a, c }, random] = [dispute(), makeRandom(seed)]
+      const { detector } = fixture
+      const renew = (observers: MemberId[], subjects: MemberId[], fromMs: number): void => {
+        for (const observer of observers)
+          for (const subject of subjects) detector.renewRemoval(fromMs + random() * UNSTABLE_MS, observer, subject)
+      }
+      renew(a, c, 3 * UNSTABLE_MS)
+      renew(c, a, (3 + 4 * random()) * UNSTABLE_MS)
+      for (let now = 8 * UNSTABLE_MS; now <= 20 * UNSTABLE_MS; now += 250) {
+        detector.expire(now)
+        expect(detector.proposal(now), `seed ${seed}`).toBeUndefined()
+        detector.invariants()
+      }
+      expect(detector.explain()).toEqual([])
+    }
+  })
+
+  it('members that everyone else reports are not disputed, even if they report everyone', () => {
+    const fixture = new Fixture(9)
+    const sick = [fixture.id(0), fixture.id(1)]
+    for (const id of sick) {
+      fixture.remove(id, Infinity, sick)
+      for (const other of fixture.configuration.members.slice(2)) fixture.detector.reportRemoval(id, other.id)
+    }
+    expect(removalsOf(fixture.detector.proposal(0))).toEqual(sick)
   })
 })
 
