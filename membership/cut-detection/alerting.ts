@@ -322,7 +322,10 @@ export class Alerting {
           : this.#detector.reportJoin(observer, joiner)
       )
         changed = true
-      else if (joiner === undefined) this.#detector.renewRemoval(now, observer, subject)
+      else if (joiner === undefined) {
+        this.#detector.renewRemoval(now, observer, subject)
+        this.#counters.removalsLapsed++
+      }
     }
     return changed
   }

@@ -42,7 +42,7 @@ const SETTLE_TIMEOUTS = 2
 /** The number of unstable timeouts after which reports below L lapse. */
 const LAPSE_TIMEOUTS = 10
 /** The number of unstable timeouts after which an observer renews its report of a subject that is still faulty. */
-export const RENEW_TIMEOUTS = LAPSE_TIMEOUTS / 2
+export const RENEW_TIMEOUTS = 0.75 * LAPSE_TIMEOUTS
 
 export class TallyTimeouts {
   readonly #removals: RemovalTallies

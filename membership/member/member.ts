@@ -8,6 +8,7 @@
  * Pure: time is an argument, and effects go to the `MembershipEffectQueue`.
  */
 import { ADVICE } from '../base/advice.ts'
+import { describeBrokenLinks } from '../base/broken-links.ts'
 import { list } from '../base/words.ts'
 import { ConsensusRunner } from '../consensus/runner.ts'
 import { Alerting } from '../cut-detection/alerting.ts'
@@ -324,7 +325,7 @@ export class ActiveMember<State> {
   #warnOfPartition({ links, losers }: Settlement): void {
     const addressOf = (id: MemberId): Address => this.#view.member(id)!.address
     this.#out.warn('some members are running, but cannot reach each other', {
-      links: list(links.map(link => link.map(addressOf).join(' to '))),
+      members: describeBrokenLinks(links.map(([one, other]) => [addressOf(one), addressOf(other)])),
       removing: losers.length === 0 ? 'nobody' : list(losers.map(addressOf).sort()),
       next: 'check the firewalls and routes between them, in both directions'
     })

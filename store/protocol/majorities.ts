@@ -8,7 +8,7 @@
  */
 import type { StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex, PlacementTable } from '../../ring/index.ts'
-import type { AgreedState } from './agreed-state.ts'
+import type { ControlledState } from './cluster-change.ts'
 import { storesAside } from './repair-controls.ts'
 
 /** Guesses the stores of a partition before the latest repair: departed holders, in place of the newest. */
@@ -24,7 +24,7 @@ function beforeRepair(placement: PlacementTable, partition: PartitionIndex): Sto
 
 /** False if a partition of these stores would have no majority without them. */
 export function keepsMajorities(
-  { placement, ownership, controls }: Pick<AgreedState, 'placement' | 'ownership' | 'controls'>,
+  { placement, ownership, controls }: Pick<ControlledState, 'placement' | 'ownership' | 'controls'>,
   removed: ReadonlySet<StoreId>
 ): boolean {
   if (placement === undefined) return true

@@ -416,12 +416,15 @@ describe('without message loss', () => {
     }
   })
 
-  test('when two of four observers report a member, the other two reinforce it (section 4.2)', async () => {
+  test('when two of four observers report a member, one that has missed a probe reinforces it, and a witness does not (rule M21)', async () => {
     for (const seed of seedsToRun(5)) {
       const cluster = await formed(seed, 5)
       const { simulation } = cluster
       const rise = await increases(cluster, async () => {
-        simulation.network.faults.partition([addressOf(4)], [addressOf(0), addressOf(1)])
+        const { faults } = simulation.network
+        faults.partition([addressOf(4)], [addressOf(0), addressOf(1), addressOf(2)])
+        await simulation.runFor(2100)
+        faults.setCut(addressOf(4), addressOf(2), false)
         await simulation.run({ untilMs: simulation.nowMs + 60_000, until: () => cluster.epoch === 3, everyMs: 0 })
         await simulation.runFor(200)
       })
@@ -430,10 +433,10 @@ describe('without message loss', () => {
         expect(rise.get(addressOf(index))).toMatchObject({ ...accused, edgesFailed: 1 })
         expect(rise.get(addressOf(index))).not.toHaveProperty('alertsReinforced')
       }
-      for (const index of [2, 3]) {
-        expect(rise.get(addressOf(index))).toMatchObject({ ...accused, alertsReinforced: 1 })
-        expect(rise.get(addressOf(index))).not.toHaveProperty('edgesFailed')
-      }
+      expect(rise.get(addressOf(2))).toMatchObject({ ...accused, alertsReinforced: 1 })
+      expect(rise.get(addressOf(2))).not.toHaveProperty('edgesFailed')
+      expect(rise.get(addressOf(3))).toMatchObject({ membersRemoved: 1 })
+      expect(rise.get(addressOf(3))).not.toHaveProperty('alertsMade')
       cluster.finish()
     }
   })
