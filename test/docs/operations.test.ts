@@ -163,6 +163,12 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
     `over ${count(store('liveness/fitness/verdict', 'THRESHOLDS.busyPerSecond'))} requests`,
     `of ${seconds(store('liveness/fitness/probation', 'PROBATION_MS'))} seconds at normal speed`
   ],
+  'internals/liveness': () => [
+    `${seconds(REPLICATION_DEFAULTS.takeoverMs)} s (\`takeoverMs\`)`,
+    `Until ${seconds(store('liveness/contacts', 'CALM_MS'))} s after`,
+    `${seconds(store('liveness/contacts', 'DOUBT.limitMs'))} s of probes`,
+    `${seconds(store('liveness/fitness/probation', 'PROBATION_MS'))} s to 1 h`
+  ],
   'internals/backup': () => [`more than ${store('backup/manifest', 'FILES_MAX')},`],
   'operations/monitor': () => [
     `After ${seconds(store('admin/findings', 'LOCK_STUCK_MS'))} seconds it counts as stuck`,
