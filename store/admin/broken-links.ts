@@ -12,7 +12,7 @@ import { type Finding, newest, note } from './findings.ts'
 import type { MemberStates } from './member-states.ts'
 
 const ADVICE =
-  'check the firewalls and routes between them, in both directions; do not restart them meanwhile, because they may be unable to rejoin'
+  'check the firewalls and routes between them, in both directions; do not stop a node meanwhile: keys may depend on it, and it may be unable to rejoin'
 
 export function brokenLinks({ working }: Pick<MemberStates, 'working'>): Finding[] {
   // In an earlier epoch, an address may have belonged to a process that has restarted since.
@@ -34,11 +34,13 @@ export function brokenLinks({ working }: Pick<MemberStates, 'working'>): Finding
   return [{ ...note('broken-link', nodes, message + caveat), next: ADVICE }]
 }
 
-/** Replaces the advice to restart members that do not respond, if broken links explain their silence. */
-export function withLinkAdvice(findings: readonly Finding[], links: Finding | undefined): Finding[] {
+/** Replaces the advice to restart nodes, if broken links explain why all of those do not respond. */
+export function withLinkAdvice(findings: readonly Finding[]): readonly Finding[] {
+  const nodesOf = (...kinds: Finding['kind'][]): string[] =>
+    findings.flatMap(({ kind, nodes }) => (kinds.includes(kind) ? nodes : []))
+  const [down, ends] = [nodesOf('silent', 'failed', 'missing'), nodesOf('broken-link')]
+  if (down.length === 0 || !down.every(node => ends.includes(node))) return findings
   return findings.map(finding =>
-    finding.kind === 'silent' && finding.nodes.every(node => links?.nodes.includes(node))
-      ? { ...finding, next: ADVICE }
-      : finding
+    finding.kind === 'silent' || finding.kind === 'unavailable' ? { ...finding, next: ADVICE } : finding
   )
 }

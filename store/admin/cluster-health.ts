@@ -146,7 +146,7 @@ export function assessState(
 ): Health {
   const health = assessFindings(reports, cluster, partitions)
   const loss = findQuorumLoss(reports)
-  if (loss === undefined) return health
+  if (loss === undefined) return { ...health, findings: withLinkAdvice(health.findings) }
   // Nothing else can be repaired without a quorum, so this advice replaces that of the first finding about it.
   const next = quorumLossAdvice(loss)
   const showsLoss = ({ kind }: Finding): boolean => kind === 'unavailable' || kind === 'silent' || kind === 'joining'
@@ -176,9 +176,13 @@ function assessFindings(
   const down = new Set([...states.silent, ...states.failed, ...states.rejoining])
   const seed = Object.values(addresses)[0] ?? statuses[0]!.node
   const joinFlags = joinFlagsOf(statuses, seed)
-  const links = brokenLinks(states)
-  const unhealthy = withLinkAdvice(unhealthyMembers(states, cluster, missing.length), links[0])
-  const memberFindings = [...unhealthy, ...joiningNodes(statuses, states), ...blockedJoins(statuses), ...links]
+  const unhealthy = unhealthyMembers(states, cluster, missing.length)
+  const memberFindings = [
+    ...unhealthy,
+    ...joiningNodes(statuses, states),
+    ...blockedJoins(statuses),
+    ...brokenLinks(states)
+  ]
   if (placement === undefined) {
     const held = Math.max(...statuses.map(({ status }) => status.heldJoiners ?? 0))
     const findings = [...conflicts, tooFewNodes(members + held, expect, joinFlags), ...memberFindings]

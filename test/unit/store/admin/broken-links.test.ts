@@ -44,7 +44,13 @@ test('there is no note for a crash, or for an observer that has missed a restart
 
 test('a restart is advised only if broken links do not explain the silence', () => {
   const links = noteOf({ a: 'b-c', b: 'ac-' })!
-  const silent = [['c'], ['c', 'd']].map(nodes => problem('silent', nodes, '', 'restart'))
-  expect(withLinkAdvice(silent, links).map(({ next }) => next)).toEqual([links.next, 'restart'])
-  expect(withLinkAdvice(silent, undefined)).toEqual(silent)
+  const adviceFor = (silent: string[], ...notes: Finding[]): unknown[] => {
+    const problems = [problem('unavailable', [], '', 'restart'), problem('silent', silent, '', 'restart')]
+    return withLinkAdvice([...problems, ...notes])
+      .slice(0, 2)
+      .map(({ next }) => next)
+  }
+  expect(adviceFor(['c'], links)).toEqual([links.next, links.next])
+  expect(adviceFor(['c', 'd'], links)).toEqual(['restart', 'restart'])
+  expect(adviceFor(['c'])).toEqual(['restart', 'restart'])
 })

@@ -51,6 +51,17 @@ test('members that an older view lacks count towards the majority for a relief, 
   expect(whoMayLead(factsOf({ absent: 'DE' }, 1), { kind: 'relief', of: A })).toEqual(ids('BC'))
 })
 
+test.each<[string, Troubles, string]>([
+  ['DE', {}, ''],
+  ['CDE', {}, 'CDE'],
+  ['CDE', { slow: 'C' }, 'DEC'],
+  ['DE', { absent: 'B' }, 'DE'],
+  ['DE', { absent: 'BC' }, '']
+])('if A cannot reach %s, with %j, it gives way to "%s"', (unreachable, troubles, expected) => {
+  const heirs = whoMayLead(factsOf(troubles), { kind: 'stranded', self: A, unreachable: ids(unreachable) })
+  expect(heirs).toEqual(ids(expected))
+})
+
 test('a store is handed no leadership for 8 s after a silence', () => {
   const after = (sinceSilenceMs: number) => whoMayLead(factsOf({}), { kind: 'transfer', to: B, sinceSilenceMs })
   expect([after(7999), after(8000)]).toEqual([[], [B]])
