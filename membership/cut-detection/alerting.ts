@@ -158,10 +158,17 @@ export class Alerting {
     }
   }
 
-  /** Keeps the reports of lasting failures from lapsing (rule M7). */
+  /**
+   * Keeps the reports of lasting failures from lapsing (rule M7). The reports of a mass failure are left to age, because
+   * its members are promoted when they would lapse.
+   */
   #renew(now: number, subjects: readonly MemberId[]): void {
-    for (const subject of subjects) {
-      if (now - this.#own.createdAtMs(`remove ${subject}`) < RENEW_TIMEOUTS * this.#tuning.unstableTimeoutMs) continue
+    const renewMs = RENEW_TIMEOUTS * this.#tuning.unstableTimeoutMs
+    const due = subjects.filter(subject => now - this.#own.createdAtMs(`remove ${subject}`) >= renewMs)
+    if (due.length === 0) return
+    const massFailures = this.#detector.massFailures(this.#heardSubjects())
+    for (const subject of due) {
+      if (massFailures.includes(subject)) continue
       this.#own.forget(`remove ${subject}`)
       this.reportRemoval(now, subject)
     }
@@ -361,10 +368,13 @@ export class Alerting {
     for (const entry of this.#heard.entries()) this.#passOn(now, entry, entry.mask)
   }
 
+  /** Leaves out reports that have lapsed, which would be new to a member that missed them. */
   #passOn(now: number, entry: MergedReports, observers: number): void {
-    const isOthers = (bit: number): boolean => entry.observers[bit] !== this.#view.self.id
-    if (entry.status === 'remove' && bitsOf(observers).some(isOthers))
-      this.#own.enqueue(now, reportOf(entry, observers, false))
+    if (entry.status !== 'remove') return
+    const bits = bitsOf(observers).filter(bit => this.#detector.hasRemovalReport(entry.observers[bit]!, entry.subject))
+    const current = bits.reduce((mask, bit) => mask + 2 ** bit, 0)
+    if (bits.some(bit => entry.observers[bit] !== this.#view.self.id))
+      this.#own.enqueue(now, reportOf(entry, current, false))
   }
 
   /** The subjects that currently respond to this member. */

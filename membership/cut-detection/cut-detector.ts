@@ -128,6 +128,16 @@ export class CutDetector {
     return this.#removals.report(observer, subject)
   }
 
+  /** Whether the observer has reported the member, and its report has not lapsed. */
+  hasRemovalReport(observer: MemberId, subject: MemberId): boolean {
+    return this.#removals.get(subject)?.reporters.has(observer) === true
+  }
+
+  /** See `RemovalTallies.massFailures`. */
+  massFailures(heard: ReadonlySet<MemberId>): MemberId[] {
+    return this.#removals.massFailures(heard).map(({ subject }) => subject)
+  }
+
   /** Postpones the lapse of a report that its observer has made again. */
   renewRemoval(now: number, observer: MemberId, subject: MemberId): void {
     this.#removals.get(subject)?.renew(now, observer)

@@ -58,6 +58,8 @@ export class RemovalTallies {
     const tally = this.#tallies.get(subject) ?? this.#newTally(subject)
     if (!tally.report(observer)) return false
     this.#tallies.set(subject, tally)
+    // Only a new report makes a spared tally firm. After a repair, it would become so when its reporters are cleared.
+    if (wasSpared(tally) && isFirm(tally, this.#tallies)) tally.stage = 'counted'
     this.#grown.add(tally)
     this.#isOutdated = true
     return true
@@ -204,9 +206,9 @@ export class RemovalTallies {
 
   #findDisputes(suspects: readonly Tally[]): void {
     const suspected = subjectsOf(suspects)
-    const open = [...this.#tallies.values()].filter(tally => !isFirm(tally, this.#tallies))
+    const open = [...this.#tallies.values()].filter(tally => wasSpared(tally) || !isFirm(tally, this.#tallies))
     const current = parties(open, this.#tallies)
-    const former = open.filter(({ stage }) => stage === 'spared' || stage === 'stale')
+    const former = open.filter(wasSpared)
     const [alive, opposed] = [witnessed([...current, ...former], suspected), subjectsOf(current)]
     for (const tally of suspects) {
       const { subject, stage } = tally
@@ -234,6 +236,8 @@ export class RemovalTallies {
     return stable
   }
 }
+
+const wasSpared = ({ stage }: Tally): boolean => stage === 'spared' || stage === 'stale'
 
 const subjectsOf = (tallies: readonly Tally[]): Set<MemberId> => new Set(tallies.map(({ subject }) => subject))
 

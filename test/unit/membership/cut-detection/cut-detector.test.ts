@@ -495,6 +495,58 @@ describe('M21: disputes', () => {
     }
   })
 
+  /** Thirty members, of which a spared one has eight of its ten observers on the other side. */
+  function lopsidedDispute(index: number): { fixture: Fixture; a: MemberId[]; c: MemberId[] } {
+    const fixture = new Fixture(30, { canRemove: () => false })
+    const { detector, overlay, configuration } = fixture
+    const subject = fixture.id(index)
+    const observers = overlay.observersOf(subject)
+    const others = configuration.members.map(({ id }) => id).filter(id => id !== subject && !observers.includes(id))
+    const [a, c] = [[subject, ...others.slice(0, 11)], observers.slice(0, 8)]
+    for (const one of a) {
+      for (const other of c) {
+        detector.reportRemoval(one, other)
+        detector.reportRemoval(other, one)
+      }
+    }
+    detector.proposal(0)
+    expect(detector.expire(2 * UNSTABLE_MS)).toMatchObject({ promoted: [], settled: [{ losers: [] }] })
+    return { fixture, a, c }
+  }
+
+  it('after a repair, old reports do not remove a member when its reporters are cleared first', () => {
+    for (let index = 0; index < 10; index++) {
+      const { fixture, a, c } = lopsidedDispute(index)
+      const { detector } = fixture
+      for (const observer of c) for (const subject of a) detector.renewRemoval(7 * UNSTABLE_MS, observer, subject)
+      for (let now = 7 * UNSTABLE_MS; now <= 20 * UNSTABLE_MS; now += 1000) {
+        detector.expire(now)
+        expect(detector.proposal(now), `member ${index}`).toBeUndefined()
+        detector.invariants()
+      }
+      expect(detector.explain()).toEqual([])
+    }
+  })
+
+  it('a spared member that fails is removed, even if one observer never reports it', () => {
+    const fixture = new Fixture(11)
+    const [a, b, c] = [
+      [0, 1, 2],
+      [3, 4, 5, 6, 7],
+      [8, 9, 10]
+    ].map(group => group.map(index => fixture.id(index)))
+    for (const one of a!) {
+      for (const other of c!) {
+        fixture.detector.reportRemoval(one, other)
+        fixture.detector.reportRemoval(other, one)
+      }
+    }
+    fixture.detector.proposal(0)
+    expect(fixture.detector.expire(2 * UNSTABLE_MS)).toMatchObject({ settled: [{ losers: [] }] })
+    fixture.remove(a![0]!, Infinity, [b![0]!])
+    expect(removalsOf(fixture.detector.proposal(2 * UNSTABLE_MS))).toEqual([a![0]])
+  })
+
   it('members that everyone else reports are not disputed, even if they report everyone', () => {
     const fixture = new Fixture(9)
     const sick = [fixture.id(0), fixture.id(1)]
