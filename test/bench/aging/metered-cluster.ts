@@ -12,6 +12,7 @@ import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { pathToFileURL } from 'node:url'
 import type { Client } from '../../../store/index.ts'
+import { eventually } from '../../../store/testing/verify/eventually.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { cliOf, importStore, THIS_CHECKOUT } from '../compare/checkout.ts'
 import { sum, untilIdle } from '../large/usage.ts'
@@ -25,8 +26,9 @@ const RECORD = Object.freeze({ valueBytes: 100, bytes: 120 })
 const BATCH_RECORDS = 4000
 const PAGE_BYTES = 4096
 const DEADLINE_MS = 120_000
-/** The nodes move loaded records into LevelDB a few seconds after the last write. */
+/** Some of the work that a load causes starts only after a delay. */
 const QUIET_MS = 3000
+const LIVE_BYTES = /^coterie_live_data_bytes /
 const SYNCS = /^coterie_disk_write_duration_seconds_count\{synced="true"\}/
 
 /** The kinds of file in a data directory. */
@@ -121,13 +123,19 @@ export class MeteredCluster {
   }
 
   async #load(): Promise<void> {
+    let bytes = 0
     for (let first = 0; first < this.records; first += BATCH_RECORDS) {
-      const length = Math.min(BATCH_RECORDS, this.records - first)
+      const keys = Array.from({ length: Math.min(BATCH_RECORDS, this.records - first) }, (_, at) => keyOf(first + at))
       await this.client.batch(
-        Array.from({ length }, (_, index) => ({ type: 'put' as const, key: keyOf(first + index), value: newValue() })),
+        keys.map(key => ({ type: 'put', key, value: newValue() })),
         { atomic: false }
       )
+      bytes += sum(keys.map(key => key.length + RECORD.valueBytes))
     }
+    // Records count as live once they are in LevelDB. A busy node postpones that, possibly into the measurement.
+    await eventually(DEADLINE_MS, async () =>
+      (await this.metric(LIVE_BYTES)) < NODES * bytes ? 'not all records have reached LevelDB' : undefined
+    )
     await untilIdle(this.#pids, DEADLINE_MS, QUIET_MS)
   }
 
