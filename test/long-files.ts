@@ -11,7 +11,7 @@ export const LONG_FILES = [
   'test/sim/membership/{partial-partitions,random-histories,relayed-joins,restart,scarce-cpu,search,tree,two-of-three,update}',
   'test/sim/service/{handover,member-service,ownership,service}',
   'test/sim/store/{batches,blackout,blocks,close-warning,deletions,deposed,determinism,disks,drain,few-partitions}',
-  'test/sim/store/{broken-workers,failover,fitness,local-pauses}',
+  'test/sim/store/{broken-workers,failover,fitness,hot-partition,local-pauses}',
   'test/sim/store/{file-snapshots,force,gap,grace,growth,health,join-cost,large-values,leave-check,leave-on-stop}',
   'test/sim/store/{group-cuts,idle-syncs,left-reports,tunnel}',
   'test/sim/store/{links,list-append,liveness,locks,lost-quorum,move-pace,move-progress,nearby,operators,overload}',

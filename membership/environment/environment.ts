@@ -37,6 +37,10 @@ export interface Clock {
   afterTurn?(callback: () => void): void
   /** @internal The total time in which the event loop was not waiting for events. */
   busyMs?(): number
+  /** @internal The CPU time of this thread so far, or of the process if the runtime cannot tell threads apart. */
+  cpuMs?(): number
+  /** @internal Calls back after the current callback of the event loop and its promise callbacks, before the next. */
+  afterTask?(callback: () => void): void
 }
 
 /** A source of randomness. {@link createSystemRandom} creates the production source. */

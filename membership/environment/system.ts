@@ -72,6 +72,12 @@ export function createRealClock({ unref = false }: SystemClockOptions = {}): Clo
   return clockOn(realTimers, unref)
 }
 
+/** `threadCpuUsage` exists from Node.js 22.19 and 23.9 on. */
+function cpuMs(): number {
+  const { user, system } = (process as { threadCpuUsage?(): NodeJS.CpuUsage }).threadCpuUsage?.() ?? process.cpuUsage()
+  return (user + system) / 1000
+}
+
 function clockOn(timers: Timers, unref: boolean): Clock {
   /** Only the periodic work of an idle process has slack, so there are few such timers. */
   const slackTimers = new Set<SlackTimer>()
@@ -85,6 +91,8 @@ function clockOn(timers: Timers, unref: boolean): Clock {
     wallNow: () => Date.now(),
     afterTurn: onNextTurn,
     busyMs: () => realPerformance.eventLoopUtilization().active,
+    cpuMs,
+    afterTask: callback => realTimers.microtask(() => realTimers.tick(callback)),
     setTimer(delayMs, callback, slackMs = 0) {
       if (typeof delayMs !== 'number' || Number.isNaN(delayMs))
         optionChecks.fail(`delayMs must be a number, not ${describeValue(delayMs)}`)

@@ -33,6 +33,7 @@ import {
   placementViolations,
   problem,
   rebalanceProgress,
+  hotPartitions,
   refusedReplicas,
   singleNode,
   slowNodes,
@@ -201,6 +202,7 @@ function assessFindings(
     ...refusedReplicas(statuses, partitions, replicas),
     ...stuckLocks(statuses),
     ...slowNodes(statuses, cluster.aside),
+    ...hotPartitions(statuses),
     ...(isDevNode
       ? singleNode(placement, joinFlags)
       : placementViolations(placement, partitions, joinFlags, missing.length > 0)),

@@ -16,7 +16,7 @@ import {
 } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { recoveryOf } from '../protocol/disk-reserve.ts'
-import { describeHungDisk, SLOW_CAUSES } from '../protocol/slow-status.ts'
+import { describeHungDisk, HOT_PARTITION_ADVICE, SLOW_CAUSES } from '../protocol/slow-status.ts'
 import { isUnderReplicated, type PartitionState } from './partition-states.ts'
 import type {
   KnownCluster,
@@ -70,6 +70,8 @@ export interface Finding {
     | 'under-replicated'
     /** A node is, or recently was, much slower than its peers, and avoids leadership; or its disk hangs. */
     | 'slow'
+    /** The requests to one partition delay everything else on a node. Always a note. */
+    | 'hot-partition'
     /** Nodes are nearly out of disk space, and reject new data. */
     | 'disk-full'
     /** A node has no room for replicas that it is assigned. */
@@ -339,6 +341,15 @@ export function slowNodes(statuses: readonly StatusReport[], aside: readonly str
     if (cause !== 'cpu' || isAside) return [{ ...note('slow', [node], `${node} is slow: ${symptom}`), next }]
     const message = `${node} is slow: its event loop delay is ${number(slow.delayMs)} ms, against ${number(slow.peersDelayMs)} ms on its peers`
     return [problem('slow', [node], message, next)]
+  })
+}
+
+export function hotPartitions(statuses: readonly StatusReport[]): Finding[] {
+  const partitions = new Set(statuses.flatMap(({ status }) => status.hotPartition ?? []))
+  return [...partitions].map(partition => {
+    const nodes = statuses.filter(({ status }) => status.hotPartition === partition).map(({ node }) => node)
+    const message = `Partition ${partition} is hot: its requests keep ${list(nodes)} busy, and other requests there wait`
+    return { ...note('hot-partition', nodes, message), next: HOT_PARTITION_ADVICE }
   })
 }
 

@@ -218,6 +218,8 @@ export interface NodeStatus {
   readonly leaving?: LeavingStatus
   /** Present while the node is, or recently was, much slower than its peers. By default it then avoids leadership. */
   readonly slow?: SlowStatus
+  /** The partition whose requests keep the node's event loop late, if there is one. */
+  readonly hotPartition?: number
   /** Present while a read or a write has been waiting for the disk for 5 seconds or more. */
   readonly hungDisk?: HungDisk
   /** How the node is protected; absent if its transport plugin has no access control. */

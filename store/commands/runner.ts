@@ -58,6 +58,8 @@ interface CommandRunnerComponents {
   /** Responds to a client. */
   readonly respond: (ticket: Ticket, response: ReplicaResponse) => void
   readonly epoch: () => number
+  /** Called right before the function of a user's command. */
+  readonly onUserCode?: (partition: number) => void
   readonly workersOf?: (partition: number, tag: Uint8Array) => ShardWorkers | undefined
 }
 
@@ -370,6 +372,7 @@ export class CommandRunner {
     )
     this.#executions.add(execution)
     try {
+      if (isUserCode) this.#components.onUserCode?.(job.scope.partition)
       execution.start(command, job.input, job.tag)
       const { outcome, failed } = await execution.outcome
       return { run, outcome, failed }

@@ -42,6 +42,7 @@ export function nodeStatus(sources: StatusSources, rebalancesSince: number): Nod
   const burst = running?.placement.bursts.status(stats)
   const repairHold = running?.placement.hold.status(clock.now())
   const hungDisk = host?.hungDisk
+  const hotPartition = host?.slow.hotPartition
   return {
     storeId,
     address,
@@ -78,6 +79,7 @@ export function nodeStatus(sources: StatusSources, rebalancesSince: number): Nod
     ...(self?.metadata.weight === 0 && drain?.isWeightless === true ? { weightless: true } : {}),
     ...(leaving?.status === undefined ? {} : { leaving: leaving.status }),
     ...(host?.slow.status === undefined ? {} : { slow: host.slow.status }),
+    ...(hotPartition === undefined ? {} : { hotPartition }),
     ...(hungDisk === undefined ? {} : { hungDisk }),
     ...(sources.access === undefined ? {} : { access: sources.access }),
     ...(sources.certificates === undefined ? {} : { certificates: sources.certificates }),

@@ -28,6 +28,8 @@ export interface DiskTasksHost {
   /** Delivers the result of a read to a partition's replica. */
   found(partition: number, input: ReplicaInput): void
   failed(cause: unknown): void
+  /** Called when a page's read resumes on the event loop. */
+  working?(partition: number): void
   /** True if the client of a read has given up. */
   isCancelled(ticket: Ticket): boolean
 }
@@ -184,7 +186,8 @@ export class DiskTasks {
         dataIds[partition] = dataId
         const overdueTimes = new Map(overdueTime === undefined ? [] : [[partition, overdueTime]])
         const unapplied = [{ partition, changes }]
-        const source = { partitions: [partition], dataIds, unapplied, overdueTimes, remainingMs: () => 0 }
+        const onStep = (): void => this.#host.working?.(partition)
+        const source = { partitions: [partition], dataIds, unapplied, overdueTimes, remainingMs: () => 0, onStep }
         this.#host.found(partition, { kind: 'pageRead', token, page: await this.#reader.pages.read(range, source) })
         return
       }

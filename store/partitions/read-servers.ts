@@ -42,6 +42,8 @@ export interface ReadServersComponents {
   readonly respond: (ticket: Ticket, partition: number, response: ReplicaResponse) => void
   /** The number of responses that the host has sent. */
   readonly responseCount: () => number
+  /** Called when the read of a page starts or resumes on the event loop, with its partition if it has only one. */
+  readonly working: (partition: number | undefined) => void
 }
 
 export class ReadServers {
@@ -75,7 +77,11 @@ export class ReadServers {
       ...components,
       clock,
       probe: (partition, ticket, overdue) => apply(partition, { kind: 'read', ticket, keys: [], overdue }),
-      readPage: (scan, source) => engine.reader.pages.read(scan, source)
+      readPage: (scan, source) => {
+        const onStep = (): void => components.working(scan.partitions.length === 1 ? scan.partitions[0] : undefined)
+        onStep()
+        return engine.reader.pages.read(scan, { ...source, onStep })
+      }
     })
     this.snapshots = new SnapshotServer({ ...components, clock, random, pins: engine.pins, verifier: this.verifier })
   }

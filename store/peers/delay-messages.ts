@@ -26,7 +26,9 @@ export const DelayMessage = wire.union({
     /** A hint: for how long it was stalled per minute in the last five, apart from stalls that its load explains. */
     usualStalledMs: wire.optional(wire.natural(NUMBER_MAX)),
     /** A hint: for how long in the last minute short pauses of the sender may have delayed its responses. */
-    hiccupMs: wire.optional(wire.natural(NUMBER_MAX))
+    hiccupMs: wire.optional(wire.natural(NUMBER_MAX)),
+    /** A hint: the milliseconds of CPU time that the sender used per second. */
+    cpuMsPerSecond: wire.optional(wire.natural(NUMBER_MAX))
   }),
   /** The sender is too slow to lead. */
   slow: wire.object({

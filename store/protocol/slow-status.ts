@@ -21,6 +21,9 @@ export const SLOW_CAUSES = Object.freeze({
   }
 })
 
+export const HOT_PARTITION_ADVICE =
+  'make its requests cheaper, or spread them over more keys or tags; another leader would be just as busy'
+
 export interface SlowStatus {
   /** `slow`: the node is much slower than its peers. `probation`: the node has recovered, but does not lead yet. */
   readonly state: 'slow' | 'probation'

@@ -161,6 +161,7 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
     `for ${hours(store('admin/former-members', 'DEAD_MS'))} hours`,
     `at least ${store('liveness/fitness/delay-meter', 'LATE_MS')} ms`,
     `over ${count(store('liveness/fitness/verdict', 'THRESHOLDS.busyPerSecond'))} requests`,
+    `over ${store('liveness/fitness/verdict', 'THRESHOLDS.busyMsPerSecond')} ms of CPU time`,
     `of ${seconds(store('liveness/fitness/probation', 'PROBATION_MS'))} seconds at normal speed`
   ],
   'internals/liveness': () => [

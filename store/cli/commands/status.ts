@@ -34,6 +34,7 @@ const LISTED_MAX = 20
 const NEVER_OBSTACLES: readonly Finding['kind'][] = [
   'broken-link',
   'few-partitions',
+  'hot-partition',
   'failure-domain',
   'held',
   'absent',

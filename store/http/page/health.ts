@@ -44,7 +44,8 @@ function exposureWarning(addresses: readonly string[]): TemplateResult | typeof 
     Next: run <code>coterie secret > secret</code>, and restart the nodes with <code>--secret-file secret</code>.</p></div>`
 }
 
-const isWarning = ({ kind }: Finding): boolean => ['broken-link', 'failure-domain', 'certificate'].includes(kind)
+const isWarning = ({ kind }: Finding): boolean =>
+  ['broken-link', 'failure-domain', 'certificate', 'hot-partition'].includes(kind)
 
 const warning = (finding: Finding): TemplateResult =>
   html`<div class="health exposed"><span class="sign" aria-hidden="true">!</span><p>${findingText(finding)}</p></div>`

@@ -66,7 +66,8 @@ export class Comparison {
       stalledMs: within(HISTORY_MS),
       recentStalledMs: within(SHORT_HISTORY_MS),
       usualStalledMs: Math.round((weightOf(meter.stalls(now, LONG_HISTORY_MS)) * HISTORY_MS) / LONG_HISTORY_MS),
-      hiccupMs: meter.hiccupMs(now)
+      hiccupMs: meter.hiccupMs(now),
+      ...(meter.cpuMsPerSecond > 0 && { cpuMsPerSecond: meter.cpuMsPerSecond })
     }
   }
 
@@ -90,7 +91,7 @@ export class Comparison {
     // The peers report their current delay, which may have just dropped on all nodes.
     const delayMs = Math.min(steady?.delayMs ?? Infinity, meter.delayMs)
     const recentStalls = meter.stalls(now, SHORT_HISTORY_MS)
-    const evidence = { ...own, delayMs, perSecond: meter.perSecond, recentStalls, reports }
+    const evidence = { ...own, delayMs, perSecond: meter.perSecond, load: meter.load, recentStalls, reports }
     const cause = verdictOn(evidence)
     this.#endedAt = now
     this.#pace = cause !== undefined || stallRatio(evidence) > EQUAL_RATIO ? 'usual' : 'equal'

@@ -36,6 +36,15 @@ export interface Sample {
   readonly diskMs: number
   /** Number of responses that this node has sent to clients so far. */
   readonly answered: number
+  /** The CPU time so far: for requests (request-timer.ts), and in all. */
+  readonly requestMs: number
+  readonly cpuMs: number
+}
+
+/** Milliseconds of CPU time per second: for requests, and in all. */
+export interface Load {
+  readonly requestMs: number
+  readonly cpuMs: number
 }
 
 export interface Stall {
@@ -61,6 +70,7 @@ export interface Stalls {
 export interface SteadyDelay {
   readonly delayMs: number
   readonly cause: DelayCause
+  readonly load: Load
 }
 
 type Timeline = Map<number, { readonly cause: Stall['cause']; readonly knownAt: number }>
@@ -72,6 +82,14 @@ const slotOf = (ms: number): number => Math.floor(ms / SLOT_MS)
 const delayOf = ({ loopMs, diskMs }: Sample): number => Math.min(Math.max(0, loopMs, diskMs), DELAY_MS_MAX)
 const meanDelayOf = (samples: readonly Sample[]): number =>
   Math.round(samples.reduce((sum, sample) => sum + delayOf(sample), 0) / Math.max(1, samples.length))
+
+/** By how much a total has grown per second. */
+function rateOf(samples: readonly Sample[], total: 'answered' | keyof Load): number {
+  const [first, last] = [samples[0], samples.at(-1)]
+  return first === last ? 0 : Math.round(((last![total] - first![total]) * 1000) / Math.max(1, last!.at - first!.at))
+}
+
+const loadOf = (all: readonly Sample[]): Load => ({ requestMs: rateOf(all, 'requestMs'), cpuMs: rateOf(all, 'cpuMs') })
 
 export class DelayMeter {
   /** The latest samples, as many as make a window. */
@@ -104,12 +122,18 @@ export class DelayMeter {
     return meanDelayOf(this.#recent)
   }
 
+  /** The highest load in the late windows. A delay is still measured for a moment after its load has ended. */
+  get load(): Load {
+    return this.#late.map(({ load }) => load).sort((a, b) => b.requestMs - a.requestMs)[0] ?? loadOf([])
+  }
+
   /** Responses per second during the latest samples. */
   get perSecond(): number {
-    const [first, last] = [this.#recent[0], this.#recent.at(-1)]
-    return first === last
-      ? 0
-      : Math.round(((last!.answered - first!.answered) * 1000) / Math.max(1, last!.at - first!.at))
+    return rateOf(this.#recent, 'answered')
+  }
+
+  get cpuMsPerSecond(): number {
+    return rateOf(this.#recent, 'cpuMs')
   }
 
   add(sample: Sample): void {
@@ -126,7 +150,7 @@ export class DelayMeter {
     // A late event loop also delays the results of the disk.
     const cause = median(samples.map(({ loopMs }) => loopMs)) >= LATE_MS ? 'cpu' : 'disk'
     const delayMs = meanDelayOf(cause === 'cpu' ? samples.map(one => ({ ...one, diskMs: 0 })) : samples)
-    this.#late = isLate ? [...this.#late.slice(1 - LATE_WINDOWS), { delayMs, cause }] : []
+    this.#late = isLate ? [...this.#late.slice(1 - LATE_WINDOWS), { delayMs, cause, load: loadOf(samples) }] : []
     this.#window = isLate ? { startedAt: sample.at, samples: [] } : undefined
   }
 

@@ -12,6 +12,7 @@ import type { StoreId } from '../../../membership/model/index.ts'
 import type { Contacts } from '../contacts.ts'
 import { HUNG_MS, type HungDisk } from '../../protocol/slow-status.ts'
 import { type DelayCause, type DelayMeter, HISTORY_MS, type Stall, WINDOW_MS } from './delay-meter.ts'
+import type { RequestTimer } from './request-timer.ts'
 
 /** Mean milliseconds between samples: normally, and after a sign of trouble. */
 const IDLE_SAMPLE_MS = 2000
@@ -22,8 +23,10 @@ const TEST_MS = Object.freeze({ read: 10_000, write: 10_000, network: 30_000 })
 const DISK_TOLERANCE_MS = 100
 /** The shortest wait that is a stall. For the network, it is just below TCP's shortest retransmission timeout. */
 const STALL_MS = Object.freeze({ pauses: 500, disk: 500, network: 150 })
-/** No load explains a stall of this length. */
+/** Being busy explains no stall of this length. Only the measured time of requests does. */
 const LONG_STALL_MS = 1000
+/** Each of a node's timers reports the same pause, so the last tick before it is among this many. */
+const TICKS_KEPT = 4
 /**
  * Multiples of the golden ratio spread the samples evenly. Fixed intervals could always miss the pauses of a periodic
  * CPU quota.
@@ -47,6 +50,7 @@ export interface SampledDisk {
 export interface SamplerComponents {
   readonly clock: Clock
   readonly meter: DelayMeter
+  readonly requests: RequestTimer
   readonly disk: SampledDisk
   readonly contacts: Pick<Contacts, 'probe'>
   /** The peers whose links are tested. */
@@ -81,6 +85,9 @@ export class Sampler {
   #dueAt = -Infinity
   /** When the latest pause ended. The disk's results could not arrive before then. */
   #awakeSince = -Infinity
+  /** The time of requests at the latest ticks, newest first. */
+  readonly #ticks: { readonly at: number; readonly requestMs: number }[] = []
+  #loadPauseAt = -Infinity
   /** When the latest write ended, and how long it took. */
   #writtenAt = -Infinity
   #writeMs = 0
@@ -97,6 +104,11 @@ export class Sampler {
     const waits = this.#observePending(0)
     const operation = waits.write >= HUNG_MS ? 'write' : 'read'
     return waits[operation] < HUNG_MS ? undefined : { operation, forMs: Math.round(waits[operation]) }
+  }
+
+  /** When the latest pause ended that requests explain. */
+  get loadPauseAt(): number {
+    return this.#loadPauseAt
   }
 
   #observePending(waitMs: number): Record<HungDisk['operation'], number> {
@@ -129,10 +141,24 @@ export class Sampler {
     if (lateMs >= STALL_MS.pauses) this.#awakeSince = now
     // Rare samples would miss most hiccups, although the probes of a peer do not.
     else if (lateMs >= STALL_MS.network) this.#watch(now, HISTORY_MS)
-    this.#waited({ cause: 'pauses', from: now - lateMs, to: now })
+    this.#paused(now, lateMs)
     if (now - disk.writingSince() >= DISK_TOLERANCE_MS) this.#watch(now, WINDOW_MS)
     // A read may only be large, or queued behind many others.
     if (now - disk.readingSince() >= DISK_TOLERANCE_MS && this.#testReadSince === Infinity) this.test(now, 'read')
+  }
+
+  /** A pause is load if requests took half of its time. A node's first one is not timed, and counts as its worst. */
+  #paused(now: number, lateMs: number): void {
+    const { meter, requests } = this.#components
+    const [from, requestMs] = [now - lateMs, requests.totalMs]
+    const before = this.#ticks.find(({ at }) => at <= from)
+    if (this.#ticks.unshift({ at: now, requestMs }) > TICKS_KEPT) this.#ticks.pop()
+    if (lateMs < STALL_MS.pauses) return
+    requests.advance(now, true)
+    if (requestMs - (before?.requestMs ?? requestMs) < lateMs / 2)
+      return this.#waited({ cause: 'pauses', from, to: now })
+    this.#loadPauseAt = now
+    meter.stalled(now, { cause: 'load', from, to: now })
   }
 
   /** Called when a write to the log has finished. */
@@ -172,14 +198,16 @@ export class Sampler {
   }
 
   #sample(now: number, waitMs: number): void {
-    const { clock, meter, disk, answered, sampled } = this.#components
+    const { clock, meter, requests, disk, answered, sampled } = this.#components
     const loopMs = latenessBeyondResolution(clock, now - this.#dueAt)
     this.ticked(now, loopMs)
     if (loopMs >= STALL_MS.network && loopMs < STALL_MS.pauses) meter.hiccuped(now, now - loopMs - waitMs)
     this.#diskWaited(now, Math.min(disk.writingSince(), this.#testReadSince))
     // The cache may serve the test read, although the reads of clients stall.
     this.#waited({ cause: 'disk', from: now - this.#observePending(waitMs).read, to: now })
-    meter.add({ at: now, loopMs, diskMs: this.#diskMs, answered: answered() })
+    const totals = { answered: answered(), requestMs: requests.totalMs, cpuMs: clock.cpuMs?.() ?? 0 }
+    meter.add({ at: now, loopMs, diskMs: this.#diskMs, ...totals })
+    requests.advance(now, meter.late?.cause === 'cpu' || now - this.#awakeSince < HISTORY_MS)
     this.#diskMs = 0
     if (now < this.#until.read) this.#testRead(now)
     if (now < this.#until.write) this.#testWrite()

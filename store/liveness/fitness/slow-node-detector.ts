@@ -30,9 +30,10 @@ import { Comparison, type Finding } from './comparison.ts'
 import { type DelayCause, DelayMeter, HISTORY_MS, WINDOW_MS } from './delay-meter.ts'
 import { Probation, PROBATION_MS, PROBATION_MS_MAX } from './probation.ts'
 import { type Ending, Removals } from './removals.ts'
+import { RequestTimer } from './request-timer.ts'
 import { Sampler, type SamplerComponents } from './sampler.ts'
-import { THRESHOLDS } from './verdict.ts'
-import { SLOW_CAUSES, type SlowStatus } from '../../protocol/slow-status.ts'
+import { isLoaded, THRESHOLDS } from './verdict.ts'
+import { HOT_PARTITION_ADVICE, SLOW_CAUSES, type SlowStatus } from '../../protocol/slow-status.ts'
 
 /** Maximum number of peers that are probed, and asked for their delay. */
 const PEERS_MAX = 4
@@ -45,6 +46,8 @@ const LOSSY_ANNOUNCE_MS = 500
 const VALID_MS = 12_000
 /** A node counts as `slow` for this long after it was last found so, because stalls come and go. */
 const SLOW_MS = 10_000
+/** A partition counts as hot for this long after its requests have paused the node. */
+const HOT_MS = 30_000
 
 /** The membership's probes so far that had no response in time, and those that had a late one. */
 export type ProbeCounts = Pick<MembershipCounters, 'probesMissed' | 'probesLate'>
@@ -67,6 +70,7 @@ export interface SlowNodeDetectorComponents extends Pick<SamplerComponents, 'dis
 
 export class SlowNodeDetector implements SlowStores {
   readonly sampler: Sampler
+  readonly requests: RequestTimer
   /** The members that lead even while they are slow. Set before `changeView`. */
   reportOnlyPeers: ReadonlySet<StoreId> = new Set()
   readonly #components: SlowNodeDetectorComponents
@@ -90,6 +94,8 @@ export class SlowNodeDetector implements SlowStores {
   /** Counts the announcements, so that the peers forward them in turn. */
   #announcements = 0
   #probes: ProbeCounts = { probesMissed: 0, probesLate: 0 }
+  /** Set while requests explain a delay: the partition that they last pointed to, which is in the log. */
+  #hot: number | undefined
   #stopped = false
 
   constructor(components: SlowNodeDetectorComponents) {
@@ -102,7 +108,9 @@ export class SlowNodeDetector implements SlowStores {
       meter.perSecond > THRESHOLDS.busyPerSecond || meter.late?.cause === 'cpu' || isRebalancing()
     this.#components = components
     this.#comparison = new Comparison({ meter, peers, isRebalancing, ask: peer => send(peer, { kind: 'ask' }) })
-    this.sampler = new Sampler({ ...components, clock, meter, peers, isBusy, sampled: now => this.#sampled(now) })
+    const requests = (this.requests = new RequestTimer(clock))
+    const sampled = (now: number): DelayCause | undefined => this.#sampled(now)
+    this.sampler = new Sampler({ ...components, clock, meter, requests, peers, isBusy, sampled })
   }
 
   get stores(): ReadonlySet<StoreId> {
@@ -125,6 +133,11 @@ export class SlowNodeDetector implements SlowStores {
     const isOver = now - at >= SLOW_MS || (finding.cause === 'cpu' && this.#meter.late === undefined)
     const mode = this.#components.isReportOnly && { isReportOnly: true as const }
     return { state: isOver ? 'probation' : 'slow', ...finding, probationLeftMs: this.#probation.leftMs(now), ...mode }
+  }
+
+  /** The partition whose requests make this node late. */
+  get hotPartition(): number | undefined {
+    return this.#hot === this.requests.hottest ? this.#hot : undefined
   }
 
   start(): void {
@@ -260,6 +273,7 @@ export class SlowNodeDetector implements SlowStores {
       this.#probation.start(now)
       this.#found(now, verdict)
     }
+    this.#findHotPartition(now)
     for (const store of this.#newcomers) this.#introduce(now, store)
     this.#newcomers.clear()
     const cause = this.#own?.finding.cause
@@ -270,6 +284,16 @@ export class SlowNodeDetector implements SlowStores {
     if (cause !== undefined && cause !== 'removals') return cause
     // The disk's stalls show without a test, and tests alone must not keep an idle disk busy.
     return stalls.worstMs > 0 && stalls.cause !== 'disk' ? stalls.cause : undefined
+  }
+
+  #findHotPartition(now: number): void {
+    const isBusy = isLoaded(this.#meter.steady, this.#meter.load) || now - this.sampler.loadPauseAt < HOT_MS
+    const partition = isBusy && this.status?.state !== 'slow' ? (this.requests.hottest ?? this.#hot) : undefined
+    if (partition !== undefined && partition !== this.#hot) {
+      const message = `partition ${partition} is hot: its requests keep this node's event loop busy`
+      this.#components.environment.log.warn({ partition, next: HOT_PARTITION_ADVICE }, message)
+    }
+    this.#hot = partition
   }
 
   #onRemovedOften(now: number, probationMs: number): void {

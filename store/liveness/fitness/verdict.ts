@@ -1,6 +1,6 @@
 /** The verdict on a node's fitness: it is slow if it has a symptom that none of its excuses explains. Pure. */
 import type { DelayMessage } from '../../peers/delay-messages.ts'
-import { type DelayCause, median, ONE_STALL_MS, type Stalls, type SteadyDelay } from './delay-meter.ts'
+import { type DelayCause, type Load, median, ONE_STALL_MS, type Stalls, type SteadyDelay } from './delay-meter.ts'
 
 export const THRESHOLDS = Object.freeze({
   fit: { repeatedMs: 1500, ratio: 4 }, // The least stalls and the least ratio to the peers that make a node slow.
@@ -8,6 +8,8 @@ export const THRESHOLDS = Object.freeze({
   recentMs: 5000, // Stalls count as over after this long.
   rebalanceMs: 6000, // A delay must outlast a rebalance by this long, because nodes do not all finish at once.
   busyPerSecond: 1000, // With more requests, and twice the peers', the next leader would be just as busy.
+  busyMsPerSecond: 250, // If requests get more CPU time than this, no peer could serve them four times as fast.
+  busyCpuRatio: 1.25, // Peers that use about as much CPU time without a delay show that load is not the cause.
   worstMsMax: 2000, // All of a peer's worst stall would hide a sick node, and none of it would blame one more stall.
   byChanceMsMax: 10_000, // If all nodes stall now and then, one has several stalls in a quiet minute of the others.
   hiccupFactor: 2 // The peers' hiccups explain this many times as much time of late probes, because both are sampled.
@@ -23,6 +25,7 @@ export interface Evidence {
   readonly sinceStallMs: number
   readonly delayMs: number
   readonly perSecond: number
+  readonly load: Load
   readonly recentStalls: Stalls
   readonly reports: readonly DelayReport[]
 }
@@ -41,7 +44,10 @@ const FINDINGS: readonly Rule[] = [
     symptom: own => own.steady,
     excuses: {
       equalPeers: (it, { ratio }) => it.delayMs < ratio * Math.max(1, ofPeers(it, 'delayMs')),
-      manyRequests: it => it.perSecond > Math.max(THRESHOLDS.busyPerSecond, 2 * ofPeers(it, 'perSecond'))
+      manyRequests: it => it.perSecond > Math.max(THRESHOLDS.busyPerSecond, 2 * ofPeers(it, 'perSecond')),
+      costlyRequests: ({ steady, load, reports }) =>
+        isLoaded(steady, load) &&
+        load.cpuMs >= THRESHOLDS.busyCpuRatio * median(reports.map(report => report.cpuMsPerSecond ?? 0))
     }
   },
   {
@@ -66,6 +72,10 @@ export function verdictOn(it: Evidence): DelayCause | undefined {
 /** The peers' median. A figure that an earlier release does not report counts as infinite, so it makes no node slow. */
 export const ofPeers = ({ reports }: Evidence, field: Exclude<keyof DelayReport, 'kind'>): number =>
   median(reports.map(report => report[field] ?? Infinity))
+
+/** True if requests cost enough to explain why the event loop is late. */
+export const isLoaded = (delay: SteadyDelay | undefined, { requestMs }: Load): boolean =>
+  delay?.cause === 'cpu' && requestMs > THRESHOLDS.busyMsPerSecond
 
 export const weightOf = (stalls: Stalls): number => stalls.repeatedMs + Math.min(stalls.worstMs, THRESHOLDS.worstMsMax)
 

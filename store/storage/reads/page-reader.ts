@@ -72,6 +72,8 @@ export interface PageSource {
   readonly overdueTimes?: ReadonlyMap<number, number>
   /** Converts the partition time at which a value expires to its remaining TTL. */
   readonly remainingMs: (partition: number, expires: number) => number
+  /** Called when the read resumes after waiting for the disk, so that its CPU time can be measured. */
+  readonly onStep?: () => void
 }
 
 type MemtableView = Pick<StoreIndex, 'readStable' | 'bufferedRange' | 'bufferedChanges'>
@@ -216,15 +218,12 @@ export class PageReader {
     }
   }
 
-  async #stepThroughIndex(
-    { reverse }: PageSpec,
-    { dataIds }: PageSource,
-    range: KeyRange,
-    limit: number
-  ): Promise<Step> {
+  async #stepThroughIndex({ reverse }: PageSpec, source: PageSource, range: KeyRange, limit: number): Promise<Step> {
+    const { dataIds } = source
     const bounds = { gte: indexKey(range.from), lt: range.to === null ? ranges.index.lt : indexKey(range.to) }
     const candidates: Candidate[] = []
     const { count, last, isCut } = await this.#visit(
+      source,
       { ...bounds, reverse, limit, fillCache: true },
       LOOKUP_BYTES_MAX,
       ([key, record]) => {
@@ -252,20 +251,26 @@ export class PageReader {
     const lt = range.to === null ? replicaRange('data', partition, dataId).lt : dataKey(partition, dataId, range.to)
     const bytesMax = scan.returns === 'entries' ? scan.bytesMax : LOOKUP_BYTES_MAX
     const candidates: Candidate[] = []
-    const { count, last, isCut } = await this.#visit({ gte, lt, reverse, limit, values }, bytesMax, ([key, record]) => {
-      candidates.push({
-        key: userKeyOf(key),
-        partition,
-        sizeClass: 0,
-        stored: values ? decodeValue(key, record) : undefined
-      })
-    })
+    const { count, last, isCut } = await this.#visit(
+      source,
+      { gte, lt, reverse, limit, values },
+      bytesMax,
+      ([key, record]) => {
+        candidates.push({
+          key: userKeyOf(key),
+          partition,
+          sizeClass: 0,
+          stored: values ? decodeValue(key, record) : undefined
+        })
+      }
+    )
     const next = count === limit || isCut ? after(userKeyOf(last!), reverse) : null
     return { candidates, examined: count, next, isFull: isCut }
   }
 
   /** Passes the records of a range to `visit`. `isCut` is true if it stopped because they had `bytesMax` bytes. */
   async #visit(
+    { onStep }: PageSource,
     options: KeyBounds & ReadBounds,
     bytesMax: number,
     visit: (record: DatabaseRecord) => void
@@ -273,6 +278,7 @@ export class PageReader {
     let [count, bytes] = [0, 0]
     let last: Uint8Array | undefined
     for await (const records of this.#records.pages(options, bytesMax)) {
+      onStep?.()
       for (const record of records) {
         visit(record)
         bytes += record[0].length + ((record[1] as Uint8Array | undefined)?.length ?? 0)
@@ -303,7 +309,7 @@ export class PageReader {
   }
 
   /** Reads the missing data records of the items from `start` on, as many as one request may return. */
-  async #lookUp({ dataIds }: PageSource, items: readonly Candidate[], start: number): Promise<void> {
+  async #lookUp({ dataIds, onStep }: PageSource, items: readonly Candidate[], start: number): Promise<void> {
     const missing: Candidate[] = []
     for (let index = start, bytes = 0; index < items.length; index++) {
       const item = items[index]!
@@ -316,6 +322,7 @@ export class PageReader {
     const isSmall = keys.length <= SYNC_LOOKUPS_MAX && missing.every(({ sizeClass }) => sizeClass === 0)
     const records = isSmall ? this.#getWhileFast(keys) : []
     if (records.length < keys.length) records.push(...(await this.#records.getMany(keys.slice(records.length))))
+    onStep?.()
     missing.forEach((item, index) => {
       const record = records[index]
       if (record === undefined)
@@ -360,6 +367,7 @@ export class PageReader {
       at += value.length
     }
     await this.#segments.readAll(reads)
+    source.onStep?.()
     const page = { count: items.length, bytes, lengths, ...end }
     if (scan.ttls !== true) return page
     const ttlsMs = packed.map(({ partition, stored }) =>

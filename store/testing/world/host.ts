@@ -94,12 +94,14 @@ class SimulatedProcess implements EventOwner {
     let firedMs = -Infinity
     const now = (): number =>
       Math.max(firedMs, originMs + ((this.suspendedAtMs ?? scheduler.nowMs) - startedAtMs - this.suspendedMs) * rate)
+    const afterTurn = (callback: () => void): void => {
+      if (this.alive) scheduler.schedule(0, this, callback)
+    }
     return {
       now,
       wallNow: () => WALL_EPOCH_MS + scheduler.nowMs + host.wallOffsetMs,
-      afterTurn: callback => {
-        if (this.alive) scheduler.schedule(0, this, callback)
-      },
+      afterTurn,
+      afterTask: afterTurn,
       // A timer with slack always fires as late as it is allowed to.
       setTimer: (delayMs, callback, slackMs = 0): CancelTimer => {
         if (!this.alive) return () => {}

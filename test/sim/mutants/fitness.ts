@@ -8,6 +8,7 @@ const at =
 const liveness = at('S26', 'test/sim/store/liveness.test.ts')
 const fitness = at('S27', 'test/sim/store/fitness.test.ts')
 const detector = at('S27', 'test/unit/store/liveness/slow-node-detector.test.ts')
+const hot = at('S27', 'test/sim/store/hot-partition.test.ts')
 const contacts = at('S27', 'test/unit/store/liveness/contacts.test.ts')
 const observers = at('S30', 'test/sim/store/observed-disks.test.ts')
 const largeWrites = at('health', 'test/sim/store/observed-disks.test.ts')
@@ -51,6 +52,8 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
     '(slots.length - worst)',
     'slots.length'
   ),
+  mutant('costly requests make a node slow', hot('store/liveness/fitness/verdict'), 'busyMsPerSecond: 250', 'busyMsPerSecond: Infinity'),
+  mutant('requests excuse every pause', hot('store/liveness/fitness/sampler'), '< lateMs / 2', '< 0'),
   mutant('distance counts as delay', fitness('store/liveness/contacts'), 'tookMs - distanceMs', 'tookMs'),
   mutant(
     'distance never grows',
