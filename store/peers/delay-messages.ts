@@ -28,7 +28,9 @@ export const DelayMessage = wire.union({
     /** A hint: for how long in the last minute short pauses of the sender may have delayed its responses. */
     hiccupMs: wire.optional(wire.natural(NUMBER_MAX)),
     /** A hint: the milliseconds of CPU time that the sender used per second. */
-    cpuMsPerSecond: wire.optional(wire.natural(NUMBER_MAX))
+    cpuMsPerSecond: wire.optional(wire.natural(NUMBER_MAX)),
+    /** A hint: the CPU time per second that its requests got when they last made it late, within the last hour. */
+    capacityMs: wire.optional(wire.natural(NUMBER_MAX))
   }),
   /** The sender is too slow to lead. */
   slow: wire.object({

@@ -7,7 +7,16 @@
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { SlowStatus } from '../../protocol/slow-status.ts'
 import { type DelayMeter, HISTORY_MS, LONG_HISTORY_MS, type Stalls } from './delay-meter.ts'
-import { type DelayReport, hasSymptom, ofPeers, stallRatio, THRESHOLDS, verdictOn, weightOf } from './verdict.ts'
+import {
+  type DelayReport,
+  hasSymptom,
+  isLoaded,
+  ofPeers,
+  stallRatio,
+  THRESHOLDS,
+  verdictOn,
+  weightOf
+} from './verdict.ts'
 
 /** A disk that is less than four times as slow as these is already late, or stalled, under load (sampler.ts). */
 const IDLE_WRITE_MS = Object.freeze({ late: 25, stalled: 125 })
@@ -17,6 +26,8 @@ const SHORT_HISTORY_MS = 15_000
 const PACES = Object.freeze({ usual: { pauseMs: 2000, peers: Infinity }, equal: { pauseMs: 10_000, peers: 2 } })
 /** Up to this ratio of stalls, the peers are about as slow. */
 const EQUAL_RATIO = 1.25
+/** For this long, a node reports how much CPU time it got under load. Peers with the same limit are then not slow. */
+const CAPACITY_MS = 3_600_000
 const RESEND_MS = 1000
 /** Releases before 0.6 measure for 3 s before they respond. */
 const RESPONSE_MS_MAX = 4000
@@ -43,6 +54,7 @@ export class Comparison {
   #round: Round | undefined
   #endedAt = -Infinity
   #excusedAt = -Infinity
+  #capacity = { ms: 0, at: -Infinity }
   #pace: keyof typeof PACES = 'usual'
 
   constructor(components: ComparisonComponents) {
@@ -67,7 +79,8 @@ export class Comparison {
       recentStalledMs: within(SHORT_HISTORY_MS),
       usualStalledMs: Math.round((weightOf(meter.stalls(now, LONG_HISTORY_MS)) * HISTORY_MS) / LONG_HISTORY_MS),
       hiccupMs: meter.hiccupMs(now),
-      ...(meter.cpuMsPerSecond > 0 && { cpuMsPerSecond: meter.cpuMsPerSecond })
+      ...(meter.cpuMsPerSecond > 0 && { cpuMsPerSecond: meter.cpuMsPerSecond }),
+      ...(now - this.#capacity.at < CAPACITY_MS && { capacityMs: this.#capacity.ms })
     }
   }
 
@@ -78,6 +91,7 @@ export class Comparison {
   /** Returns a finding if a comparison has just found this node slow. */
   advance(now: number, stalls: Stalls, standing: 'fit' | 'unfit'): Finding | undefined {
     const { meter, peers, isRebalancing } = this.#components
+    if (isLoaded(meter.steady, meter.load)) this.#capacity = { ms: meter.load.requestMs, at: now }
     const pace = PACES[this.#pace]
     if (now - this.#endedAt < pace.pauseMs) return undefined
     if (meter.steady !== undefined && isRebalancing()) this.#excusedAt = now

@@ -8,7 +8,7 @@ export const THRESHOLDS = Object.freeze({
   recentMs: 5000, // Stalls count as over after this long.
   rebalanceMs: 6000, // A delay must outlast a rebalance by this long, because nodes do not all finish at once.
   busyPerSecond: 1000, // With more requests, and twice the peers', the next leader would be just as busy.
-  busyMsPerSecond: 250, // If requests get more CPU time than this, no peer could serve them four times as fast.
+  busyMsPerSecond: 250, // If requests get more CPU time, no peer could serve them four times as fast. See `capacityMs`.
   busyCpuRatio: 1.25, // Peers that use about as much CPU time without a delay show that load is not the cause.
   worstMsMax: 2000, // All of a peer's worst stall would hide a sick node, and none of it would blame one more stall.
   byChanceMsMax: 10_000, // If all nodes stall now and then, one has several stalls in a quiet minute of the others.
@@ -45,8 +45,10 @@ const FINDINGS: readonly Rule[] = [
     excuses: {
       equalPeers: (it, { ratio }) => it.delayMs < ratio * Math.max(1, ofPeers(it, 'delayMs')),
       manyRequests: it => it.perSecond > Math.max(THRESHOLDS.busyPerSecond, 2 * ofPeers(it, 'perSecond')),
-      costlyRequests: ({ steady, load, reports }) =>
+      costlyRequests: ({ steady, load, reports }, { ratio }) =>
         isLoaded(steady, load) &&
+        load.requestMs >
+          Math.min(THRESHOLDS.busyMsPerSecond, ...reports.map(it => (it.capacityMs ?? Infinity) / ratio)) &&
         load.cpuMs >= THRESHOLDS.busyCpuRatio * median(reports.map(report => report.cpuMsPerSecond ?? 0))
     }
   },
@@ -73,9 +75,9 @@ export function verdictOn(it: Evidence): DelayCause | undefined {
 export const ofPeers = ({ reports }: Evidence, field: Exclude<keyof DelayReport, 'kind'>): number =>
   median(reports.map(report => report[field] ?? Infinity))
 
-/** True if requests cost enough to explain why the event loop is late. */
-export const isLoaded = (delay: SteadyDelay | undefined, { requestMs }: Load): boolean =>
-  delay?.cause === 'cpu' && requestMs > THRESHOLDS.busyMsPerSecond
+/** True if the event loop is late, and requests take much of a CPU, or most of the CPU time that the node gets. */
+export const isLoaded = (delay: SteadyDelay | undefined, { requestMs, cpuMs }: Load): boolean =>
+  delay?.cause === 'cpu' && (requestMs > THRESHOLDS.busyMsPerSecond || (cpuMs > 0 && requestMs > cpuMs / 2))
 
 export const weightOf = (stalls: Stalls): number => stalls.repeatedMs + Math.min(stalls.worstMs, THRESHOLDS.worstMsMax)
 

@@ -52,7 +52,12 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
     '(slots.length - worst)',
     'slots.length'
   ),
-  mutant('costly requests make a node slow', hot('store/liveness/fitness/verdict'), 'busyMsPerSecond: 250', 'busyMsPerSecond: Infinity'),
+  mutant(
+    'costly requests make a node slow',
+    hot('store/liveness/fitness/verdict'),
+    'busyMsPerSecond: 250',
+    'busyMsPerSecond: Infinity'
+  ),
   mutant('requests excuse every pause', hot('store/liveness/fitness/sampler'), '< lateMs / 2', '< 0'),
   mutant('distance counts as delay', fitness('store/liveness/contacts'), 'tookMs - distanceMs', 'tookMs'),
   mutant(

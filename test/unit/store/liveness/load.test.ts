@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { createRealClock } from '../../../../membership/environment/system.ts'
 import type { Load } from '../../../../store/liveness/fitness/delay-meter.ts'
 import { RequestTimer } from '../../../../store/liveness/fitness/request-timer.ts'
-import { verdictOn } from '../../../../store/liveness/fitness/verdict.ts'
+import { type DelayReport, verdictOn } from '../../../../store/liveness/fitness/verdict.ts'
 
 /** A thread that gets a fifth of a CPU. */
 class Thread {
@@ -74,16 +74,18 @@ test('a real task ends after its promise callbacks, and before other work', asyn
   expect(order).toEqual(['promise', 'end', 'other'])
 })
 
-test.each<[string, Load, number | undefined, string | undefined]>([
-  ['runs costly requests', { requestMs: 950, cpuMs: 1000 }, 50, undefined],
-  ['runs them with half of a CPU, like its peers', { requestMs: 450, cpuMs: 500 }, 50, undefined],
-  ['runs them beside peers of an earlier release', { requestMs: 950, cpuMs: 1000 }, undefined, undefined],
-  ['runs them with a fifth of a CPU', { requestMs: 190, cpuMs: 200 }, 50, 'cpu'],
-  ['has half of a CPU for a load that its peers bear', { requestMs: 350, cpuMs: 500 }, 550, 'cpu'],
-  ['is blocked by other code', { requestMs: 50, cpuMs: 1000 }, 50, 'cpu']
-])('the verdict on a late node that %s', (_, load, cpuMsPerSecond, expected) => {
+test.each<[string, Load, Partial<DelayReport>, string | undefined]>([
+  ['runs costly requests', { requestMs: 950, cpuMs: 1000 }, { cpuMsPerSecond: 50 }, undefined],
+  ['runs them with half of a CPU', { requestMs: 450, cpuMs: 500 }, { cpuMsPerSecond: 50 }, undefined],
+  ['runs them beside peers of an earlier release', { requestMs: 950, cpuMs: 1000 }, {}, undefined],
+  ['runs them with a fifth of a CPU', { requestMs: 190, cpuMs: 200 }, { cpuMsPerSecond: 50 }, 'cpu'],
+  ['runs them with a fifth, and a peer got a whole', { requestMs: 190, cpuMs: 200 }, { capacityMs: 950 }, 'cpu'],
+  ['runs them with a fifth, and a peer got no more', { requestMs: 190, cpuMs: 200 }, { capacityMs: 200 }, undefined],
+  ['has half of a CPU for a load that its peers bear', { requestMs: 350, cpuMs: 500 }, { cpuMsPerSecond: 550 }, 'cpu'],
+  ['is blocked by other code', { requestMs: 100, cpuMs: 1000 }, { cpuMsPerSecond: 100, capacityMs: 200 }, 'cpu']
+])('the verdict on a late node that %s', (_, load, hints, expected) => {
   const stalls = { worstMs: 0, repeatedMs: 0, loadMs: 0, cause: 'pauses', lastAt: -Infinity } as const
-  const report = { kind: 'delay', delayMs: 1, perSecond: 25, ...(cpuMsPerSecond && { cpuMsPerSecond }) } as const
+  const report: DelayReport = { kind: 'delay', delayMs: 1, perSecond: 25, ...hints }
   const own = { standing: 'fit', steady: { cause: 'cpu', delayMs: 40, load }, stalls, sinceStallMs: Infinity } as const
   const evidence = { ...own, delayMs: 40, perSecond: 25, load, recentStalls: stalls, reports: [report, report] }
   expect(verdictOn(evidence)).toBe(expected)
