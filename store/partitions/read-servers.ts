@@ -42,8 +42,8 @@ export interface ReadServersComponents {
   readonly respond: (ticket: Ticket, partition: number, response: ReplicaResponse) => void
   /** The number of responses that the host has sent. */
   readonly responseCount: () => number
-  /** Called when the read of a page starts or resumes on the event loop, with its partition if it has only one. */
-  readonly working: (partition: number | undefined) => void
+  /** Called when the read of a page starts or resumes on the event loop. */
+  readonly working: (partition: number | 'several') => void
 }
 
 export class ReadServers {
@@ -78,7 +78,7 @@ export class ReadServers {
       clock,
       probe: (partition, ticket, overdue) => apply(partition, { kind: 'read', ticket, keys: [], overdue }),
       readPage: (scan, source) => {
-        const onStep = (): void => components.working(scan.partitions.length === 1 ? scan.partitions[0] : undefined)
+        const onStep = (): void => components.working(scan.partitions.length === 1 ? scan.partitions[0]! : 'several')
         onStep()
         return engine.reader.pages.read(scan, { ...source, onStep })
       }

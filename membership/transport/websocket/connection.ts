@@ -76,6 +76,7 @@ export interface ConnectionOwner extends FrameContext {
   readonly clientHeapBytesMax: number
   readonly inbound: InboundBudget
   readonly outbound: OutboundBudget
+  readonly onWork?: (() => void) | undefined
   /** Returns the hello that this side sends on a connection. */
   hello(connection: Connection): Hello
   /** The peer's hello has arrived. The owner opens the connection now or later, or closes it. */
@@ -296,6 +297,7 @@ export class Connection {
         if (this.hello === undefined) this.fail(`no hello within ${helloTimeoutMs} ms`)
       })
       if (stream !== undefined) this.#socket?.watchChunks(stream)
+      stream?.prependListener('data', () => this.#owner.onWork?.())
       const side = { authenticator, address, socket: stream }
       if (this.dialled === undefined) this.#handshake = new AcceptorHandshake(side)
       else void this.#authenticate(side)
@@ -404,6 +406,7 @@ export class Connection {
   flush(): void {
     const socket = this.#socket
     if (this.#state !== 'open' || socket === undefined) return
+    this.#owner.onWork?.()
     this.#frames.flush(socket, this.#isLingering)
     if (this.#isLingering && this.queue.bytes === 0) socket.close()
   }

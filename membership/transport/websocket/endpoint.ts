@@ -303,6 +303,10 @@ export class WebSocketEndpoint implements WebSocketTransport {
     this.#peers.flushNow()
   }
 
+  onWork(listener: () => void): void {
+    this.#peers.onWork = listener
+  }
+
   expect(from: readonly Address[]): void {
     if (this.#state !== 'closed') this.#peers.expect(from)
   }

@@ -102,6 +102,8 @@ export class Peers implements ConnectionOwner {
   /** The attempts that count against `dialsMax`, each with its timer of DIAL_SLOT_MS. */
   readonly #dialling = new Map<Connection, CancelTimer>()
   readonly #expected: ExpectedPeers
+  /** See `Transport.onWork`. */
+  onWork: (() => void) | undefined
   readonly #flushes = new FlushSchedule()
   readonly #migrations: Migrations
   #dialledSockets = 0

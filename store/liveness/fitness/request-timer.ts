@@ -12,9 +12,11 @@ import type { Clock } from '../../../membership/environment/index.ts'
 /** The time that a partition has cost counts half after this long. */
 const HALF_LIFE_MS = 5000
 
+type Target = number | 'several'
+
 interface Span {
   /** The partition of the command that runs, or else of the first input. Long spans therefore act as samples. */
-  partition: number | undefined
+  partition: Target | undefined
   chargedUntil: number
   hasNewWork: boolean
 }
@@ -24,8 +26,8 @@ export class RequestTimer {
   #isOn = false
   #span: Span | undefined
   #totalMs = 0
-  /** The recent time by partition. Work for several partitions has the key undefined. */
-  readonly #recentMs = new Map<number | undefined, number>()
+  /** The recent time by partition. It lacks the spans that only move data on the network or to the disk. */
+  readonly #recentMs = new Map<Target, number>()
   #decayedAt = -Infinity
 
   constructor(clock: Clock) {
@@ -41,7 +43,8 @@ export class RequestTimer {
   /** The partition that has cost more than all other recent requests together. */
   get hottest(): number | undefined {
     const sumMs = [...this.#recentMs.values()].reduce((sum, ms) => sum + ms, 0)
-    return [...this.#recentMs].find(([, ms]) => ms > sumMs / 2)?.[0]
+    const [target] = [...this.#recentMs].find(([, ms]) => ms > sumMs / 2) ?? []
+    return target === 'several' ? undefined : target
   }
 
   /** Called with each sample. */
@@ -54,7 +57,7 @@ export class RequestTimer {
   }
 
   /** Called before any work for a request. */
-  working(partition?: number): void {
+  working(partition?: Target): void {
     if (this.#span !== undefined) {
       this.#span.hasNewWork = true
       this.#span.partition ??= partition
@@ -87,7 +90,7 @@ export class RequestTimer {
     const ms = this.#read() - span.chargedUntil
     span.chargedUntil += ms
     this.#totalMs += ms
-    this.#recentMs.set(span.partition, (this.#recentMs.get(span.partition) ?? 0) + ms)
+    if (span.partition !== undefined) this.#recentMs.set(span.partition, (this.#recentMs.get(span.partition) ?? 0) + ms)
   }
 
   /** A simulation has no CPU time. There, only a pause that starts during a span takes any time. */

@@ -23,6 +23,8 @@ export interface StoreWriterComponents {
    * immediately.
    */
   readonly afterTurn?: ((begin: () => void) => void) | undefined
+  /** Called before a commit is encoded, so that its CPU time can be measured. */
+  readonly working?: () => void
   /** Called before each commit, to add records that must share a frame with the writes already persisted. */
   readonly collect: () => void
   /** Called with the duration of each commit. */
@@ -125,6 +127,7 @@ export class StoreWriter {
 
   async #run(): Promise<void> {
     const { journal, collect, now } = this.#components
+    this.#components.working?.()
     collect()
     const sync = this.#mustSync
     const callbacks = this.#callbacks
