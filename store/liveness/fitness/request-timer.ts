@@ -3,7 +3,7 @@
  *
  * A *span* starts when the node begins to work for a request, and ends when that task of the event loop has no more
  * such work. So it covers users' commands, but not the other code in the process. It counts CPU time, because requests
- * also take long on a node that lacks CPU. The clock is read per span, not per request, and only while the node is late.
+ * also take long on a node that lacks CPU. The clock is read only per span, and only while the node is late.
  *
  * Owns the callback that ends the open span.
  */

@@ -1,4 +1,4 @@
-/** Load is not sickness (rule S27): costly requests make no node slow, but a lack of CPU does. All times are virtual. */
+/** Load is not sickness (rule S27): costly requests make no node slow, but a lack of CPU does. */
 import { describe, expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
 import type { Client } from '../../../store/client/client.ts'
