@@ -41,6 +41,13 @@ export function witnessed(tallies: readonly Tally[], suspected: ReadonlySet<Memb
 }
 
 /**
+ * True if two observers that are not suspected have not reported the subject. A spared member then stays so even if its
+ * own side stops reporting, as it does for up to a minute after it has lost its majority (rule M14).
+ */
+export const hasTwoWitnesses = ({ observers, reporters }: Tally, suspected: ReadonlySet<MemberId>): boolean =>
+  observers.filter(id => !reporters.has(id) && !suspected.has(id)).length >= 2
+
+/**
  * The suspects among the `open` tallies that are on one side of a dispute: they report others, or one of their
  * reporters is reported too. A witness alone does not show that, because it may have failed without being suspected.
  */

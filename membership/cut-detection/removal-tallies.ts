@@ -9,7 +9,7 @@
 import type { Configuration, Member, MemberId } from '../model/configuration.ts'
 import { Electorate } from '../model/voters.ts'
 import type { Overlay } from '../model/overlay.ts'
-import { type BrokenLink, isFirm, parties, sidesOf, witnessed } from './disputes.ts'
+import { type BrokenLink, hasTwoWitnesses, isFirm, parties, sidesOf, witnessed } from './disputes.ts'
 import { RemovalTally } from './removal-tally.ts'
 import { type Watermarks, scaleWatermarks, bySubject, type Tally } from './tally.ts'
 
@@ -214,7 +214,7 @@ export class RemovalTallies {
       const { subject, stage } = tally
       if (stage === 'promoted') continue
       if (!alive.has(subject)) tally.stage = 'counted'
-      else if (!opposed.has(subject)) tally.stage = 'stale'
+      else if (!opposed.has(subject) && !hasTwoWitnesses(tally, suspected)) tally.stage = 'stale'
       else if (stage === 'counted') tally.stage = 'disputed'
     }
   }

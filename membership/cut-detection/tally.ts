@@ -38,7 +38,8 @@ export const bySubject = (a: Tally, b: Tally): number => (a.subject < b.subject 
  * - `counted`: by the watermarks.
  * - `disputed`: the subject seems to be on one side of a partial partition (rule M21), and is not stable.
  * - `spared`: the dispute was settled without removing the subject, so no cut waits for it.
- * - `stale`: the subject was spared, and the other side's reports have lapsed. Its own are about to be discarded too.
+ * - `stale`: the subject was spared, but little now shows that it is alive. The reports about it are about to be
+ *   discarded, so that it is judged anew.
  * - `promoted`: stable regardless of its reports. It was unstable for too long, lost a dispute, or so many members
  *   failed at once that too few observers are left to reach L (`RemovalTallies.massFailures`).
  */

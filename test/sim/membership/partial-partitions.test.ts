@@ -71,6 +71,22 @@ describe.for([
   })
 })
 
+test('M21: a spared side stays if it loses its majority for a moment', async () => {
+  for (const seed of seedsToRun(3)) {
+    const { cluster, groups, removals, faults } = await form(seed, 7, false)
+    const [a, b, c] = groups
+    faults.partition(a, c)
+    await cluster.simulation.runFor(70_000)
+    faults.partition(b, c)
+    await cluster.simulation.runFor(2500)
+    faults.heal()
+    faults.partition(a, c)
+    await cluster.simulation.runFor(90_000)
+    expect(removals()).toEqual([])
+    cluster.finish()
+  }
+})
+
 test('M14: the loss of a third of 99 members takes one view change, as soon as for one machine', async () => {
   for (const seed of seedsToRun(2)) {
     const { cluster, groups, removals } = await form(seed, 99, true)

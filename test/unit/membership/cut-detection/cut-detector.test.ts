@@ -476,16 +476,30 @@ describe('M21: disputes', () => {
     expect(joinsOf(fixture.detector.proposal(2 * UNSTABLE_MS))).toEqual([joiner.id])
   })
 
+  it('a spared side stays while it reports nobody, if two witnesses hear it', () => {
+    const { fixture, a, c } = dispute()
+    for (let now = 3 * UNSTABLE_MS; now <= 40 * UNSTABLE_MS; now += UNSTABLE_MS) {
+      for (const observer of a)
+        for (const subject of c)
+          if (!fixture.detector.reportRemoval(observer, subject)) fixture.detector.renewRemoval(now, observer, subject)
+      fixture.detector.expire(now)
+      expect(fixture.detector.proposal(now)).toBeUndefined()
+    }
+  })
+
   it('after a repair, no side is removed because the reports of the other have lapsed first', () => {
     for (let seed = 1; seed <= scaled(40); seed++) {
-      const [{ fixture, a, c }, random] = [dispute(), makeRandom(seed)]
+      const [{ fixture, a, b, c }, random] = [dispute(), makeRandom(seed)]
       const { detector } = fixture
+      // Leaves one, two or three witnesses.
+      const glitched = b.slice(0, seed % 3)
+      for (const observer of glitched) for (const subject of [...a, ...c]) detector.reportRemoval(observer, subject)
       const renew = (observers: MemberId[], subjects: MemberId[], fromMs: number): void => {
         for (const observer of observers)
           for (const subject of subjects) detector.renewRemoval(fromMs + random() * UNSTABLE_MS, observer, subject)
       }
-      renew(a, c, 3 * UNSTABLE_MS)
-      renew(c, a, (3 + 4 * random()) * UNSTABLE_MS)
+      renew([...a, ...glitched], c, 3 * UNSTABLE_MS)
+      renew([...c, ...glitched], a, (3 + 4 * random()) * UNSTABLE_MS)
       for (let now = 8 * UNSTABLE_MS; now <= 20 * UNSTABLE_MS; now += 250) {
         detector.expire(now)
         expect(detector.proposal(now), `seed ${seed}`).toBeUndefined()
