@@ -120,6 +120,9 @@ export class ConsensusCoordinator {
     schedule.waitOut(now, ballot.round)
     // While a disk write is in flight, a new ballot would only queue behind it.
     if (messages.isHolding) return
+    // A higher ballot would reach no more voters than the retransmissions of this one do, and would keep preempting a
+    // coordinator that does reach a majority.
+    if (this.#ballot?.hasQuorum === false) return
     this.#state.sawBallot(now, ballot)
     this.#ballot = new CoordinatedBallot(ballot, electorate)
     // Persist the promise before announcing the ballot, so that a restarted process never reuses the ballot number.

@@ -33,7 +33,7 @@ import {
   type ConsensusOptions
 } from '../../../../membership/consensus/schedule.ts'
 import { makeRandom } from '../random.ts'
-import { Network, validateConsensusMessage } from './consensus-network.ts'
+import { CALM, Network, validateConsensusMessage } from './consensus-network.ts'
 import { makeConfiguration, makeMember } from '../../../../store/testing/plugins/members.ts'
 
 const cutOf = (...names: string[]): Cut =>
@@ -269,6 +269,20 @@ describe('M1: recovery', () => {
 })
 
 describe('M2: the order and timing of coordinators', () => {
+  it.each([6, 8])('of %i voters, those that reach no majority do not starve the only one that does', size => {
+    const live = size / 2 + 1
+    for (let seed = 1; seed <= 20; seed++) {
+      const network = new Network(makeConfiguration(size), makeRandom(seed), { ...CALM, delayMaxMs: 5, diskMaxMs: 5 })
+      const hub = seed % live
+      for (let i = live; i < size; i++) network.crash(i)
+      for (let from = 0; from < live; from++)
+        for (let to = 0; to < live; to++) network.setLink(from, to, from === hub || to === hub)
+      for (let i = 0; i < live; i++) network.propose(i, X)
+      network.run(5000)
+      expect(network.decisionOf(hub), `seed ${seed}`).toBeDefined()
+    }
+  })
+
   it('recovery starts immediately when too many are dead for the fast round, as with 1 of 3 or 2 of 5', () => {
     for (const [size, dead] of [
       [3, [2]],
