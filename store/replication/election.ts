@@ -201,6 +201,7 @@ export class Election {
 
   /** Any message from the current leader counts as a response to all requests. */
   heardFromLeader(): void {
+    if (!this.#isLeaderBeyondCut) this.#beyondCut = undefined
     this.#endRequest(POLL_RETRIES.ending)
   }
 
@@ -230,8 +231,10 @@ export class Election {
   }
 
   viewChanged(now: number): void {
-    const { data, group, highestBallot, options } = this.#state
+    const { data, group, highestBallot, options, view } = this.#state
     this.#retryTimer.reset()
+    // The member that has left may have been the only one that could find the leader missing.
+    if (group?.members.some(store => !view!.live.has(store)) === true) this.#beyondCut = undefined
     // A leader that has been at work and stays in office has no reason to send anything until its transfers end.
     if (this.#hasLeader && (data?.log.last ?? 0) > group!.base)
       this.sawLeader(now, { generation: group!.generation, ballot: highestBallot })
@@ -368,14 +371,14 @@ export class Election {
 
   /** Handles a request to lead while this store is not leading. `seen` is the highest ballot that the sender knows. */
   onTransferLeader(now: number, from: StoreId, seen: Ballot): void {
+    this.#host.observeBallot(now, seen)
     const { highestBallot, group } = this.#state
     // A sender that knows only a lower ballot cannot know who should lead. Otherwise a stale message could depose a
-    // healthy leader.
-    if (compareBallots(seen, highestBallot) < 0) {
+    // healthy leader. A stranded store refuses with the sender's own ballot, so that the sender does not wait for it.
+    if (compareBallots(seen, highestBallot) < 0 || this.isStranded) {
       this.#out.send(from, { kind: 'refused', generation: group!.generation, promised: highestBallot })
       return
     }
-    this.#host.observeBallot(now, seen)
     // With this store's own ballot, the message is only a poll.
     if (!this.#declines) this.lead(now, true)
   }

@@ -72,6 +72,11 @@ export class Candidacy {
     this.#promises.set(from, message)
   }
 
+  /** Forgets a promise. Returns false if there was none. */
+  discard(from: StoreId): boolean {
+    return this.#promises.delete(from)
+  }
+
   /**
    * Requests promises from the live members that have not responded. If there are none, the generation may have ended
    * without this store, and no member would say so. The stores that the placement assigns know the later group.

@@ -19,6 +19,13 @@ export const GROUP_CUT_MUTANTS: readonly Mutant[] = [
     replace: 'this.#beyondCut = undefined'
   },
   {
+    ...ELECTION,
+    name: 'group cuts: a stranded store ignores requests to lead',
+    file: 'store/replication/election.ts',
+    find: 'highestBallot) < 0 || this.isStranded',
+    replace: 'highestBallot) < 0'
+  },
+  {
     rule: 'S38',
     name: 'group cuts: a node in an outage blames its peers',
     file: 'store/liveness/contacts.ts',

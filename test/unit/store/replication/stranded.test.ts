@@ -62,3 +62,70 @@ test('leadership does not alternate between the ends of a broken link, although 
   expect(net.leader).toBeDefined()
   expect(net.sent.filter(of('prepare'))).toHaveLength(elections)
 })
+
+/** A reaches only B, which reaches everyone. */
+const BRIDGED = ['AC', 'CA', 'AD', 'DA', 'AE', 'EA']
+
+test('a leader does not hold writes back for a preferred store that is stranded', () => {
+  const net = formNet('ABCDE')
+  cut(net, ...BRIDGED)
+  net.pass(OPTIONS.retryMs)
+  net.write('B', 'x', '1')
+  net.pass(2 * OPTIONS.takeoverMs)
+  expect(net.leader).toBe('B')
+  for (let ms = 0; ms < 5 * OPTIONS.takeoverMs; ms += 50) {
+    net.pass(50)
+    expect(net.replica('B').leader!.handover.stage.kind).toBe('preparing')
+  }
+  expect(net.sent.some(of('transferLeader', 'B', 'A'))).toBe(true)
+
+  cut(net)
+  net.pass(20 * OPTIONS.takeoverMs)
+  expect(net.leader).toBe('A')
+})
+
+test('a candidate does without a stranded store that has the most advanced log', () => {
+  const net = formNet('ABCDE')
+  cut(net, ...BRIDGED, 'AB', 'BA')
+  net.write('A', 'x', '1')
+  net.pass(OPTIONS.retryMs)
+  cut(net, ...BRIDGED)
+  net.write('B', 'x', '2')
+  net.pass(3 * OPTIONS.takeoverMs)
+  expect(net.leader).toBe('B')
+})
+
+test('a ballot from beyond the cut stops protecting its owner when a member leaves', () => {
+  const net = formNet('ABCDE')
+  cut(net, ...BRIDGED)
+  // A has lost an election of which only B knows, and the others learn that ballot from B.
+  const ballot = { ...net.replica('A').promised, attempt: 9 }
+  net.receive('A', 'B', { kind: 'prepare', generation: 0, ballot })
+  for (const store of 'CDE') net.receive('B', store, { kind: 'refused', generation: 0, promised: ballot })
+  net.store('B').up = false
+  net.view(2, 'ACDE', 'ABCDE')
+  for (const store of 'CDE') net.write(store, 'x', '1')
+  net.pass(5 * OPTIONS.takeoverMs)
+  expect(net.leader).toMatch(/[CDE]/)
+})
+
+test('a cut that was repaired does not delay a later failover', () => {
+  const net = formNet()
+  cut(net, 'AB', 'BA')
+  net.write('B', 'x', '1')
+  net.pass(2 * OPTIONS.takeoverMs)
+  net.write('A', 'x', '1')
+  net.pass(OPTIONS.takeoverMs / 2)
+  expect(net.leader).toBe('B')
+  // A store that closes is not handed the leadership, so B keeps its ballot.
+  net.closing.stores = new Set([id('A')])
+  cut(net)
+  net.pass(2 * OPTIONS.takeoverMs)
+  net.closing.stores = new Set()
+  net.store('B').up = false
+  cut(net, 'AB', 'BA')
+  net.foundCrashed.get('A')!.add(id('B'))
+  net.input('A', { kind: 'crashed' })
+  net.pass(OPTIONS.takeoverMs / 2)
+  expect(net.leader).toBe('A')
+})
