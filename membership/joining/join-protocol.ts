@@ -338,7 +338,7 @@ export class JoinProtocol {
         if (answer.observers.length > 0) this.#mayBeAdmitted = true
         for (const address of answer.observers)
           this.#out.send(address, { kind: 'join-request', ask: this.#ask, position: answer.position })
-        this.#observerCheck.contacted(now, answer)
+        this.#observerCheck.contacted(now, answer, this.#ask.member.address)
         this.#retryAfter(now, this.#options.joinRetryMaxMs)
         break
       case 'join-held':

@@ -22,8 +22,9 @@ export class ObserverCheck {
     this.#probe = probe
   }
 
-  /** Called each time that the joiner contacts its observers. */
-  contacted(now: number, { position: { configurationId }, observers }: JoinObservers): void {
+  /** Called each time that the joiner contacts its observers. One at its `own` address is its predecessor. */
+  contacted(now: number, { position: { configurationId }, observers: all }: JoinObservers, own: Address): void {
+    const observers = all.filter(address => address !== own)
     if (this.#contact?.configurationId !== configurationId) this.#contact = { configurationId, sinceMs: now }
     for (const address of this.#unanswered.keys()) if (!observers.includes(address)) this.#unanswered.delete(address)
     const isOverdue = now >= this.#contact.sinceMs + this.#tuning.unstableTimeoutMs
