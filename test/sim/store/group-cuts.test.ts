@@ -24,12 +24,12 @@ const KEYS = Array.from(
   (_, partition) => CANDIDATES.find(key => partitionOf(key, PARTITIONS) === partition)!
 )
 
-async function start(world: TestWorld, hasZones: boolean): Promise<{ nodes: StoreNode[]; db: Client }> {
+async function start(world: TestWorld, hasZones: boolean, replicas = 3): Promise<{ nodes: StoreNode[]; db: Client }> {
   const nodes = await Promise.all(
     NAMES.map((name, index) =>
       world.startNode(name, {
         ...(hasZones && { zone: name[0]! }),
-        ...(index === 0 && { expect: NAMES.length, partitions: PARTITIONS })
+        ...(index === 0 && { expect: NAMES.length, partitions: PARTITIONS, replicas })
       })
     )
   )
@@ -103,6 +103,21 @@ test.each([
       expect(await linkNote(db)).toBeUndefined()
       while (nodes.some(node => node.status().members < NAMES.length)) await world.sleep(500)
       await db.waitFor('healthy')
+    }, 300_000)
+  }
+})
+
+test('with five replicas, calls cross the cut although two replicas are stranded together', async () => {
+  for (const seed of seedsToRun(2)) {
+    const world = createTestWorld(seed)
+    await world.run(async () => {
+      const { db } = await start(world, false, 5)
+      const clients = [db, await world.connect(), await world.connect()]
+      world.partition(SIDE_A, SIDE_C)
+      for (const step of [1, 3, 5]) {
+        await world.sleep(SETTLE_MS)
+        for (const client of clients) await useAll(world, client, step)
+      }
     }, 300_000)
   }
 })
