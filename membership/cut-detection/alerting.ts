@@ -15,6 +15,7 @@
  *
  * Pure: time is an argument.
  */
+import type { Hearing } from '../detection/monitor.ts'
 import type { Broadcaster } from '../dissemination/broadcaster.ts'
 import { rootVoteOf } from '../dissemination/tree.ts'
 import type { Address } from '../environment/environment.ts'
@@ -53,8 +54,8 @@ export interface AlertingHost {
   probe(joiner: Member, sequence: number): void
   /** Whether this member is cut off from the majority. */
   isCutOff(): boolean
-  /** Whether the subject has responded to all recent probes. */
-  hearsWell(subject: MemberId): boolean
+  /** How a subject has responded to recent probes. */
+  hearing(subject: MemberId): Hearing | undefined
   /** Whether the application can do without these members, of which some are alive. */
   canRemove(members: ReadonlySet<MemberId>): boolean
   /** This member has recognized a partial partition. */
@@ -360,8 +361,12 @@ export class Alerting {
   }
 
   #reinforce(now: number, overdue: readonly MemberId[]): void {
-    for (const subject of overdue)
-      if (!this.#host.hearsWell(subject) && this.reportRemoval(now, subject)) this.#counters.alertsReinforced++
+    // Detectors notice heavy loss at very different times. Members that are failing together belong in one cut.
+    const failingToo = this.#view.subjects.filter(
+      subject => this.#host.hearing(subject) === 'badly' && this.#detector.tally(subject) > 0
+    )
+    for (const subject of [...overdue, ...failingToo])
+      if (this.#host.hearing(subject) !== 'well' && this.reportRemoval(now, subject)) this.#counters.alertsReinforced++
     const { votes, electorate } = this.#view
     if (this.#sends === 'all' || !votes || electorate.size > this.#tuning.unicastMembersMax) return
     this.#sends = 'all'

@@ -202,6 +202,18 @@ export class RemovalTallies {
     this.#presumedDead = subjectsOf(suspects.filter(({ stage }) => stage === 'counted' || stage === 'promoted'))
     this.#stable = this.#stableSubjects()
     if (!isSameSet(presumedDead, this.#presumedDead) || !isSameSet(stable, this.#stable)) this.#version++
+    if (this.#stable.size === 0) return
+    this.promote([...this.#tallies.values()].filter(tally => this.#isUnanimous(tally)))
+    this.#update()
+  }
+
+  /**
+   * True if fewer than L of a subject's observers survive the next cut, and all of them report it. When a third of 99
+   * members fail, that happens to one of them in one case of ten. One observer is never enough (rule M5).
+   */
+  #isUnanimous({ isSuspected, observers, reporters }: Tally): boolean {
+    if (isSuspected || reporters.size < 2) return false
+    return observers.every(observer => reporters.has(observer) !== this.#stable.has(observer))
   }
 
   #findDisputes(suspects: readonly Tally[]): void {

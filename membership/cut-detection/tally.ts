@@ -41,7 +41,7 @@ export const bySubject = (a: Tally, b: Tally): number => (a.subject < b.subject 
  * - `stale`: the subject was spared, but little now shows that it is alive. The reports about it are about to be
  *   discarded, so that it is judged anew.
  * - `promoted`: stable regardless of its reports. It was unstable for too long, lost a dispute, or so many members
- *   failed at once that too few observers are left to reach L (`RemovalTallies.massFailures`).
+ *   failed at once that too few observers are left to reach L (`removal-tallies.ts`).
  */
 export type TallyStage = 'counted' | 'disputed' | 'spared' | 'stale' | 'promoted'
 

@@ -70,8 +70,8 @@ interface Edge {
   heldUntilMs: number
   /** The round trip of the latest probe that was answered in time. */
   roundTripMs?: number
-  /** When a probe was last found unanswered. */
-  missedAtMs?: number
+  /** The ends of the latest probe intervals without any response. Invariant: length <= probeFailures. */
+  missedAtMs?: readonly number[]
   /** Set while the subject responds from an earlier configuration: its epoch, and its first and latest such response. */
   behind?: { readonly epoch: number; readonly firstMs: number; readonly lastMs: number } | undefined
 }
@@ -92,6 +92,12 @@ export interface SubjectReach {
   /** They are faulty, and have not responded for as long as it takes to become so. One response ends that. */
   readonly unreachable: readonly Address[]
 }
+
+/**
+ * How a subject responds, whatever its detector says: in each of the last `probeWindow` intervals, only in some, or in
+ * at most one of the last `probeFailures` + 1.
+ */
+export type Hearing = 'well' | 'partly' | 'badly'
 
 export class Monitor {
   readonly #tuning: MembershipTuning
@@ -251,10 +257,10 @@ export class Monitor {
       this.#pollAtMs = Math.min(this.#pollAtMs, detector.nextAtMs)
       if (sequence === undefined) continue
       counters.probesSent++
-      if (this.#unanswered.has(subject.id)) {
-        counters.probesMissed++
-        edge.missedAtMs = now
-      }
+      const previous = this.#unanswered.get(subject.id)
+      if (previous !== undefined) counters.probesMissed++
+      if (previous !== undefined && this.#contact.answeredMs(subject.id) <= previous.sentMs)
+        edge.missedAtMs = [...(edge.missedAtMs ?? []), now].slice(-this.#tuning.probeFailures)
       this.#unanswered.set(subject.id, { sequence, sentMs: now })
       this.#probe(subject, sequence)
     }
@@ -365,12 +371,15 @@ export class Monitor {
     return STAND_IN_TAG in edge.subject.metadata.tags ? 'shielded' : 'observed'
   }
 
-  /** True if the subject has responded to every probe of the last `probeWindow` intervals (rule M21). */
-  hearsWell(id: MemberId): boolean {
+  /** Undefined unless this member observes the subject. */
+  hearing(id: MemberId): Hearing | undefined {
     const edge = this.#edges.get(id)
-    if (edge === undefined || edge.detector.failing || edge.detector.faulty) return false
-    const { probeIntervalMs, probeWindow } = this.#tuning
-    return this.#now - (edge.missedAtMs ?? -Infinity) > probeWindow * probeIntervalMs
+    if (edge === undefined) return undefined
+    const { probeFailures, probeIntervalMs, probeWindow } = this.#tuning
+    const missedWithin = (intervals: number): number =>
+      edge.missedAtMs?.filter(atMs => this.#now - atMs <= intervals * probeIntervalMs).length ?? 0
+    if (missedWithin(probeFailures + 1) >= probeFailures) return 'badly'
+    return edge.detector.failing || edge.detector.faulty || missedWithin(probeWindow) > 0 ? 'partly' : 'well'
   }
 
   /** The subjects that respond but stay in an earlier configuration, usually because their disks hang (rule M6). */

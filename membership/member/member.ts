@@ -93,7 +93,7 @@ export class ActiveMember<State> {
         this.#joinHandler.admission.consider(this.#now, joiner)
       },
       isCutOff: () => this.#monitor.isCutOff,
-      hearsWell: subject => this.#monitor.hearsWell(subject),
+      hearing: subject => this.#monitor.hearing(subject),
       canRemove: members => this.#history.canRemove(members),
       settled: settlement => {
         this.#warnOfPartition(settlement)

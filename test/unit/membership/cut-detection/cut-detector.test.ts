@@ -194,6 +194,24 @@ describe('section 4.2: stable cuts', () => {
     expect(removalsOf(fixture.detector.proposal(0))).toEqual(dead)
   })
 
+  it.each([1, 2])(
+    'a subject that has only %i surviving observers is removed if there are two, and both report it',
+    left => {
+      const fixture = new Fixture(60)
+      const subject = fixture.id(0)
+      const observers = fixture.overlay.observersOf(subject)
+      const dead = observers.slice(left)
+      for (const id of dead) fixture.remove(id, Infinity, [...dead, subject])
+      fixture.detector.reportRemoval(observers[0]!, subject)
+      fixture.detector.proposal(0)
+      fixture.detector.expire(2 * UNSTABLE_MS)
+      expect(removalsOf(fixture.detector.proposal(2 * UNSTABLE_MS))).toEqual(dead.toSorted())
+      fixture.remove(subject, left)
+      expect(removalsOf(fixture.detector.proposal(2 * UNSTABLE_MS))?.includes(subject)).toBe(left === 2)
+      fixture.detector.invariants()
+    }
+  )
+
   it('implicit reports count for joiners too', () => {
     const fixture = new Fixture(10)
     const dead = [fixture.id(0), fixture.id(1), fixture.id(2)]

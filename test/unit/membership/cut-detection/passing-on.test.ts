@@ -16,7 +16,7 @@ test('M21: reports that have lapsed are not passed on, because a member that mis
   const alerting = new Alerting(LAN, new Counters(), {
     propose: () => {},
     isCutOff: () => false,
-    hearsWell: () => true,
+    hearing: () => 'well',
     canRemove: () => true,
     settled: () => {},
     verifyJoiner: () => {},

@@ -232,7 +232,7 @@ describe('alerting', () => {
         proposed.push(cut)
       },
       isCutOff: () => false,
-      hearsWell: () => false,
+      hearing: () => 'partly',
       canRemove: () => true,
       settled: () => {},
       verifyJoiner: () => {},
