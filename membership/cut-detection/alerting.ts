@@ -362,9 +362,7 @@ export class Alerting {
 
   #reinforce(now: number, overdue: readonly MemberId[]): void {
     // Detectors notice heavy loss at very different times. Members that are failing together belong in one cut.
-    const failingToo = this.#view.subjects.filter(
-      subject => this.#host.hearing(subject) === 'badly' && this.#detector.tally(subject) > 0
-    )
+    const failingToo = this.#view.subjects.filter(subject => this.#host.hearing(subject) === 'rarely')
     for (const subject of [...overdue, ...failingToo])
       if (this.#host.hearing(subject) !== 'well' && this.reportRemoval(now, subject)) this.#counters.alertsReinforced++
     const { votes, electorate } = this.#view

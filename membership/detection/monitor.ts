@@ -70,7 +70,7 @@ interface Edge {
   heldUntilMs: number
   /** The round trip of the latest probe that was answered in time. */
   roundTripMs?: number
-  /** The ends of the latest probe intervals without any response. Invariant: length <= probeFailures. */
+  /** The ends of the latest probe intervals without any response. Invariant: length <= probeWindow. */
   missedAtMs?: readonly number[]
   /** Set while the subject responds from an earlier configuration: its epoch, and its first and latest such response. */
   behind?: { readonly epoch: number; readonly firstMs: number; readonly lastMs: number } | undefined
@@ -94,10 +94,12 @@ export interface SubjectReach {
 }
 
 /**
- * How a subject responds, whatever its detector says: in each of the last `probeWindow` intervals, only in some, or in
- * at most one of the last `probeFailures` + 1.
+ * How a subject has responded in the last `probeWindow` intervals:
+ * - `well`: in each of them.
+ * - `rarely`: now and then, but in at most one of the last `probeFailures` + 1. Heavy loss looks like this.
+ * - `partly`: otherwise. That includes one unbroken silence, which only its detector may judge.
  */
-export type Hearing = 'well' | 'partly' | 'badly'
+export type Hearing = 'well' | 'rarely' | 'partly'
 
 export class Monitor {
   readonly #tuning: MembershipTuning
@@ -260,7 +262,7 @@ export class Monitor {
       const previous = this.#unanswered.get(subject.id)
       if (previous !== undefined) counters.probesMissed++
       if (previous !== undefined && this.#contact.answeredMs(subject.id) <= previous.sentMs)
-        edge.missedAtMs = [...(edge.missedAtMs ?? []), now].slice(-this.#tuning.probeFailures)
+        edge.missedAtMs = [...(edge.missedAtMs ?? []), now].slice(-this.#tuning.probeWindow)
       this.#unanswered.set(subject.id, { sequence, sentMs: now })
       this.#probe(subject, sequence)
     }
@@ -376,10 +378,12 @@ export class Monitor {
     const edge = this.#edges.get(id)
     if (edge === undefined) return undefined
     const { probeFailures, probeIntervalMs, probeWindow } = this.#tuning
-    const missedWithin = (intervals: number): number =>
-      edge.missedAtMs?.filter(atMs => this.#now - atMs <= intervals * probeIntervalMs).length ?? 0
-    if (missedWithin(probeFailures + 1) >= probeFailures) return 'badly'
-    return edge.detector.failing || edge.detector.faulty || missedWithin(probeWindow) > 0 ? 'partly' : 'well'
+    const missedWithin = (intervals: number): readonly number[] =>
+      edge.missedAtMs?.filter(atMs => this.#now - atMs <= intervals * probeIntervalMs) ?? []
+    const [firstMissedMs] = missedWithin(probeWindow)
+    if (firstMissedMs === undefined) return edge.detector.failing || edge.detector.faulty ? 'partly' : 'well'
+    const isLossy = this.#contact.answeredMs(id) >= firstMissedMs
+    return isLossy && missedWithin(probeFailures + 1).length >= probeFailures ? 'rarely' : 'partly'
   }
 
   /** The subjects that respond but stay in an earlier configuration, usually because their disks hang (rule M6). */

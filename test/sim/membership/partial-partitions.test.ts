@@ -1,5 +1,6 @@
 /** Rules M14 and M21 in whole clusters: two groups that cannot reach each other, and the loss of a third of the members. */
 import { describe, expect, test } from 'vitest'
+import { phiAccrual } from '../../../membership/index.ts'
 import { seedsToRun } from '../../effort.ts'
 import { addressOf, MembershipCluster } from './harness.ts'
 
@@ -83,6 +84,40 @@ test('M21: a spared side stays if it loses its majority for a moment', async () 
     faults.partition(a, c)
     await cluster.simulation.runFor(90_000)
     expect(removals()).toEqual([])
+    cluster.finish()
+  }
+})
+
+test.for([6, 9, 15])(
+  'M7: two of %i members with heavy loss are usually removed in one cut, and nobody else',
+  async size => {
+    const seeds = seedsToRun(6)
+    let together = 0
+    for (const seed of seeds) {
+      const { cluster, groups, removals, faults } = await form(seed, size, true)
+      const lossy = groups[2].slice(0, 2)
+      for (const address of lossy) faults.setEgress(address, { lossProbability: 0.8 })
+      await cluster.simulation.runFor(20_000)
+      expect(lossy).toEqual(expect.arrayContaining(removals().flat()))
+      if (removals()[0]?.length === 2) together++
+      cluster.finish()
+    }
+    expect(together).toBeGreaterThanOrEqual(seeds.length - 1)
+  }
+)
+
+test('M7: an overdue removal does not take along a silent member that the detector still tolerates', async () => {
+  for (const seed of seedsToRun(3)) {
+    const cluster = new MembershipCluster({ seed }, { detector: phiAccrual({ acceptablePauseMs: 15_000 }) })
+    await cluster.form(9)
+    await cluster.simulation.runFor(20_000)
+    const { faults } = cluster.simulation.network
+    faults.partition([addressOf(8)], [0, 1, 2].map(addressOf))
+    await cluster.simulation.runFor(12_000)
+    faults.setEgress(addressOf(7), { blocked: true })
+    await cluster.simulation.runFor(11_000)
+    const { changes } = cluster.processes.get(addressOf(4))!
+    expect(changes.flatMap(({ removed }) => removed.map(({ address }) => address))).toEqual([addressOf(8)])
     cluster.finish()
   }
 })
