@@ -37,6 +37,8 @@ const DISTANCE_MS_MAX = 1500
 const TRIAL = Object.freeze({ probes: 8, intervalMs: 200, roundsMax: 25 })
 /** A doubted path is probed this often, and is broken after this long without a response. */
 const DOUBT = Object.freeze({ stepMs: 500, limitMs: 2000 })
+/** Once a path has been broken for this long, all others are tested. A crashed member is usually removed sooner. */
+const SURVEY_AFTER_MS = 5000
 /** After an outage of this node, a path gets as long again to recover, up to this, because TCP backs off. */
 const GRACE_MS_MAX = 30_000
 /** The number of other stores that a check probes, to show that the fault is not this node's own. */
@@ -74,6 +76,7 @@ export class Contacts {
   readonly #components: ContactsComponents
   readonly #timers: TimerSet
   #stopped = false
+  #isSurveyPending = false
 
   constructor(components: ContactsComponents, options: ContactsOptions) {
     this.#options = options
@@ -213,6 +216,7 @@ export class Contacts {
       peer.path = 'broken'
       pathChanged(store)
       this.onBroken?.(store)
+      this.#scheduleSurvey()
     }
     const step = (): void => {
       const since = clock.now()
@@ -226,12 +230,28 @@ export class Contacts {
     step()
   }
 
-  /** The other stores that were heard from last. */
+  /**
+   * A lasting cut rarely breaks only one path, and in a large cluster most paths carry no regular traffic. Without a
+   * survey, each of them would cost a call a timeout, at the caller and again at every relay on its side.
+   */
+  #scheduleSurvey(): void {
+    if (this.#isSurveyPending) return
+    this.#isSurveyPending = true
+    this.#timers.set(SURVEY_AFTER_MS, () => {
+      this.#isSurveyPending = false
+      const stores = [...this.#components.roster.peers.keys()]
+      if (stores.some(store => this.isUnreachable(store))) for (const store of stores) this.doubt(store)
+    })
+  }
+
+  /** The other stores that were heard from last. Those with an overdue probe may not hear this node, and come last. */
   #witnesses(store: StoreId, mayServe: (peer: Peer) => boolean = () => true): StoreId[] {
     const { self, peers } = this.#components.roster
+    const dueAt = this.#components.clock.now() - DOUBT.stepMs
+    const isOverdue = ({ probes }: Peer): boolean => (probes[0]?.sentAt ?? Infinity) <= dueAt
     return [...peers]
       .filter(([other, peer]) => other !== store && other !== self && mayServe(peer))
-      .sort(([, a], [, b]) => b.heardAt - a.heardAt)
+      .sort(([, a], [, b]) => Number(isOverdue(a)) - Number(isOverdue(b)) || b.heardAt - a.heardAt)
       .slice(0, WITNESSES)
       .map(([witness]) => witness)
   }

@@ -35,6 +35,14 @@ export const GROUP_CUT_MUTANTS: readonly Mutant[] = [
   },
   {
     rule: 'S38',
+    name: 'group cuts: only calls find the paths that nobody observes',
+    file: 'store/liveness/contacts.ts',
+    find: 'SURVEY_AFTER_MS = 5000',
+    replace: 'SURVEY_AFTER_MS = 500_000',
+    test: 'test/sim/store/group-cuts.test.ts'
+  },
+  {
+    rule: 'S38',
     name: 'group cuts: a relay that has failed is chosen again',
     file: 'store/liveness/detours.ts',
     find: '?.failed.add(relay)',

@@ -24,12 +24,17 @@ const KEYS = Array.from(
   (_, partition) => CANDIDATES.find(key => partitionOf(key, PARTITIONS) === partition)!
 )
 
-async function start(world: TestWorld, hasZones: boolean, replicas = 3): Promise<{ nodes: StoreNode[]; db: Client }> {
+async function start(
+  world: TestWorld,
+  hasZones: boolean,
+  replicas = 3,
+  names = NAMES
+): Promise<{ nodes: StoreNode[]; db: Client }> {
   const nodes = await Promise.all(
-    NAMES.map((name, index) =>
+    names.map((name, index) =>
       world.startNode(name, {
         ...(hasZones && { zone: name[0]! }),
-        ...(index === 0 && { expect: NAMES.length, partitions: PARTITIONS, replicas })
+        ...(index === 0 && { expect: names.length, partitions: PARTITIONS, replicas })
       })
     )
   )
@@ -118,6 +123,23 @@ test('with five replicas, calls cross the cut although two replicas are stranded
         await world.sleep(SETTLE_MS)
         for (const client of clients) await useAll(world, client, step)
       }
+    }, 300_000)
+  }
+})
+
+test('nodes that do not observe each other find a one-way cut before their calls cross it', async () => {
+  const group = (letter: string, length: number): string[] => Array.from({ length }, (_, index) => letter + index)
+  const [sideA, sideC] = [group('a', 10), group('c', 10)]
+  for (const seed of seedsToRun(1)) {
+    const world = createTestWorld(seed)
+    await world.run(async () => {
+      const { db } = await start(world, false, 3, [...sideA, ...group('b', 6), ...sideC])
+      for (const from of sideA) for (const to of sideC) world.disturb({ blocked: true }, from, to)
+      await world.sleep(2 * SETTLE_MS)
+      const slowestMs: number[] = []
+      for (const step of [1, 3, 5, 7, 9, 11]) slowestMs.push(await useAll(world, db, step))
+      // By chance, a node may observe nobody on the other side.
+      expect(slowestMs.filter(ms => ms >= 1000).length).toBeLessThanOrEqual(2)
     }, 300_000)
   }
 })

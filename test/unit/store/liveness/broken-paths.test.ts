@@ -6,9 +6,11 @@ import { Roster } from '../../../../store/liveness/roster.ts'
 import { ManualClock } from '../client/fixture.ts'
 
 const [SELF, PEER, WITNESS] = ['self', 'peer', 'witness'] as StoreId[] as [StoreId, StoreId, StoreId]
+const OTHERS = ['second', 'third'] as StoreId[]
 const STEP_MS = 100
 
-function scene(failover: 'early' | 'timed' = 'early') {
+/** @param others further stores that are heard like the peer, and do not respond either */
+function scene(failover: 'early' | 'timed' = 'early', others: readonly StoreId[] = []) {
   const clock = new ManualClock()
   const roster = new Roster(SELF, () => new Set())
   const state = { responding: new Set([WITNESS]), isMoving: false, isSaturated: false, changes: 0, probes: 0 }
@@ -26,13 +28,13 @@ function scene(failover: 'early' | 'timed' = 'early') {
     pathChanged: () => void state.changes++
   }
   const contacts: Contacts = new Contacts(components, { takeoverMs: 10_000, failover })
-  roster.changeView(clock.now(), new Map([SELF, PEER, WITNESS].map(store => [store, 1])))
+  roster.changeView(clock.now(), new Map([SELF, PEER, WITNESS, ...others].map(store => [store, 1])))
   contacts.doubt(PEER)
 
   /** The seconds until the path is broken, or Infinity. The peer keeps sending, as over a one-way link. */
   const secondsUntilBroken = async (limit = 20): Promise<number> => {
     for (let ms = STEP_MS; ms <= 1000 * limit; ms += STEP_MS) {
-      roster.observe(clock.now(), PEER, 'heard')
+      for (const store of [PEER, ...others]) roster.observe(clock.now(), store, 'heard')
       if (state.isSaturated) slowdown.saturatedAt = clock.now()
       await clock.advance(STEP_MS)
       if (contacts.isUnreachable(PEER)) return Math.round(ms / 1000)
@@ -48,7 +50,24 @@ test('a path is broken after 2 s without a response, and open after the first on
   expect(contacts.isUnresponsive(PEER)).toBe(true)
   state.responding.add(PEER)
   await clock.advance(1100)
-  expect([contacts.isUnreachable(PEER), state.changes, clock.timers]).toEqual([false, 2, 0])
+  expect([contacts.isUnreachable(PEER), state.changes]).toEqual([false, 2])
+  const { probes } = state
+  await clock.advance(5000)
+  expect([state.probes, clock.timers]).toEqual([probes, 0])
+})
+
+test('stores that are heard but do not respond are replaced as witnesses', async () => {
+  expect(await scene('early', OTHERS).secondsUntilBroken()).toBeLessThanOrEqual(3)
+})
+
+test('a path that stays broken makes the node test all others', async () => {
+  const { clock, contacts, secondsUntilBroken } = scene('early', OTHERS)
+  const unreachable = (): StoreId[] => [WITNESS, ...OTHERS].filter(store => contacts.isUnreachable(store))
+  await secondsUntilBroken()
+  await clock.advance(4000)
+  expect(unreachable()).toEqual([])
+  await clock.advance(4000)
+  expect(unreachable()).toEqual(OTHERS)
 })
 
 test('a saturated process, and one with an explicit takeoverMs, wait that long', async () => {

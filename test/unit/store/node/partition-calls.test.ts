@@ -17,6 +17,12 @@ function node(level: number, replica?: object, response?: ReplicaResponse) {
   const sent: { to: string; respond: (response: ReplicaResponse, hasResponded: boolean) => void }[] = []
   const send = (to: string, _call: unknown, _waitMs: number, respond: (typeof sent)[number]['respond']): void =>
     void sent.push({ to, respond })
+  const contacts = {
+    isUnreachable: (_store: string) => false,
+    check: () => {},
+    doubt: vi.fn(),
+    isUnresponsive: () => false
+  }
   let tickets = 0
   const calls: PartitionCalls = new PartitionCalls({
     environment: { clock: { now: () => 0, setTimer: () => () => {} }, transport: { send: () => {} } },
@@ -26,7 +32,7 @@ function node(level: number, replica?: object, response?: ReplicaResponse) {
       reads: {},
       links: new LinkProgress({}),
       slow: { stores: new Set() },
-      contacts: { isUnreachable: () => false, check: () => {}, isUnresponsive: () => false },
+      contacts,
       failover: { reportSilence: () => {} },
       replica: () => replica,
       apply: (_partition: number, { ticket }: { ticket: never }) => calls.respond(ticket, response!)
@@ -44,7 +50,7 @@ function node(level: number, replica?: object, response?: ReplicaResponse) {
     configuration: { members: STORES.map(storeId => ({ storeId, address: storeId })) },
     state: { placement: { partitions: 1, seats: () => ['other', 'leader'], formerHolders: () => [] } }
   } as never)
-  return { calls, sent }
+  return { calls, sent, contacts }
 }
 
 test.each([
@@ -54,11 +60,21 @@ test.each([
   ['a member that expects the same leader', { group: {}, isMember: true }, error('NOT_LEADER', 'leader'), ['leader']],
   ['a member that expects another leader', { group: {}, isMember: true }, error('NOT_LEADER', 'other'), []]
 ])('relaying through a node with %s', async (_name, replica, response, targets) => {
-  const { calls, sent } = node(2, replica, response)
+  const { calls, sent, contacts } = node(2, replica, response)
   const call = { partition: 0, message: MESSAGE, relay: { to: 'leader', waitMs: 1000 } }
   calls.exchange.receive({ cluster: 1, items: [{ kind: 'call', number: 1, call }] } as never, 'other')
   await settled()
   expect(sent.map(({ to }) => to)).toEqual(targets)
+  expect(contacts.doubt.mock.calls.flat()).toEqual(targets)
+})
+
+test('a node outside the group refuses to relay over a broken path, although it reaches another replica', async () => {
+  const { calls, sent, contacts } = node(2)
+  contacts.isUnreachable = store => store === 'leader'
+  const call = { partition: 0, message: MESSAGE, relay: { to: 'leader', waitMs: 1000 } }
+  calls.exchange.receive({ cluster: 1, items: [{ kind: 'call', number: 1, call }] } as never, 'other')
+  await settled()
+  expect(sent).toEqual([])
 })
 
 test.each([1, 2])('a caller tries the leader again if its relay knows of none: level %i', async level => {
