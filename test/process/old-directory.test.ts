@@ -27,6 +27,7 @@ import { BLOCK_BYTES, fileOfRecord } from '../../store/storage/leveldb/level-rec
 import { HISTORY_BYTES_MAX } from '../../store/storage/leveldb/manifest-history.ts'
 import { findProgram } from '../programs.ts'
 import { age, entriesOf, manifestOf, plainLevel } from '../unit/store/storage/leveldb/old-database.ts'
+import { POSIX } from '../platform.ts'
 
 const MIB = 1024 * 1024
 const STRACE = findProgram('strace')
@@ -73,7 +74,7 @@ function lengthen(manifest: string, historyBytes: number, bytes: number): void {
   truncateSync(manifest, bytes)
 }
 
-test.skipIf(process.platform === 'win32')('a start needs no more memory with a manifest of over 2 GiB', async () => {
+test.runIf(POSIX)('a start needs no more memory with a manifest of over 2 GiB', async () => {
   const directory = newPath()
   const peakBytes = (): number =>
     1024 *

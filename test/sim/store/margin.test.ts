@@ -180,7 +180,8 @@ test.each(seedsToRun(2))('seed %i: a joiner deletes the partial copies that it c
 test('a store that has joined without its data refuses it too, until a partition needs it for a quorum', async () => {
   const fleet = await Fleet.filled({ partitions: 4 })
   const { cluster } = fleet
-  fleet.rooms[3] = fleet.used(0) / 10
+  // Too little for one replica. The margin is a tenth of it, and must hold the chunks in flight and a round of puts.
+  fleet.rooms[3] = fleet.used(0) / 6
   const joiner = cluster.start(3)
   while (joiner.status().partitions.seats === 0) await fleet.run(1)
   fleet.disk(3).stall(20_000)

@@ -195,7 +195,8 @@ test('the table of calls has every public method that returns a promise', () =>
       ...methodsOf(new CoterieRateLimitStore(db), 'limits.')
     ]
     const calls = clientCalls(db, 'k', {})
-    const synchronous = ['queue', 'sublevel', 'sublevel.sublevel', 'limits.init']
+    const resources = ['attachResource', 'detachResource'].flatMap(name => [name, `sublevel.${name}`])
+    const synchronous = ['queue', 'sublevel', 'sublevel.sublevel', 'limits.init', ...resources]
     const internal = ['checkInvariants', 'nodeSurvey', 'whenOpen']
     expect(new Set(methods.filter(name => !(name in calls)))).toEqual(new Set([...synchronous, ...internal]))
   }))

@@ -89,6 +89,7 @@ function service(bytesInFlightMax: number, answerBytesMax = 1000, level = 1): Se
     apply,
     reads: {},
     contacts: {},
+    slow: { requests: { working: () => {} } },
     cancelled: new Set(),
     schedule: { rate: { served: () => {} } },
     get unwrittenBytes() {

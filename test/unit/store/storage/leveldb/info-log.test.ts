@@ -6,6 +6,7 @@ import { expect, test } from 'vitest'
 import { INFO_LOG_BYTES_MAX, InfoLog } from '../../../../../store/storage/leveldb/info-log.ts'
 import { levelStorage } from '../../../../../store/storage/leveldb/level-storage.ts'
 import { scratchPaths } from '../../backup/scratch.ts'
+import { POSIX } from '../../../../platform.ts'
 
 const newPath = scratchPaths()
 const LINE = '2026/01/01-00:00:00.000000 7f Compacting 1@0 + 1@1 files\n'
@@ -22,7 +23,7 @@ async function running() {
   return { directory, path, descriptor, log }
 }
 
-test.skipIf(process.platform === 'win32')('a growing log keeps its last lines, and frees the rest', async () => {
+test.runIf(POSIX)('a growing log keeps its last lines, and frees the rest', async () => {
   const { path, descriptor, log } = await running()
   for (let round = 0; round < 5; round++) {
     writeSync(descriptor, `${LINES}round ${round}\n`)
