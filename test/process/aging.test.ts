@@ -9,7 +9,7 @@ describe.runIf(LINUX)('an aging cluster', () => {
   test.for(['expiring-key', 'delete', 'renewal', 'job'] as const)(
     'writes at most 20 KB per %s beside 15 MB of other data',
     async part => {
-      const rows = (await agingBench({ parts: [part], durationMs: 15_000 })) as CostRow[]
+      const rows = (await agingBench({ parts: [part], durationMs: 21_000 })) as CostRow[]
       expect(rows.map(({ pace }) => pace)).toEqual(part === 'renewal' ? ['trickle'] : ['trickle', 'bursts'])
       for (const { writtenBytesPerOperation, syncsPerSecond } of rows) {
         expect(syncsPerSecond).toBeGreaterThan(0)

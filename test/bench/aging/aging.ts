@@ -7,11 +7,12 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { UsageError } from '../../program.ts'
 import { findCheckout, THIS_CHECKOUT } from '../compare/checkout.ts'
-import { rounded } from '../samples.ts'
+import { median, rounded } from '../samples.ts'
 import { MeteredCluster, type Sizes } from './metered-cluster.ts'
 import { drive, type Pace, type Work, type WorkloadName, WORKLOADS } from './workloads.ts'
 
 const DAY_SECONDS = 24 * 3600
+const WINDOWS = 3
 const GROWTH_SAMPLES = 12
 /** Work whose cost depends on its pace, because it leaves deleted records behind. */
 const ALSO_IN_BURSTS: readonly WorkloadName[] = ['expiring-key', 'delete', 'job']
@@ -34,8 +35,12 @@ export interface CostRow {
   readonly workload: WorkloadName
   readonly pace: Pace
   readonly operations: number
-  /** By the process, to files and sockets. Null if the cluster is idle. */
-  readonly writtenBytesPerOperation: number | null
+  /**
+   * To files, in the median of three windows, which leaves out what the load has left to do. Absent if the cluster is
+   * idle.
+   */
+  readonly writtenBytesPerOperation: number | undefined
+  /** Over all windows. */
   readonly diskGbPerDay: number
   readonly syncsPerSecond: number
   readonly cpuMsPerSecond: number
@@ -57,8 +62,16 @@ async function measureCost(
 ): Promise<CostRow> {
   const work: Work = await WORKLOADS[labels.workload](cluster)
   const [sizesBefore, before, beganMs] = [await cluster.sizes(), await cluster.counters(), performance.now()]
-  const operations = await drive(work, labels.pace, durationMs)
-  const [after, seconds] = [await cluster.counters(), (performance.now() - beganMs) / 1000]
+  const perOperation: number[] = []
+  let [operations, after] = [0, before]
+  for (let window = 0; window < WINDOWS; window++) {
+    const { writtenBytes } = after
+    const done = await drive(work, labels.pace, durationMs / WINDOWS, operations)
+    after = await cluster.counters()
+    operations += done
+    if (done > 0) perOperation.push((after.writtenBytes - writtenBytes) / done)
+  }
+  const seconds = (performance.now() - beganMs) / 1000
   const manifestBytes = (await cluster.sizes()).manifestBytes - sizesBefore.manifestBytes
   await work.end?.()
   const perDay = (amount: number): number => rounded((amount / seconds) * DAY_SECONDS)
@@ -66,8 +79,7 @@ async function measureCost(
     table: 'costs',
     ...labels,
     operations,
-    writtenBytesPerOperation:
-      operations === 0 ? null : Math.round((after.writtenBytes - before.writtenBytes) / operations),
+    writtenBytesPerOperation: operations === 0 ? undefined : Math.round(median(perOperation)),
     diskGbPerDay: perDay((after.diskBytes - before.diskBytes) / 1e9),
     syncsPerSecond: rounded((after.syncs - before.syncs) / seconds),
     cpuMsPerSecond: rounded((after.cpuMs - before.cpuMs) / seconds),

@@ -19,6 +19,7 @@ import { sum, untilIdle } from '../large/usage.ts'
 import { PARTITIONS } from '../partition-count.ts'
 import { cpuTimeMs } from '../store/cpu-time.ts'
 import { memoryOf } from '../store/process-memory.ts'
+import type { Gauge } from './probe.ts'
 
 const NODES = 3
 /** Small values are stored in LevelDB's tables, which is what a compaction rewrites. */
@@ -42,7 +43,7 @@ const FILES = Object.freeze({
 
 /** What a node has done so far, as the mean of the nodes. */
 export interface Counters {
-  /** Passed to `write` and its relatives, for files and sockets. */
+  /** Passed to `write` and its relatives, except for sockets. */
   readonly writtenBytes: number
   /**
    * An estimate of what reaches the device: the written bytes, and a page for each sync. The kernel's own count for the
@@ -95,8 +96,8 @@ export class MeteredCluster {
     use: (cluster: MeteredCluster) => Promise<Result>
   ): Promise<Result> {
     const store = await importStore(root)
-    const sockets = await mkdtemp(join(tmpdir(), 'heap-'))
-    const probe = pathToFileURL(join(THIS_CHECKOUT, 'dist/test/bench/aging/heap-probe.js'))
+    const sockets = await mkdtemp(join(tmpdir(), 'probe-'))
+    const probe = pathToFileURL(join(THIS_CHECKOUT, 'dist/test/bench/aging/probe.js'))
     probe.searchParams.set('directory', sockets)
     let cluster: ProcessCluster | undefined
     let client: Client | undefined
@@ -146,10 +147,20 @@ export class MeteredCluster {
     return sum(lines.map(line => Number(line.slice(line.lastIndexOf(' ')))))
   }
 
+  async #gauge(name: Gauge): Promise<number> {
+    const values = this.#pids.map(pid => {
+      const socket = connectSocket(join(this.#sockets, String(pid)))
+      socket.write(name)
+      return json(socket) as Promise<number>
+    })
+    return perNode(await Promise.all(values))
+  }
+
   async counters(): Promise<Counters> {
     const written = (pid: number): number => Number(/^wchar: (\d+)$/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))![1])
     const syncs = (await this.metric(SYNCS)) / NODES
-    const writtenBytes = perNode(this.#pids.map(written))
+    const socketBytes = await this.#gauge('socketBytes')
+    const writtenBytes = perNode(this.#pids.map(written)) - socketBytes
     return {
       writtenBytes,
       diskBytes: writtenBytes + syncs * PAGE_BYTES,
@@ -159,8 +170,7 @@ export class MeteredCluster {
   }
 
   async sizes(): Promise<Sizes> {
-    const heaps = this.#pids.map(pid => json(connectSocket(join(this.#sockets, String(pid)))) as Promise<number>)
-    const heapBytes = perNode(await Promise.all(heaps))
+    const heapBytes = await this.#gauge('heapBytes')
     const files = this.#pids.flatMap((_, index) => {
       const directory = this.#cluster.directory(index)
       // A compaction can delete a file meanwhile.

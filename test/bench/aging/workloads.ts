@@ -71,8 +71,11 @@ export const WORKLOADS = Object.freeze({
 } satisfies Record<string, (cluster: MeteredCluster) => Promise<Work>>)
 export type WorkloadName = keyof typeof WORKLOADS
 
-/** Drives `work` for `durationMs`, and returns the number of its operations. */
-export async function drive({ operate, count }: Work, pace: Pace, durationMs: number): Promise<number> {
+/**
+ * Drives `work` for `durationMs`, and returns the number of its operations.
+ * @param earlier the number of operations in earlier calls
+ */
+export async function drive({ operate, count }: Work, pace: Pace, durationMs: number, earlier = 0): Promise<number> {
   if (operate === undefined) {
     const before = (await count?.()) ?? 0
     await delay(durationMs)
@@ -81,7 +84,7 @@ export async function drive({ operate, count }: Work, pace: Pace, durationMs: nu
   const { operations, pauseMs } = PACES[pace]
   let done = 0
   for (const endMs = performance.now() + durationMs; performance.now() < endMs; done += operations) {
-    const first = done
+    const first = earlier + done
     await Promise.all(Array.from({ length: operations }, (_, index) => operate(first + index)))
     await delay(pauseMs)
   }
