@@ -102,6 +102,15 @@ export class RemovalTallies {
     return tally.isUnstable(this.presumedDead, this.stable)
   }
 
+  /**
+   * True if a suspect seems to be alive, but is in no dispute yet. Its side may just be slower to report, because its
+   * detectors have adapted to earlier faults. In a larger cluster, some of the many other observers are quick.
+   */
+  awaitsOtherSide(tally: Tally): boolean {
+    const isObservedByAll = tally.observers.length === this.#members.length - 1
+    return isObservedByAll && hasTwoWitnesses(tally, this.presumedDead) && tally.stage === 'counted'
+  }
+
   get anyUnstable(): boolean {
     for (const tally of this.#tallies.values()) if (this.isUnstable(tally)) return true
     return false

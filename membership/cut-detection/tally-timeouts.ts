@@ -139,7 +139,8 @@ export class TallyTimeouts {
   #removalEndsMs(tally: RemovalTally): number {
     const { oldestMs, discreditedSinceMs = -Infinity } = tally
     if (oldestMs === Infinity) return Infinity
-    if (this.#removals.isUnstable(tally)) return this.#settledMs(tally)
+    if (this.#removals.isUnstable(tally))
+      return this.#settledMs(tally) + (this.#removals.awaitsOtherSide(tally) ? this.#unstableTimeoutMs : 0)
     if (this.#lapsesByReport(tally)) return this.#lapsesMs(Math.max(oldestMs, discreditedSinceMs))
     if (tally.stage === 'stale') return oldestMs
     if (this.#removals.stable.has(tally.subject)) return Infinity

@@ -485,6 +485,21 @@ describe('M21: disputes', () => {
     expect(removalsOf(fixture.detector.proposal(2 * UNSTABLE_MS))).toEqual([a[0], b[0]])
   })
 
+  it.each([true, false])('a side with witnesses gets a third timeout to report the other; it does: %s', reports => {
+    const fixture = new Fixture(9)
+    const { detector } = fixture
+    const [a, c] = [
+      [0, 1, 2],
+      [7, 8]
+    ].map(indexes => indexes.map(index => fixture.id(index)))
+    for (const observer of a!) for (const subject of c!) detector.reportRemoval(observer, subject)
+    detector.proposal(0)
+    expect(detector.expire(3 * UNSTABLE_MS - 1).promoted).toEqual([])
+    if (reports) detector.reportRemoval(c![0]!, a![0]!)
+    detector.expire(3 * UNSTABLE_MS)
+    expect(removalsOf(detector.proposal(3 * UNSTABLE_MS))).toEqual(reports ? undefined : c)
+  })
+
   it('a spared member keeps its say on a join', () => {
     const { fixture, a } = dispute()
     const joiner = makeMember('joiner')
