@@ -9,6 +9,9 @@ import type { Address } from '../environment/environment.ts'
 import type { MembershipTuning } from '../model/options.ts'
 import type { JoinObservers, ProbeReply } from '../protocol/messages.ts'
 
+/** Probes start after this many unstable timeouts. Earlier ones would add load to a join that is only short of CPU. */
+const OVERDUE_TIMEOUTS = 2
+
 export class ObserverCheck {
   readonly #tuning: MembershipTuning
   readonly #probe: (address: Address) => void
@@ -27,7 +30,7 @@ export class ObserverCheck {
     const observers = all.filter(address => address !== own)
     if (this.#contact?.configurationId !== configurationId) this.#contact = { configurationId, sinceMs: now }
     for (const address of this.#unanswered.keys()) if (!observers.includes(address)) this.#unanswered.delete(address)
-    const isOverdue = now >= this.#contact.sinceMs + this.#tuning.unstableTimeoutMs
+    const isOverdue = now >= this.#contact.sinceMs + OVERDUE_TIMEOUTS * this.#tuning.unstableTimeoutMs
     for (const address of isOverdue ? observers : [...this.#unanswered.keys()]) {
       if (!this.#unanswered.has(address)) this.#unanswered.set(address, now)
       this.#probe(address)
