@@ -15,7 +15,6 @@
  *
  * Pure: time is an argument.
  */
-import type { Hearing } from '../detection/monitor.ts'
 import type { Broadcaster } from '../dissemination/broadcaster.ts'
 import { rootVoteOf } from '../dissemination/tree.ts'
 import type { Address } from '../environment/environment.ts'
@@ -25,6 +24,7 @@ import type { View } from '../model/view.ts'
 import {
   type ReportSubject,
   bitsOf,
+  type Hearing,
   type MergedReports,
   type Report,
   type ReportableFaults,

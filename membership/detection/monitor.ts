@@ -18,7 +18,7 @@ import { hashFraction } from '../model/hash.ts'
 import { ProbeClock } from './probe-clock.ts'
 import { Reachability } from './reachability.ts'
 import type { ProbeReply } from '../protocol/messages.ts'
-import type { ReportableFaults } from '../protocol/alerts.ts'
+import type { Hearing, ReportableFaults } from '../protocol/alerts.ts'
 import type { MembershipTuning } from '../model/options.ts'
 import { STAND_IN_TAG, type Standing } from '../model/standing.ts'
 import type { View } from '../model/view.ts'
@@ -92,14 +92,6 @@ export interface SubjectReach {
   /** They are faulty, and have not responded for as long as it takes to become so. One response ends that. */
   readonly unreachable: readonly Address[]
 }
-
-/**
- * How a subject has responded in the last `probeWindow` intervals:
- * - `well`: in each of them.
- * - `rarely`: now and then, but in at most one of the last `probeFailures` + 1. Heavy loss looks like this.
- * - `partly`: otherwise. That includes one unbroken silence, which only its detector may judge.
- */
-export type Hearing = 'well' | 'rarely' | 'partly'
 
 export class Monitor {
   readonly #tuning: MembershipTuning

@@ -245,3 +245,11 @@ export interface ReportableFaults {
   /** Subjects that did not respond while a majority of the cluster did. */
   readonly silent: readonly MemberId[]
 }
+
+/**
+ * How a subject has responded in the last `probeWindow` intervals:
+ * - `well`: in each of them.
+ * - `rarely`: now and then, but in at most one of the last `probeFailures` + 1. Heavy loss looks like this.
+ * - `partly`: otherwise. That includes one unbroken silence, which only its detector may judge.
+ */
+export type Hearing = 'well' | 'rarely' | 'partly'
