@@ -28,7 +28,7 @@ export const DISPUTE_MUTANTS: readonly Mutant[] = [
     file: 'membership/cut-detection/disputes.ts',
     find: 'zone.has(id) === zone.has(subject)',
     replace: '!zone.has(id) && !zone.has(subject)',
-    test: MODEL
+    test: DETECTOR
   },
   {
     name: 'a side is removed although a partition already lacks a replica',
@@ -50,8 +50,8 @@ export const DISPUTE_MUTANTS: readonly Mutant[] = [
     name: 'a member gives up on its majority before its sample is complete',
     rule: 'M14',
     file: 'membership/detection/majority-contact.ts',
-    find: 'this.#sampleDueMs = now + this.#tuning.probeTimeoutMs',
-    replace: 'this.#sampleDueMs = now',
+    find: 'const lostAtMs = Math.max(',
+    replace: 'const lostAtMs = Math.min(',
     test: 'test/unit/membership/detection/majority-contact.test.ts'
   }
 ]

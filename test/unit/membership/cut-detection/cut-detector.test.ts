@@ -500,6 +500,21 @@ describe('M21: disputes', () => {
     expect(removalsOf(detector.proposal(3 * UNSTABLE_MS))).toEqual(reports ? undefined : c)
   })
 
+  it('a zone that holds both sides is not removed, even if the fold would accept that', () => {
+    const plain = makeConfiguration(9)
+    const members = plain.members.map(member => ({ ...member, metadata: { ...member.metadata, zone: 'one' } }))
+    const configuration = { ...plain, members }
+    const detector = new CutDetector(configuration, new Overlay(configuration))
+    for (const { id: one } of members.slice(0, 3)) {
+      for (const { id: other } of members.slice(6)) {
+        detector.reportRemoval(one, other)
+        detector.reportRemoval(other, one)
+      }
+    }
+    detector.proposal(0)
+    expect(detector.expire(2 * UNSTABLE_MS).settled).toMatchObject([{ losers: [] }])
+  })
+
   it('a spared member keeps its say on a join', () => {
     const { fixture, a } = dispute()
     const joiner = makeMember('joiner')
