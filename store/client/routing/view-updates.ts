@@ -111,6 +111,11 @@ export class ViewUpdates {
   /** The long poll in flight, with the epoch and the slow stores that this client knew when it was sent. */
   #poll: (ViewRequest & { readonly after: number; readonly slow: string }) | undefined
   #pollAt = Infinity
+  /**
+   * The node whose long poll has just brought news. It gets the next one too, because a node that has joined with that
+   * view may have a lossy link, and could not tell this client that it was found slow.
+   */
+  #informant: Address | undefined
   /** The earliest time for the next long poll while calls are backing off. */
   #earliestPollAt = -Infinity
   /** The number of consecutive long polls whose connection was lost. */
@@ -277,6 +282,10 @@ export class ViewUpdates {
     this.#poll = undefined
     const isUrgent = this.#host.hasCallsInBackoff()
     const addresses = this.#knownAddresses()
+    const informant = this.#informant
+    this.#informant = undefined
+    if (informant !== undefined && this.#router.isMember(informant) && !this.#router.isSlow(informant))
+      addresses.unshift(informant)
     const { health } = this.#components
     // Calls that are backing off retry all nodes themselves. Without such calls, only this poll can find out whether a
     // failed node is back.
@@ -476,6 +485,7 @@ export class ViewUpdates {
   /** Schedules the next long poll after a response. The delay is longer if the response had no newer view. */
   #pollResponded(now: number, isNewer: boolean): void {
     const { backoffMaxMs } = this.#options
+    if (isNewer) this.#informant = this.#poll!.to
     this.#poll = undefined
     this.#losses = 0
     // A newer view makes all calls retry at once. If they back off again, the next poll may be sent without delay.

@@ -62,7 +62,7 @@ export class LeaderSearch {
   readonly #waiting = new Set<Search>()
   /** Oldest first. */
   readonly #lookups = new Map<Search, Lookup>()
-  /** When the last stream to a node timed out. */
+  /** When the last stream to a node timed out, unless the node has accepted a subscription since. */
   readonly #timedOutAt = new Map<Address, number>()
   /** By node, a route that has worked although the router would not suggest it. It lasts as long as its stream. */
   readonly #relayed = new Map<Address, Route>()
@@ -111,8 +111,9 @@ export class LeaderSearch {
     search.acceptedAt = clock.now()
     search.routes = []
     if (!router.isHolder(partition, route.node)) this.#unlisted.add(route.node)
-    if (route.relay === undefined) router.learnLeader(partition, route.node)
-    else this.#relayed.set(route.node, route)
+    if (route.relay !== undefined) return void this.#relayed.set(route.node, route)
+    router.learnLeader(partition, route.node)
+    this.#timedOutAt.delete(route.node)
   }
 
   /** Call this before `lost`, for the partitions of the stream. */
@@ -152,8 +153,8 @@ export class LeaderSearch {
         continue
       }
       for (const node of this.#unlisted) if (!nodes.includes(node)) nodes.push(node)
-      const routes = nodes.flatMap(node => this.#routeTo(node) ?? [])
-      const missing = nodes.find(node => this.#routeTo(node) === undefined)
+      const routes = nodes.flatMap(node => this.#routeTo(search, node) ?? [])
+      const missing = nodes.find(node => this.#routeTo(search, node) === undefined)
       search.reachable = routes.length
       if (groups.has(missing)) groups.get(missing)!.push(search)
       else groups.set(missing, [search])
@@ -166,17 +167,26 @@ export class LeaderSearch {
   }
 
   /** After a first failure, the router's next guess is usually right, and saves a lookup. */
-  #isWorthGuessing({ failures, lookups, route }: Search, guess: Address | undefined): guess is Address {
-    return failures === 1 && lookups === 0 && guess !== undefined && guess !== route?.node && this.#responds(guess)
+  #isWorthGuessing(search: Search, guess: Address | undefined): guess is Address {
+    const { failures, lookups, route } = search
+    return (
+      failures === 1 && lookups === 0 && guess !== undefined && guess !== route?.node && this.#responds(search, guess)
+    )
   }
 
-  /** An offer to any other node could hold its partitions until the stream times out. */
-  #responds(node: Address): boolean {
-    return this.#links.components.router.respondsSince(node, this.#timedOutAt.get(node) ?? -Infinity)
+  /**
+   * An offer to any other node could hold the partition until the stream times out. A lossy node responds now and then,
+   * so one that is slow or has timed out must also be known to lead the partition.
+   */
+  #responds({ partition }: Search, node: Address): boolean {
+    const { router } = this.#links.components
+    const timedOutAt = this.#timedOutAt.get(node)
+    const isDoubtful = timedOutAt !== undefined || router.isSlow(node)
+    return router.respondsSince(node, timedOutAt ?? -Infinity) && (!isDoubtful || router.leader(partition) === node)
   }
 
-  #routeTo(node: Address): Route | undefined {
-    return this.#responds(node) ? { node } : this.#relayed.get(node)
+  #routeTo(search: Search, node: Address): Route | undefined {
+    return this.#responds(search, node) ? { node } : this.#relayed.get(node)
   }
 
   /** Chooses the leader if other requests have found it, and otherwise the route after the last one. */

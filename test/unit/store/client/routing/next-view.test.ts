@@ -7,6 +7,7 @@
  */
 import { expect, test } from 'vitest'
 import { IDLE_NEXT_VIEW_TIMEOUT_MS, NEXT_VIEW_TIMEOUT_MS } from '../../../../../store/client/routing/view-updates.ts'
+import type { ClusterView } from '../../../../../store/protocol/client-messages.ts'
 import { FakeCluster, Fixture, type Sent, values, watch } from '../fixture.ts'
 
 const PAUSE_MAX_MS = 250
@@ -46,6 +47,26 @@ test('retries a call as soon as there is a new view, before its backoff ends', a
   fixture.answer(again, values(1, 'v'))
   await fixture.turn()
   expect(got).toMatchObject({ state: 'done', value: 'v' })
+})
+
+test('keeps polling the node that has brought the latest view, until that node is slow', async () => {
+  const { fixture, cluster } = await paused()
+  let asked = (await held(fixture))!
+  const informant = asked.to
+  const answer = async (view: ClusterView) => {
+    fixture.answer(asked, { kind: 'view', view })
+    await fixture.clock.advance(PAUSE_MAX_MS)
+    asked = (await held(fixture))!
+    return asked.to
+  }
+  for (const joiner of ['d', 'e', 'f', 'g', 'h']) {
+    cluster.change([joiner], [])
+    expect(await answer(cluster.view())).toBe(informant)
+  }
+  const slow = cluster.configuration.members
+    .filter(({ address }) => address === informant)
+    .map(({ storeId }) => storeId)
+  expect(await answer(cluster.view({ slow }))).not.toBe(informant)
 })
 
 test('polls another healthy node at once when the connection is lost', async () => {

@@ -23,8 +23,13 @@ async function startWatch(leaderOf: (partition: number, replicas: string[]) => s
   const leads = (address: string, partition: number): boolean => address === `${leaders[partition]}:1`
   const subscribed = new Set<number>()
   const batches = new Map<number, number>()
+  /** The nodes whose watch messages are lost, with the number of streams that were opened to each. */
+  const lossy = new Map<string, number>()
+  /** The nodes that do not respond to lookups. */
+  const mute = new Set<string>()
   const respond = async (): Promise<void> => {
     for (const sent of await fixture.take()) {
+      if (mute.has(sent.to)) continue
       const { partition } = read(sent)
       const leader = leaders[partition]
       if (leads(sent.to, partition)) fixture.answer(sent, values(0))
@@ -33,6 +38,8 @@ async function startWatch(leaderOf: (partition: number, replicas: string[]) => s
     for (const { to, message } of transport.watchMessages.splice(0)) {
       if (message.kind === 'watchClose') continue
       const { stream, partitions, positions } = message
+      if (lossy.has(to) && message.kind === 'watchOpen') lossy.set(to, lossy.get(to)! + 1)
+      if (lossy.has(to)) continue
       const number = batches.get(stream) ?? 0
       batches.set(stream, number + 1)
       for (const partition of partitions) if (leads(to, partition)) subscribed.add(partition)
@@ -58,7 +65,7 @@ async function startWatch(leaderOf: (partition: number, replicas: string[]) => s
     return transport.messages - before
   }
   const watcher = fixture.client.watch('')
-  return { watcher, ready: watch(watcher.ready()), leaders, subscribed, run }
+  return { watcher, ready: watch(watcher.ready()), leaders, subscribed, lossy, mute, run }
 }
 
 test.each(seedsToRun(3))('finds every leader among the replicas while others are missing, seed %i', async seed => {
@@ -97,4 +104,18 @@ test('other partitions are looked up while the first is unavailable', async () =
   )
   await run(6000)
   expect(subscribed.size).toBe(PARTITIONS - 2)
+})
+
+test('a node whose stream has timed out gets no other, although it responds to lookups, until it leads', async () => {
+  const { leaders, subscribed, lossy, mute, run } = await startWatch(() => undefined)
+  lossy.set('c:1', 0)
+  mute.add('c:1')
+  await run(2500)
+  mute.clear()
+  await run(4000)
+  expect(lossy.get('c:1')).toBe(1)
+  lossy.clear()
+  leaders.fill('c')
+  await run(3000)
+  expect(subscribed.size).toBe(PARTITIONS)
 })
