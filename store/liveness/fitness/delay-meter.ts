@@ -177,9 +177,23 @@ export class DelayMeter {
   /** Counts this node's own stalls, and those of the worst link that it needs for a majority. */
   stalls(now: number, withinMs = HISTORY_MS): Stalls {
     const links = [...this.#links.values()].map(timeline => latest(timeline, now, withinMs))
-    const link = links.sort((a, b) => a.size - b.size)[(links.length - 1) >> 1]
-    return summarize(latest(this.#own, now, withinMs, link))
+    return summarize(latest(this.#own, now, withinMs, ofMajority(links)))
   }
+}
+
+/**
+ * The stalls of the worst link that a majority needs, at the times when too few links were sound. Otherwise a peer that
+ * paused a while ago would make a node answer for the bad link of another.
+ */
+function ofMajority(links: readonly Timeline[]): Timeline {
+  const spare = (links.length - 1) >> 1
+  const periodOf = (slot: number): number => Math.floor((slot * SLOT_MS) / ONE_STALL_MS)
+  // Links lose different probes, so their stalls need only be in the same period or in adjacent ones.
+  const periods = links.map(link => new Set([...link.keys()].map(periodOf)))
+  const soundIn = (period: number): number =>
+    periods.filter(bad => !bad.has(period - 1) && !bad.has(period) && !bad.has(period + 1)).length
+  const link = links.toSorted((a, b) => a.size - b.size)[spare] ?? []
+  return new Map([...link].filter(([slot]) => soundIn(periodOf(slot)) <= spare))
 }
 
 /** Stalls may overlap. A pause explains whatever else was late during it. */

@@ -99,6 +99,12 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
     ''
   ),
   mutant(
+    'stalls of different links at different times add up',
+    at('S27', 'test/unit/store/liveness/delay-meter.test.ts')('store/liveness/fitness/delay-meter'),
+    'soundIn(periodOf(slot)) <= spare',
+    'soundIn(periodOf(slot)) >= 0'
+  ),
+  mutant(
     'a flapping store excuses every delay',
     detector('store/liveness/fitness/slow-node-detector'),
     '!this.#removedAt.has(store)',
