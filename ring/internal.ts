@@ -2,4 +2,5 @@
 export { decodeOwnership, type EncodedOwnership, encodeOwnership } from './ownership-codec.ts'
 export type { Ownership } from './ownership-data.ts'
 export { absentOwners, initialOwnership, nextOwnership } from './ownership.ts'
+export { reassign, type WeightedStore } from './reassign.ts'
 export type { Loan } from './substitutes.ts'

@@ -9,8 +9,9 @@
  */
 import type { Address } from '../../membership/environment/index.ts'
 import { type Configuration, hash32, type MemberId, type StoreId } from '../../membership/model/index.ts'
+import type { WeightedStore } from '../../ring/internal.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
-import { assign, type WeightedStore } from './rendezvous.ts'
+import { assign } from './rendezvous.ts'
 
 /** The contents of the tag in which a member announces a service. */
 export interface ServiceAnnouncement {

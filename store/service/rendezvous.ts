@@ -4,12 +4,7 @@
  * Pure. The result does not depend on the order of the stores.
  */
 import type { StoreId } from '../../membership/model/index.ts'
-
-export interface WeightedStore {
-  readonly storeId: StoreId
-  /** The store's relative share. A store with weight 0 gets no partitions, unless all weights are 0. */
-  readonly weight: number
-}
+import type { WeightedStore } from '../../ring/internal.ts'
 
 /** The rendezvous hash of a store and a partition. */
 function affinity(storeId: StoreId, partition: number): number {
