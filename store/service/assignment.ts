@@ -19,6 +19,8 @@ export interface ServiceAnnouncement {
   readonly leaseMs: number
   /** Distinguishes successive instances of a service on the same member. */
   readonly instance: string
+  /** True if the service has the option `data`. Its partitions then have homes, and the assignment names no owners. */
+  readonly hasData: boolean
   /** A closing instance gets no partitions. It keeps its tag until it has handed over or saved its states. */
   readonly isClosing: boolean
 }
@@ -33,7 +35,7 @@ export interface Instance extends WeightedStore, ServiceAnnouncement {
 
 export interface Assignment {
   readonly epoch: number
-  /** The owner of each partition; undefined if all instances are closing or there are none. */
+  /** The owner of each partition; undefined if no instance is open. Empty for a service with data. */
   readonly owners: readonly (Instance | undefined)[]
   /** All instances by ID, including closing instances. */
   readonly instances: ReadonlyMap<string, Instance>
@@ -54,17 +56,17 @@ export interface Assignment {
 
 /** With three granters, leases are still renewed if one has hung or crashed and another is busy. */
 const GRANTERS = 3
-const TAG_VALUE = /^(\d{1,4}) (\d{3,5}) (\S{1,32})( closing)?$/
+const TAG_VALUE = /^(\d{1,4}) (\d{3,5}) (\S{1,32})( data)?( closing)?$/
 
-export const tagValue = ({ partitions, leaseMs, instance, isClosing }: ServiceAnnouncement): string =>
-  `${partitions} ${leaseMs} ${instance}${isClosing ? ' closing' : ''}`
+export const tagValue = ({ partitions, leaseMs, instance, hasData, isClosing }: ServiceAnnouncement): string =>
+  `${partitions} ${leaseMs} ${instance}${hasData ? ' data' : ''}${isClosing ? ' closing' : ''}`
 
 export const instanceId = (member: MemberId, instance: string): string => `${member}/${instance}`
 
 /** The instances that are announced in the given tag. Malformed tag values are ignored. */
 export function instancesOf({ members }: Pick<Configuration, 'members'>, tag: string): Instance[] {
   return members.flatMap(({ id: member, address, storeId, metadata: { weight, tags } }) => {
-    const [, partitions, lease, instance, closing] = TAG_VALUE.exec(tags[tag] ?? '') ?? []
+    const [, partitions, lease, instance, data, closing] = TAG_VALUE.exec(tags[tag] ?? '') ?? []
     if (instance === undefined) return []
     const announcement = {
       partitions: Number(partitions),
@@ -74,6 +76,7 @@ export function instancesOf({ members }: Pick<Configuration, 'members'>, tag: st
     return [
       {
         ...announcement,
+        hasData: data !== undefined,
         isClosing: closing !== undefined,
         id: instanceId(member, instance),
         member,
@@ -97,14 +100,16 @@ function mostCommonPartitionCount(instances: readonly Instance[]): number | unde
 /**
  * @param aside the stores that are set aside (rule S32). Their instances count as removed while any other is open,
  * because a member whose disk hangs cannot enter this configuration, and so gets no lease and hands nothing over.
+ * @param hasData the kind of this process. Instances of the other kind fail to start, and do not count.
  */
 export function computeAssignment(
   configuration: Pick<Configuration, 'epoch' | 'members'>,
   tag: string,
   partitions: number,
-  aside: readonly StoreId[] = []
+  aside: readonly StoreId[] = [],
+  hasData = false
 ): Assignment {
-  const announced = instancesOf(configuration, tag)
+  const announced = instancesOf(configuration, tag).filter(instance => instance.hasData === hasData)
   const hasPartitionMismatch = (mostCommonPartitionCount(announced) ?? partitions) !== partitions
   const instances = hasPartitionMismatch ? [] : announced.filter(instance => instance.partitions === partitions)
   const willing = instances.filter(({ isClosing }) => !isClosing)
@@ -117,7 +122,9 @@ export function computeAssignment(
   const leases = announced.map(({ leaseMs }) => leaseMs)
   return {
     epoch: configuration.epoch,
-    owners: assign(partitions, open).map(storeId => (storeId === undefined ? undefined : byStore.get(storeId))),
+    owners: (hasData ? [] : assign(partitions, open)).map(storeId =>
+      storeId === undefined ? undefined : byStore.get(storeId)
+    ),
     instances: new Map(instances.map(instance => [instance.id, instance])),
     granters: ranked.slice(0, GRANTERS).map(({ instance }) => instance),
     members: new Set(configuration.members.flatMap(({ id, storeId }) => (excluded.includes(storeId) ? [] : id))),

@@ -145,6 +145,7 @@ export type ResolvedServiceOptions<Held> = ServiceOptions<Held> & {
   readonly leaseMs: number
   readonly deadlineMs: number
   readonly serial: boolean
+  readonly data?: unknown
   /** The async context of `createService`. The functions are already bound to it. */
   readonly inContext: InContext
 }

@@ -108,6 +108,7 @@ export class OwnershipDriver {
       partitions,
       leaseMs,
       instance: components.port.random.id().slice(0, INSTANCE_LENGTH),
+      hasData: options.data !== undefined,
       isClosing: false
     }
   }
@@ -147,7 +148,7 @@ export class OwnershipDriver {
    */
   async start(deadlineMs: number): Promise<void> {
     const { membership, tag, states } = this.#components
-    this.#checkPartitions()
+    this.#checkOthers()
     if (instancesOf(membership.configuration, tag).length === 0) await states?.checkPartitions(deadlineMs)
     if (this.#stopped.signal.aborted) return
     this.#isRunning = true
@@ -161,20 +162,27 @@ export class OwnershipDriver {
       throw new StoreError('STORE_DEADLINE_EXCEEDED', message, { definite: false })
     }
     // Check again: another process may have started at the same time.
-    this.#checkPartitions()
+    this.#checkOthers()
   }
 
-  /** @throws {StoreError} STORE_INVALID_OPTIONS if another member runs the service with a different partition count */
-  #checkPartitions(): void {
-    const { name, partitions } = this.#options
+  /** @throws {StoreError} STORE_INVALID_OPTIONS if another member runs the service with other partitions or another kind */
+  #checkOthers(): void {
+    const { name } = this.#options
+    const { partitions, hasData } = this.#announcement
     const {
       membership: { configuration, self },
       tag
     } = this.#components
     // Skip this member, whose tag may be left over from an earlier attempt.
-    const other = instancesOf(configuration, tag).find(
-      instance => instance.partitions !== partitions && instance.member !== self.id
-    )
+    const others = instancesOf(configuration, tag).filter(({ member }) => member !== self.id)
+    const otherKind = others.find(instance => instance.hasData !== hasData)
+    if (otherKind !== undefined) {
+      optionChecks.fail(
+        `${otherKind.address} runs the service '${name}' ${hasData ? 'without' : 'with'} the option data. Use that ` +
+          `option in all of its processes or in none, or give this service another name`
+      )
+    }
+    const other = others.find(instance => instance.partitions !== partitions)
     if (other === undefined) return
     optionChecks.fail(
       `the service '${name}' has ${plainCount(other.partitions, 'partition')}, not ${partitions}: ` +
@@ -281,7 +289,8 @@ export class OwnershipDriver {
     this.#addresses = new Map(configuration.members.map(({ storeId, address }) => [storeId, address]))
     const present = new Set(this.#addresses.values())
     for (const address of before.values()) if (!present.has(address)) memberLeft(address)
-    const assignment = computeAssignment(configuration, tag, this.#options.partitions, this.#components.storesAside())
+    const { partitions, hasData } = this.#announcement
+    const assignment = computeAssignment(configuration, tag, partitions, this.#components.storesAside(), hasData)
     this.#apply({
       kind: 'view',
       assignment,

@@ -75,6 +75,7 @@ class Process {
 
   get tag(): string {
     return tagValue({
+      hasData: false,
       partitions: PARTITIONS,
       leaseMs: this.#leaseMs,
       instance: String(this.#instance),

@@ -8,7 +8,7 @@ import { describe, expect, test } from 'vitest'
 import type { Member, MemberId, StoreId } from '../../../../membership/model/configuration.ts'
 import { computeAssignment, grantersFor, tagValue } from '../../../../store/service/assignment.ts'
 
-const open = { partitions: 64, leaseMs: 2000, instance: 'a', isClosing: false }
+const open = { partitions: 64, leaseMs: 2000, instance: 'a', hasData: false, isClosing: false }
 
 const member = (number: number, weight = 1, value: string | null = tagValue(open)): Member => ({
   id: `m${number}` as MemberId,
@@ -84,6 +84,17 @@ describe('the owners of a configuration', () => {
       computeAssignment({ epoch: 1, members: members.slice(2) }, 'x', 64).granters,
       'the last to close still needs leases'
     ).toMatchObject([{ member: 'm3' }])
+  })
+
+  test('are only instances without data, and a service with data has none', () => {
+    const withData = [false, true].map(isClosing => tagValue({ ...open, hasData: true, isClosing }))
+    expect(withData).toEqual(['64 2000 a data', '64 2000 a data closing'])
+    const members = [member(1), member(2, 1, withData[0]), member(3, 1, withData[1]), member(4, 1, withData[0])]
+    expect(counts(members)).toEqual([64, 0, 0, 0])
+    const { owners, instances, granters } = computeAssignment({ epoch: 1, members }, 'x', 64, ['s4' as StoreId], true)
+    expect(owners).toEqual([])
+    expect([...instances.keys()]).toEqual(['m2/a', 'm3/a', 'm4/a'])
+    expect(granters).toMatchObject([{ member: 'm2' }])
   })
 
   test('get their leases from other instances, unless they are alone', () => {

@@ -72,7 +72,15 @@ describe('an instance', () => {
     metadata: {
       zone: '',
       weight: 1,
-      tags: { x: tagValue({ partitions: 1, leaseMs: 2000, instance: '1', isClosing: name.endsWith('closing') }) }
+      tags: {
+        x: tagValue({
+          partitions: 1,
+          leaseMs: 2000,
+          instance: '1',
+          hasData: false,
+          isClosing: name.endsWith('closing')
+        })
+      }
     }
   })
   const enter = (
