@@ -21,11 +21,13 @@ import { AccessGate } from '../access/gate.ts'
 import { optionChecks } from '../base/validation.ts'
 import { StoreError } from '../base/errors.ts'
 import { type ServiceMessage, validateServiceMessage, encodeServiceMessage } from '../protocol/service-messages.ts'
+import type { ServiceStatus } from '../protocol/service-status.ts'
 import { noHandoverPending } from '../protocol/ownership-messages.ts'
 
 export interface ServiceReceiver {
   /** Handles a message from another instance of the service. */
   receive(message: ServiceMessage, remote: Remote): void
+  status(): ServiceStatus
   /**
    * Called before the node leaves or closes. Resolves when the states have been handed over.
    * @param isUrgent true if the node waits only a few seconds
@@ -109,6 +111,11 @@ export class ServiceRouter {
   /** True if any service is open. */
   get isInUse(): boolean {
     return this.#receivers.size > 0
+  }
+
+  /** The status of each open service, sorted by name. */
+  statuses(): ServiceStatus[] {
+    return [...this.#receivers.keys()].sort().map(name => this.#receivers.get(name)!.status())
   }
 
   /**

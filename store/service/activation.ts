@@ -28,6 +28,8 @@ interface ActivationComponents<Held> {
   readonly mayAct: () => boolean
   /** Called when the activation is ready for calls. */
   readonly acquired: () => void
+  /** Called when an attempt of `acquire` has thrown or timed out. */
+  readonly acquireFailed: (error: unknown) => void
   /** Logs an error in the user's code, or the loss of a state. */
   readonly failed: (error: unknown, message: string) => void
   /** Warns about an answer or a state. */
@@ -250,6 +252,7 @@ export class Activation<Held> {
     const {
       clock,
       failed,
+      acquireFailed,
       user: { leaseMs, deadlineMs }
     } = this.#components
     const { partition, state, timeouts } = this.#options
@@ -259,6 +262,8 @@ export class Activation<Held> {
       const thrown = await this.#tryAcquire(state, limitMs)
       if (thrown === undefined) return
       const { error } = thrown
+      // After the end, the error is probably only the reaction to the signal.
+      if (this.#ending === undefined) acquireFailed(error)
       failed(error, `acquire failed for partition ${partition}${this.#ending === undefined ? '; retrying' : ''}`)
       const isOutage = clock.now() - startedMs >= QUICK_FAILURE_MS || isLibraryError(error)
       const blamesState = state !== undefined && failures >= FAILURES_WITH_STATE && !isOutage
@@ -275,12 +280,14 @@ export class Activation<Held> {
   }
 
   async #tryAcquire(state: Uint8Array | undefined, limitMs: number): Promise<{ readonly error: unknown } | undefined> {
-    const { clock, user } = this.#components
+    const { clock, user, acquireFailed } = this.#components
     const { partition, from } = this.#options
     // This timer is not otherwise in use until the activation ends.
     this.#cancelTimeout = clock.setTimer(limitMs, () => {
       this.hasTimedOut = true
-      this.#restart(`acquire did not return within ${limitMs} ms`)
+      const why = `acquire did not return within ${limitMs} ms`
+      acquireFailed(new Error(why))
+      this.#restart(why)
     })
     try {
       const given = state === undefined ? undefined : decodeUserValue(state)

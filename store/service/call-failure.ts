@@ -12,7 +12,9 @@ const LIBRARY_CODE = /^(?:MEMBERSHIP|TRANSPORT|LEVEL)_/
 /** Longer error messages are truncated, so that the response always fits in a frame. */
 const MESSAGE_LENGTH_MAX = 1_000_000
 
-export const failure = (message: string, definite: boolean, code: string | null = null): CallResult => ({
+export type CallFailure = CallResult & { readonly kind: 'failed' }
+
+export const failure = (message: string, definite: boolean, code: string | null = null): CallFailure => ({
   kind: 'failed',
   message,
   code,
@@ -34,7 +36,7 @@ export function isLibraryError(error: unknown): boolean {
  * Ignores `definite` on a library error. There it describes a single operation, and the call may have had other effects
  * before that operation.
  */
-export function failureOf(error: unknown): CallResult {
+export function failureOf(error: unknown): CallFailure {
   const [message, code] = [read(error, 'message') ?? error, read(error, 'code')]
   return failure(
     typeof message === 'string' ? message.slice(0, MESSAGE_LENGTH_MAX) : describe(message),

@@ -130,6 +130,9 @@ export class OwnershipDriver {
   expects(partition: number): boolean {
     return this.#isRunning && this.#protocol.expects(partition)
   }
+  get involved(): ReadonlySet<number> {
+    return this.#isRunning ? this.#protocol.involved : new Set()
+  }
   ownerOf(partition: number): StoreId | undefined {
     return this.#protocol.ownerOf(partition)
   }

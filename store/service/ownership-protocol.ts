@@ -117,6 +117,11 @@ export class OwnershipProtocol {
     return this.#assignment?.owners[partition]?.storeId
   }
 
+  /** The partitions for which a term exists: those that this instance expects, and those that it still has to pass on. */
+  get involved(): Set<number> {
+    return new Set(this.#terms.map(({ partition }) => partition))
+  }
+
   /** True if nothing is left to release, hand over or save. */
   get isIdle(): boolean {
     return this.#current.size === 0 && this.#past.size === 0

@@ -24,10 +24,11 @@ import {
   type ServiceMessage,
   encodeServiceMessage
 } from '../protocol/service-messages.ts'
+import type { ServiceStatus } from '../protocol/service-status.ts'
 import { decodeUserValue, encodeUserValue } from '../protocol/user-values.ts'
 import { createWarnOnce, type WarnOnce } from '../base/warnings.ts'
 import { Activation } from './activation.ts'
-import { failure } from './call-failure.ts'
+import { type CallFailure, failure, failureOf } from './call-failure.ts'
 import { CallPacer } from './call-pacer.ts'
 import { CallDispatcher } from './call-dispatcher.ts'
 import { type ResolvedServiceOptions, SERVICE_DEFAULTS } from './options.ts'
@@ -53,6 +54,8 @@ interface ServiceComponents {
 const CLOSE_GRACE_LEASES = 4
 /** When the node closes, the signals are aborted after this time instead. */
 const NODE_CLOSE_GRACE_MS = 1000
+/** The status has only the start of a longer error message, because it is polled. */
+const ERROR_LENGTH_MAX = 500
 
 /** @param from undefined for a call from this process */
 const callName = (from: Address | undefined, call: number): string => `${from ?? ''}/${call}`
@@ -70,6 +73,8 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
   readonly #activations = new Map<number, Activation<Held>>()
   /** The number of consecutive `acquire` timeouts, by partition. */
   readonly #timeouts = new Map<number, number>()
+  /** The latest error of `acquire` for each failing partition. The most recent error comes last. */
+  readonly #failures = new Map<number, CallFailure>()
   /** Calls that wait until this process either serves their partition or no longer expects to. */
   readonly #waitingCalls = new Set<{ readonly partition: number; readonly wake: () => void }>()
   /** The calls that are running or waiting in this process, by `callName`. */
@@ -95,6 +100,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
       receive: (message, remote) => {
         this.#receive(message, remote)
       },
+      status: () => this.status(),
       closing: async isUrgent => {
         if (isUrgent) this.#abortAfter(NODE_CLOSE_GRACE_MS, NODE_CLOSE_GRACE_MS / options.leaseMs)
         await this.close()
@@ -116,6 +122,8 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
           this.#runUserCode(effect)
         },
         ownershipChanged: () => {
+          for (const partition of this.#failures.keys())
+            if (!driver.expects(partition)) this.#failures.delete(partition)
           this.#wakeCalls()
         },
         memberLeft: address => {
@@ -173,6 +181,19 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
   /** The partitions that this process owns now. The set is a copy, and does not follow later changes. */
   get owned(): ReadonlySet<number> {
     return new Set([...this.#activations.keys()].filter(partition => this.#ownsPartition(partition)))
+  }
+
+  /** Counts the partitions of this process by their state. Each partition is in at most one of the counts. */
+  status(): ServiceStatus {
+    const { name, partitions } = this.#options
+    const counts = { owned: 0, loading: 0, failing: 0, releasing: 0 }
+    for (const partition of new Set([...this.#driver.involved, ...this.#activations.keys()])) {
+      if (this.#serving(partition) !== undefined) counts.owned++
+      else if (!this.#driver.expects(partition)) counts.releasing++
+      else counts[this.#failures.has(partition) ? 'failing' : 'loading']++
+    }
+    const error = counts.failing === 0 ? undefined : [...this.#failures.values()].at(-1)?.message
+    return { name, partitions, ...counts, ...(error === undefined ? {} : { error: error.slice(0, ERROR_LENGTH_MAX) }) }
   }
 
   /** Returns the partition of a key. Keys with the same `{tag}` are in the same partition. */
@@ -302,7 +323,12 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
         warn: this.#warn,
         mayAct: () => driver.owns(partition),
         acquired: () => {
+          this.#failures.delete(partition)
           for (const waiting of this.#waitingCalls) if (waiting.partition === partition) waiting.wake()
+        },
+        acquireFailed: error => {
+          this.#failures.delete(partition)
+          this.#failures.set(partition, failureOf(error))
         },
         failed: (error, message) => {
           log.error({ service: this.#options.name, error }, message)

@@ -215,6 +215,7 @@ test('no handover makes a partition depend on a node that has begun to leave', a
   const closing = new Promise<void>(resolve => (close = resolve))
   let isClosing = false
   leaver.openService('slow', {
+    status: () => ({ name: 'slow', partitions: 1, owned: 0, loading: 0, failing: 0, releasing: 0 }),
     receive() {},
     closed() {},
     closing() {
