@@ -45,7 +45,10 @@ export function reassign(
   return next
 }
 
-/** Rounds the shares. Stores that already hold more than their floor are rounded up first, because that saves a move. */
+/**
+ * Rounds the shares. Stores that already hold more than their floor are rounded up first, because that saves a move.
+ * Stores that hold nothing come next, so that a join moves partitions to the joiners and not between the other stores.
+ */
 function targetsOf(holders: readonly (StoreId | undefined)[], stores: readonly WeightedStore[]): Map<StoreId, number> {
   const sorted = [...stores].sort((a, b) => (a.storeId < b.storeId ? -1 : 1))
   const total = sorted.reduce((sum, { weight }) => sum + weight, 0)
@@ -54,9 +57,12 @@ function targetsOf(holders: readonly (StoreId | undefined)[], stores: readonly W
   const shares = sorted.map(({ storeId, weight }) => {
     const exact = total === 0 ? holders.length / stores.length : (holders.length * weight) / total
     const floor = Math.floor(exact)
-    return { storeId, floor, rest: exact - floor, savesMove: exact > floor && (counts.get(storeId) ?? 0) > floor }
+    const [rest, count] = [exact - floor, counts.get(storeId) ?? 0]
+    return { storeId, floor, rest, savesMove: rest > 0 && count > floor, isEmpty: rest > 0 && count === 0 }
   })
   const extras = holders.length - shares.reduce((sum, { floor }) => sum + floor, 0)
-  shares.sort((a, b) => Number(b.savesMove) - Number(a.savesMove) || b.rest - a.rest)
+  shares.sort(
+    (a, b) => Number(b.savesMove) - Number(a.savesMove) || Number(b.isEmpty) - Number(a.isEmpty) || b.rest - a.rest
+  )
   return new Map(shares.map(({ storeId, floor }, rank) => [storeId, rank < extras ? floor + 1 : floor]))
 }

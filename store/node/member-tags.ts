@@ -12,9 +12,9 @@
 import { type Membership, MembershipError } from '../../membership/index.ts'
 import type { Metadata } from '../../membership/model/index.ts'
 import { CHANGE_TAG } from '../protocol/cluster-change.ts'
-import { RESERVED_TAGS } from '../protocol/force-order.ts'
 import { LEAVE_TAG, STOP_TAG } from '../protocol/leave-tag.ts'
 import { LEVELS_TAG, RECORDED_LEVEL_TAG } from '../protocol/levels.ts'
+import { NODE_SERVICE_TAGS } from '../protocol/service-tags.ts'
 import { REPORT_ONLY_TAG } from '../protocol/slow-status.ts'
 import { EPOCH_TAG } from '../replication/transfer/next-group.ts'
 import { DAMAGED_TAG } from '../scrub/replacement.ts'
@@ -22,9 +22,6 @@ import { DAMAGED_TAG } from '../scrub/replacement.ts'
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- its state may be anything
 type TaggedMembership = Pick<Membership<any>, 'self' | 'update' | 'on'>
 type Tags = Metadata['tags']
-
-/** On a node, a service's tag is this prefix followed by the service's name. */
-export const NODE_SERVICE_TAGS = `${RESERVED_TAGS}service.`
 
 const NODE_TAGS: readonly string[] = Object.freeze([
   CHANGE_TAG,

@@ -1,6 +1,6 @@
 /**
  * The state that all nodes and clients derive from the sequence of configurations: the placement of partitions, the
- * stores that were abandoned by a forced recovery, and the controls that operators have set.
+ * stores that were abandoned by a forced recovery, the controls that operators have set, and the owners of services.
  *
  * It is a fold (membership/model/fold.ts), so it is identical in every process, and a joining node receives it with the
  * configuration. Genesis is the first epoch with the expected number of members. Generation 0 of every partition is the
@@ -49,6 +49,7 @@ import {
 } from './levels.ts'
 import { keepsMajorities } from './majorities.ts'
 import { forgottenIn, keepingAside, storesAside } from './repair-controls.ts'
+import { decodeServiceOwners, encodeServiceOwners, nextServiceOwners, type ServiceOwners } from './service-owners.ts'
 import { FORMAT_VERSIONS } from './versions.ts'
 
 /** The store settings of a cluster. They are set at bootstrap, and only `replicas` can change later. */
@@ -96,6 +97,11 @@ export interface AgreedState extends StoreSettings {
    * @internal
    */
   readonly ownership?: Ownership | undefined
+  /**
+   * Who owns the partitions of services in memory (rule T1). Present from level 5 on, while such a service runs.
+   * @internal
+   */
+  readonly services?: ServiceOwners | undefined
 }
 
 interface FullState extends AgreedState {
@@ -269,6 +275,13 @@ export function tryReplicas(
   }
 }
 
+/** Adds the owners of services to a state whose other parts have been computed. */
+function withServices(state: FullState, configuration: Configuration, previous: ServiceOwners | undefined): FullState {
+  if (state.controls.level < OWNERSHIP_LEVEL) return state
+  const services = nextServiceOwners(previous, configuration, storesAside(state.controls))
+  return services === undefined ? state : { ...state, services }
+}
+
 /** Maximum number of configurations whose states a fold remembers. */
 const CACHED_STATES_MAX = 4
 
@@ -286,10 +299,14 @@ export function createAgreedStateFold(strategy: PlacementStrategy<PlacementTable
   const cache = new Map<string, FullState>()
   const encoded = new WeakMap<AgreedState, Uint8Array>()
   let decoded: { readonly bytes: Uint8Array; readonly state: AgreedState } | undefined
-  const cached = (configuration: Configuration, compute: () => FullState): FullState => {
+  const cached = (
+    configuration: Configuration,
+    previous: AgreedState | undefined,
+    compute: () => FullState
+  ): FullState => {
     const known = cache.get(configuration.id)
     if (known !== undefined) return known
-    const state = compute()
+    const state = withServices(compute(), configuration, previous?.services)
     cache.set(configuration.id, state)
     for (const id of cache.keys()) {
       if (cache.size <= CACHED_STATES_MAX) break
@@ -301,9 +318,9 @@ export function createAgreedStateFold(strategy: PlacementStrategy<PlacementTable
     placementId,
     strategy,
     initial: configuration =>
-      cached(configuration, () => genesis(strategy, settingsOf(configuration), configuration, lendsAt)),
+      cached(configuration, undefined, () => genesis(strategy, settingsOf(configuration), configuration, lendsAt)),
     next: (state, configuration) =>
-      cached(configuration, () => {
+      cached(configuration, state, () => {
         const before = state as FullState
         if (before.placement === undefined) return genesis(strategy, before, configuration, lendsAt)
         const { placement } = before
@@ -420,6 +437,8 @@ export function encodeAgreedState(state: AgreedState): Uint8Array {
       empty,
       ...(offset === undefined ? [] : [offset])
     ])
+  const ownership = state.ownership === undefined ? null : encodeOwnership(state.ownership)
+  const services = state.services === undefined ? [] : [encodeServiceOwners(state.services)]
   return packr.pack([
     VERSION,
     partitions,
@@ -432,7 +451,7 @@ export function encodeAgreedState(state: AgreedState): Uint8Array {
     keyBytesMax,
     controlsCodec.encode(state.controls),
     // Clients of all releases ignore further fields.
-    ...(state.ownership === undefined ? [] : [encodeOwnership(state.ownership)])
+    ...(ownership === null && services.length === 0 ? [] : [ownership, ...services])
   ])
 }
 
@@ -472,10 +491,13 @@ export function decodeAgreedState(bytes: Uint8Array): AgreedState {
       // The states that earlier releases stored may end here.
       keyBytesMax?: unknown,
       controls?: unknown,
-      ownership?: unknown
+      ownership?: unknown,
+      services?: unknown
     ]
-    const [version, partitions, replicas, expect, first, placement, abandoned, recoveries, limit, stored, owned] =
-      packr.unpack(bytes) as Fields
+    const [version, partitions, replicas, expect, first, placement, abandoned, recoveries, ...later] = packr.unpack(
+      bytes
+    ) as Fields
+    const [limit, stored, owned, services] = later
     if (version !== VERSION) throw new Error(`unknown version ${version}`)
     const settings = checkSettings({ partitions, replicas, expect }, encodedChecks)
     const decode = (part: Uint8Array | null): PlacementTable | undefined =>
@@ -489,7 +511,7 @@ export function decodeAgreedState(bytes: Uint8Array): AgreedState {
     const ownership = Array.isArray(owned)
       ? decodeOwnership(table ?? fail('loans need a placement'), owned as unknown as EncodedOwnership)
       : undefined
-    return stateOf(
+    const state = stateOf(
       settings,
       decode(first),
       table,
@@ -498,6 +520,7 @@ export function decodeAgreedState(bytes: Uint8Array): AgreedState {
       controls,
       ownership
     )
+    return services === undefined ? state : { ...state, services: decodeServiceOwners(services) }
   } catch (cause) {
     throw new StoreError('STORE_INVALID_MESSAGE', 'the agreed state is invalid, or from another version of Coterie', {
       cause

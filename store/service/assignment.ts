@@ -1,37 +1,17 @@
 /**
  * Assigns the partitions of a service to its instances, as a function of what the cluster has agreed on (rule T1).
  *
- * A member announces its instance in a metadata tag. Every process, even a process that has just joined, therefore
- * computes the same owners without exchanging messages. Adding or removing a member moves little more than that
- * member's share.
+ * A member announces its instance in a metadata tag. The owners are in the agreed state (../protocol/service-owners.ts),
+ * or are hashed from the instances if it has no entry for the service. Every process, even a process that has just
+ * joined, therefore has the same owners without exchanging messages.
  *
  * Pure.
  */
-import type { Address } from '../../membership/environment/index.ts'
 import { type Configuration, hash32, type MemberId, type StoreId } from '../../membership/model/index.ts'
-import type { WeightedStore } from '../../ring/internal.ts'
-import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
-import { assign } from './rendezvous.ts'
+import { assign } from '../protocol/rendezvous.ts'
+import { type Instance, instancesOf, mostCommonPartitionCount, openInstances } from '../protocol/service-tags.ts'
 
-/** The contents of the tag in which a member announces a service. */
-export interface ServiceAnnouncement {
-  readonly partitions: number
-  readonly leaseMs: number
-  /** Distinguishes successive instances of a service on the same member. */
-  readonly instance: string
-  /** True if the service has the option `data`. Its partitions then have homes, and the assignment names no owners. */
-  readonly hasData: boolean
-  /** A closing instance gets no partitions. It keeps its tag until it has handed over or saved its states. */
-  readonly isClosing: boolean
-}
-
-/** One instance of a service, running on one member. */
-export interface Instance extends WeightedStore, ServiceAnnouncement {
-  /** The result of `instanceId`. It is never reused. */
-  readonly id: string
-  readonly member: MemberId
-  readonly address: Address
-}
+export { type Instance, instanceId, instancesOf, type ServiceAnnouncement, tagValue } from '../protocol/service-tags.ts'
 
 export interface Assignment {
   readonly epoch: number
@@ -56,75 +36,33 @@ export interface Assignment {
 
 /** With three granters, leases are still renewed if one has hung or crashed and another is busy. */
 const GRANTERS = 3
-const TAG_VALUE = /^(\d{1,4}) (\d{3,5}) (\S{1,32})( data)?( closing)?$/
-
-export const tagValue = ({ partitions, leaseMs, instance, hasData, isClosing }: ServiceAnnouncement): string =>
-  `${partitions} ${leaseMs} ${instance}${hasData ? ' data' : ''}${isClosing ? ' closing' : ''}`
-
-export const instanceId = (member: MemberId, instance: string): string => `${member}/${instance}`
-
-/** The instances that are announced in the given tag. Malformed tag values are ignored. */
-export function instancesOf({ members }: Pick<Configuration, 'members'>, tag: string): Instance[] {
-  return members.flatMap(({ id: member, address, storeId, metadata: { weight, tags } }) => {
-    const [, partitions, lease, instance, data, closing] = TAG_VALUE.exec(tags[tag] ?? '') ?? []
-    if (instance === undefined) return []
-    const announcement = {
-      partitions: Number(partitions),
-      leaseMs: Math.min(Number(lease), SERVICE_LIMITS.leaseMsMax),
-      instance
-    }
-    return [
-      {
-        ...announcement,
-        hasData: data !== undefined,
-        isClosing: closing !== undefined,
-        id: instanceId(member, instance),
-        member,
-        address,
-        storeId,
-        weight
-      }
-    ]
-  })
-}
 
 /**
- * Instances disagree on the partition count only briefly, because an instance with a different count fails to start.
- */
-function mostCommonPartitionCount(instances: readonly Instance[]): number | undefined {
-  const counts = new Map<number, number>()
-  for (const { partitions } of instances) counts.set(partitions, (counts.get(partitions) ?? 0) + 1)
-  return [...counts].sort(([a, x], [b, y]) => y - x || a - b)[0]?.[0]
-}
-
-/**
- * @param aside the stores that are set aside (rule S32). Their instances count as removed while any other is open,
- * because a member whose disk hangs cannot enter this configuration, and so gets no lease and hands nothing over.
+ * @param aside the stores that are set aside (rule S32)
  * @param hasData the kind of this process. Instances of the other kind fail to start, and do not count.
+ * @param agreed the service's entry in the agreed state of this configuration, if it has one
  */
 export function computeAssignment(
   configuration: Pick<Configuration, 'epoch' | 'members'>,
   tag: string,
   partitions: number,
   aside: readonly StoreId[] = [],
-  hasData = false
+  hasData = false,
+  agreed?: readonly StoreId[]
 ): Assignment {
   const announced = instancesOf(configuration, tag).filter(instance => instance.hasData === hasData)
   const hasPartitionMismatch = (mostCommonPartitionCount(announced) ?? partitions) !== partitions
   const instances = hasPartitionMismatch ? [] : announced.filter(instance => instance.partitions === partitions)
-  const willing = instances.filter(({ isClosing }) => !isClosing)
-  const excluded = willing.every(({ storeId }) => aside.includes(storeId)) ? [] : aside
-  const open = willing.filter(({ storeId }) => !excluded.includes(storeId))
+  const { open, excluded } = openInstances(instances, aside)
   const byStore = new Map(open.map(instance => [instance.storeId, instance]))
+  const stores = hasData ? [] : ((hasPartitionMismatch ? undefined : agreed) ?? assign(partitions, open))
   const ranked = (open.length > 0 ? open : instances)
     .map(instance => ({ instance, rank: hash32(instance.member, 0n) }))
     .sort((a, b) => a.rank - b.rank)
   const leases = announced.map(({ leaseMs }) => leaseMs)
   return {
     epoch: configuration.epoch,
-    owners: (hasData ? [] : assign(partitions, open)).map(storeId =>
-      storeId === undefined ? undefined : byStore.get(storeId)
-    ),
+    owners: stores.map(storeId => (storeId === undefined ? undefined : byStore.get(storeId))),
     instances: new Map(instances.map(instance => [instance.id, instance])),
     granters: ranked.slice(0, GRANTERS).map(({ instance }) => instance),
     members: new Set(configuration.members.flatMap(({ id, storeId }) => (excluded.includes(storeId) ? [] : id))),

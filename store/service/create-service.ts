@@ -10,8 +10,8 @@ import { forCaller } from '../base/caller-stack.ts'
 import { StoreError } from '../base/errors.ts'
 import type { StoreNode } from '../node/node.ts'
 import { ServiceRouter } from '../node/service-router.ts'
-import { NODE_SERVICE_TAGS } from '../node/member-tags.ts'
 import { storesAside } from '../protocol/repair-controls.ts'
+import { NODE_SERVICE_TAGS } from '../protocol/service-tags.ts'
 import { type ResolvedServiceOptions, resolveServiceOptions, type ServiceOptions } from './options.ts'
 import type { ServiceMembership } from './ownership-driver.ts'
 import { Service } from './service.ts'
@@ -121,6 +121,7 @@ async function onNode<Held, Message, Answer>(
         client,
         ownsClient,
         epochOffset: () => membership.state.controls.restore?.epochOffset ?? 0,
+        agreedOwners: () => membership.state.services?.get(name),
         storesAside: () => storesAside(membership.state.controls)
       },
       options

@@ -9,6 +9,7 @@ import { isPartitionCount } from '../../ring/index.ts'
 import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
+import { isServiceName } from '../protocol/service-tags.ts'
 
 /** Describes this process's ownership of a partition. Every function of a service receives it. */
 export interface OwnershipContext {
@@ -158,7 +159,7 @@ export function resolveServiceOptions<Held>(options: Partial<ServiceOptions<Held
   refuseUnknownNames(options, NAMES)
   const { boolean, fail, integer } = optionChecks
   const { name, client, acquire, release, call } = options
-  if (typeof name !== 'string' || !/^[\w.-]{1,64}$/.test(name))
+  if (typeof name !== 'string' || !isServiceName(name))
     return fail("name must be 1 to 64 letters, digits, '_', '.' or '-'")
   if (typeof acquire !== 'function')
     return fail('acquire must be a function: it is called when this process becomes the owner of a partition')

@@ -43,6 +43,8 @@ interface OwnershipDriverComponents {
   readonly states: StateStore | undefined
   /** Returns the `epochOffset` of the cluster's latest restore, or 0. */
   readonly epochOffset: () => number
+  /** Returns the service's entry in the agreed state, if it has one. */
+  readonly agreedOwners?: (() => readonly StoreId[] | undefined) | undefined
   readonly storesAside: () => readonly StoreId[]
   readonly runUserCode: (effect: UserCodeEffect) => void
   /** Called when the owners have changed or a lease has been renewed. */
@@ -284,6 +286,8 @@ export class OwnershipDriver {
     const {
       membership: { configuration, self },
       tag,
+      storesAside,
+      agreedOwners,
       memberLeft,
       ownershipChanged
     } = this.#components
@@ -293,7 +297,7 @@ export class OwnershipDriver {
     const present = new Set(this.#addresses.values())
     for (const address of before.values()) if (!present.has(address)) memberLeft(address)
     const { partitions, hasData } = this.#announcement
-    const assignment = computeAssignment(configuration, tag, partitions, this.#components.storesAside(), hasData)
+    const assignment = computeAssignment(configuration, tag, partitions, storesAside(), hasData, agreedOwners?.())
     this.#apply({
       kind: 'view',
       assignment,

@@ -46,6 +46,8 @@ interface ServiceComponents {
   readonly ownsClient?: boolean
   /** Returns the `epochOffset` of the cluster's latest restore. Absent if the service does not run on a node. */
   readonly epochOffset?: () => number
+  /** Returns the service's entry in the agreed state. Absent if the service does not run on a node. */
+  readonly agreedOwners?: () => readonly StoreId[] | undefined
   /** Returns the stores that are set aside. Absent if the service does not run on a node. */
   readonly storesAside?: () => readonly StoreId[]
 }
@@ -117,6 +119,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
         tag,
         states: client === undefined ? undefined : new StateStore(client, port.clock, name, partitions),
         epochOffset: components.epochOffset ?? (() => 0),
+        agreedOwners: components.agreedOwners,
         storesAside: components.storesAside ?? (() => []),
         runUserCode: effect => {
           this.#runUserCode(effect)

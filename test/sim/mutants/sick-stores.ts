@@ -56,7 +56,7 @@ export const SICK_STORE_MUTANTS: readonly Mutant[] = [
   {
     ...SICK,
     name: 'sick stores: a hung store keeps its service partitions',
-    file: 'store/service/assignment.ts',
+    file: 'store/protocol/service-tags.ts',
     find: '? [] : aside',
     replace: '? [] : []'
   }

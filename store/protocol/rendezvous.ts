@@ -1,7 +1,8 @@
 /**
  * Distributes the partitions of a service in proportion to weight, using rendezvous hashing with a quota per store.
  *
- * Pure. The result does not depend on the order of the stores.
+ * Pure. The result does not depend on the order of the stores. Instances of all releases and the agreed state use it,
+ * so it must never change.
  */
 import type { StoreId } from '../../membership/model/index.ts'
 import type { WeightedStore } from '../../ring/internal.ts'
