@@ -19,6 +19,38 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
     test: 'test/sim/service/handover.test.ts'
   },
   {
+    name: 'folded owners: a view change hashes the partitions again',
+    rule: 'T1',
+    file: 'store/protocol/service-owners.ts',
+    find: '? reassign(before, open)',
+    replace: '? assign(partitions, open)',
+    test: 'test/unit/store/protocol/service-owners.test.ts'
+  },
+  {
+    name: 'folded owners: the switch to level 5 moves partitions',
+    rule: 'T1',
+    file: 'store/protocol/service-owners.ts',
+    find: ': assign(partitions, open)',
+    replace: ': reassign(Array.from({ length: partitions }), open)',
+    test: 'test/unit/store/protocol/service-owners.test.ts'
+  },
+  {
+    name: 'folded owners: the agreed state has them beside earlier releases',
+    rule: 'T1',
+    file: 'store/protocol/agreed-state.ts',
+    find: 'if (state.controls.level < OWNERSHIP_LEVEL) return state',
+    replace: '',
+    test: 'test/unit/store/protocol/service-owners.test.ts'
+  },
+  {
+    name: 'folded owners: an instance ignores them',
+    rule: 'T1',
+    file: 'store/service/create-service.ts',
+    find: 'membership.state.services?.get(name)',
+    replace: 'undefined',
+    test: 'test/sim/service/fewest-moves.test.ts'
+  },
+  {
     name: 'a quorum confirmation counts from the response instead of the request',
     rule: 'T2',
     file: 'store/service/ownership-protocol.ts',

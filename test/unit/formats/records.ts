@@ -295,6 +295,21 @@ const withLoans = historyOf(
   ]
 )
 
+const server = (name: string, weight = 1): Member => {
+  const services = { 'coterie.service.rooms': '32 2000 a', 'coterie.service.rows': '8 2000 b data' }
+  const { metadata, ...rest } = owner(name)
+  return { ...rest, metadata: { ...metadata, weight, tags: { ...metadata.tags, ...services } } }
+}
+/** Instances of a service join and crash. */
+const withServices = historyOf(
+  foundingConfiguration('c' as ClusterId, 'n', { partitions: 2, replicas: 1, expect: 3 }, server('x1')),
+  [
+    { ...NO_CHANGE, joins: [server('x2'), server('x3', 2)] },
+    { ...NO_CHANGE, joins: [server('x4', 3), server('x5'), server('x6', 0)] },
+    { ...NO_CHANGE, removals: [server('x2').id] }
+  ]
+)
+
 /** Rule U7: every release computes the same state, and so the same placement, from these configurations. */
 function agreedState(strategy: PlacementStrategy<PlacementTable>, history = configurations): Sample {
   const fold = createAgreedStateFold(strategy)
@@ -407,5 +422,6 @@ export const RECORDS: Readonly<Record<string, Sample>> = {
   ),
   'agreed state': agreedState(foldPlacement),
   'agreed state with a token ring': agreedState(tokenRing),
-  'agreed state with lent slots': agreedState(foldPlacement, withLoans)
+  'agreed state with lent slots': agreedState(foldPlacement, withLoans),
+  'agreed state with services': agreedState(tokenRing, withServices)
 }
