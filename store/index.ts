@@ -32,6 +32,15 @@ export {
   type StoreSettings
 } from './protocol/agreed-state.ts'
 export type { AbsentStore, StoreAside } from './admin/absent-stores.ts'
+export type { ServiceDataHealth, ServiceFailure, ServiceHealth } from './admin/service-health.ts'
+export type {
+  AnnouncedService,
+  ServiceDataStatus,
+  ServiceHome,
+  ServiceMove,
+  ServiceRebalance,
+  ServiceStatus
+} from './protocol/service-status.ts'
 export type { AnnouncementStatus } from './admin/announcement-timer.ts'
 export type { BurstStatus } from './admin/burst.ts'
 export type { ClusterChange, Controls } from './protocol/cluster-change.ts'

@@ -56,6 +56,8 @@ import { unfinishedUpgrade } from './upgrade-findings.ts'
 import { findQuorumLoss, forceCommandLine, isRunning, quorumLossAdvice } from './quorum-loss.ts'
 import { heldRepairs } from './repair-hold.ts'
 import { scrubFindings } from './scrub-status.ts'
+import { serviceFindings } from './service-findings.ts'
+import { type ServiceHealth, summarizeServices } from './service-health.ts'
 import { RESTORE_ADVICE } from '../protocol/restore-state.ts'
 
 export type { FaultTolerance } from './fault-tolerance.ts'
@@ -94,6 +96,8 @@ export interface Health {
   readonly absent?: readonly AbsentStore[]
   /** The stores that are set aside. Present if there are any. */
   readonly aside?: readonly StoreAside[]
+  /** The services that run on the nodes, sorted by name. Present if there are any. They do not affect `state`. */
+  readonly services?: readonly ServiceHealth[]
 }
 
 /** The facts about a cluster that has a placement. */
@@ -132,9 +136,11 @@ export function assessHealth(
   const isTemporary =
     health.findings.some(({ kind }) => kind === 'missing') || health.absent?.some(({ waiting }) => waiting > 0) === true
   const notes = isTemporary ? [] : failureDomains(layout)
+  const services = summarizeServices([...states.working.values()])
   return {
     ...health,
-    findings: [...health.findings, ...notes],
+    findings: [...health.findings, ...notes, ...serviceFindings(services)],
+    ...(services.length > 0 && { services }),
     faultTolerance: faultTolerance(layout, partitions, store => counts(store, states))
   }
 }

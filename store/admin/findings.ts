@@ -110,6 +110,18 @@ export interface Finding {
     | 'few-partitions'
     /** A TLS certificate that nodes depend on expires soon, or has expired. Always a note. */
     | 'certificate'
+    /** A service's `acquire` throws or times out. This and the other kinds for services are always notes. */
+    | 'service-failing'
+    /** No process serves some partitions of a service. */
+    | 'service-unserved'
+    /** Homes of a service with data do not run the service. */
+    | 'service-away'
+    /** Stores that a service has given up have returned with old data. */
+    | 'service-returned'
+    /** Moves or drops of a service with data fail, or its partitions cannot leave a draining node. */
+    | 'service-stuck'
+    /** A service with data is planning or making moves, or has moves that are paused. */
+    | 'service-moving'
   /** A `problem` needs attention or time. A `note` is only informational. */
   readonly severity: 'problem' | 'note'
   /** A description for people. */

@@ -20,6 +20,7 @@ import type { HungDisk, SlowStatus } from '../protocol/slow-status.ts'
 import type { DiskSpace } from '../partitions/disk-monitor.ts'
 import type { RebalanceCounts } from '../partitions/rebalance-stats.ts'
 import type { LevelRange } from '../protocol/levels.ts'
+import type { AnnouncedService, ServiceStatus } from '../protocol/service-status.ts'
 import type { DiskTimes } from '../storage/wal/writer.ts'
 import type { ScrubStatus } from './scrub-status.ts'
 
@@ -232,6 +233,10 @@ export interface NodeStatus {
   readonly operations: OperationStatus
   /** The commits, conflicts and locks of transactions. */
   readonly transactions: TransactionStatus
+  /** The services that this process runs, sorted by name; absent if there are none. Nodes of release 0.6 omit it. */
+  readonly services?: readonly ServiceStatus[]
+  /** The services that any member announces, sorted by name; absent if there are none. Nodes of release 0.6 omit it. */
+  readonly announcedServices?: readonly AnnouncedService[]
   /** The progress of scrubbing, and the damage that it has found. */
   readonly scrub: ScrubStatus
   /** Approximate memory use, in bytes. */

@@ -14,7 +14,8 @@ import { countUnsettled } from './status.ts'
  *
  * - `available`: every partition has a leader and a majority, so every key can be read and written.
  * - `healthy`: every partition has all its replicas, and no node has a problem. Data may be moving.
- * - `balanced`: every replica is on its assigned node, and no change is announced.
+ * - `balanced`: every replica is on its assigned node, no change is announced, and services with data have made all
+ *   moves that do not wait for an absent store.
  */
 export type WaitGoal = 'available' | 'healthy' | 'balanced'
 
@@ -81,8 +82,12 @@ function obstacleTo(goal: WaitGoal, { named, all, epoch, health }: Inspection): 
   if (epochs.some(own => own > epoch || (own < epoch && goal === 'balanced')))
     return 'The latest view change has not reached every node yet'
   if (goal === 'healthy') return undefined
-  const move = health.findings.find(isPendingMove)
-  if (move !== undefined) return move.message
+  const moves = [
+    health.findings.find(isPendingMove),
+    ...health.findings.filter(({ kind }) => kind === 'service-moving')
+  ]
+  const sentences = moves.flatMap(move => move?.message ?? [])
+  if (sentences.length > 0) return sentences.join('. ')
   // A partition that is between two leaders is in no node's list of handovers.
   const unsettled = countUnsettled(statusesIn(all))
   return unsettled > 0 ? `Waiting for ${count(unsettled, 'partition')} to settle` : undefined

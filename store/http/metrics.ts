@@ -13,6 +13,7 @@ import { OPERATION_KINDS } from '../admin/operation-meter.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import type { QueueCounts } from '../client/queue/job-info.ts'
 import type { QueueReport } from './queue-report.ts'
+import type { ServiceDataStatus } from '../protocol/service-status.ts'
 import { SLOW_CAUSES } from '../protocol/slow-status.ts'
 import type { ViewChangeLog } from './view-change-log.ts'
 
@@ -64,6 +65,21 @@ const byQueue =
         ? []
         : read(counts).map(({ labels, value }) => ({ labels: { queue: name, ...labels }, value }))
     )
+
+/** The samples of each service, with its name as a label. */
+const byService = <Service extends { readonly name: string }>(
+  services: readonly Service[] | undefined,
+  read: (service: Service) => MetricSample[]
+): MetricSample[] =>
+  (services ?? []).flatMap(service =>
+    read(service).map(({ labels, value }) => ({ labels: { service: service.name, ...labels }, value }))
+  )
+
+/** The samples of each service with the option `data` that this node runs. */
+const byDataService =
+  (read: (data: ServiceDataStatus) => MetricSample[]): Family['read'] =>
+  ({ services }) =>
+    byService(services, ({ data }) => (data === undefined ? [] : read(data)))
 
 function histogram(own: Readonly<Record<string, string>>, { buckets, totalMs, count }: DurationTotals): MetricSample[] {
   let below = 0
@@ -313,6 +329,62 @@ const FAMILIES: readonly Family[] = [
     type: 'gauge',
     help: 'Time for which the oldest waiting job of a queue has been due, or 0.',
     read: byQueue(({ oldestAgeMs }) => one(oldestAgeMs / 1000))
+  },
+  {
+    name: 'coterie_service_partitions',
+    type: 'gauge',
+    help:
+      'Partitions of a service on this node, by state. owned: served. loading: waiting for a lease, a handover or acquire. ' +
+      'failing: acquire has failed. releasing: being handed over.',
+    read: ({ services }) =>
+      byService(services, ({ owned, loading, failing, releasing }) =>
+        by('state', { owned, loading, failing, releasing })
+      )
+  },
+  {
+    name: 'coterie_service_partitions_configured',
+    type: 'gauge',
+    help: 'Partitions of a whole service. Every node reports it, even if it does not run the service, so aggregate nodes with max.',
+    read: ({ announcedServices }) => byService(announcedServices, ({ partitions }) => one(partitions))
+  },
+  {
+    name: 'coterie_service_nodes',
+    type: 'gauge',
+    help: 'Members that announce a service. Aggregate nodes with max.',
+    read: ({ announcedServices }) => byService(announcedServices, ({ nodes }) => one(nodes))
+  },
+  {
+    name: 'coterie_service_partitions_away',
+    type: 'gauge',
+    help: 'Partitions of a service with data whose home does not run the service. Aggregate nodes with max.',
+    read: byDataService(({ away }) => one(away.reduce((sum, { partitions }) => sum + partitions, 0)))
+  },
+  {
+    name: 'coterie_service_stores_returned',
+    type: 'gauge',
+    help: 'Stores that a service has given up, and that have returned with old data. Aggregate nodes with max.',
+    read: byDataService(({ returned }) => one(returned.length))
+  },
+  {
+    name: 'coterie_service_moves',
+    type: 'gauge',
+    help: 'Moves in the latest plan of a service with data, by state. stalled: remaining, and waiting for a store that is away. Aggregate nodes with max.',
+    read: byDataService(({ rebalance }) => {
+      const { moves = 0, remaining = 0, stalled = 0 } = rebalance ?? {}
+      return by('state', { planned: moves, remaining, stalled })
+    })
+  },
+  {
+    name: 'coterie_service_move_failing',
+    type: 'gauge',
+    help: '1 if the latest move or drop of a service on this node has failed, otherwise 0.',
+    read: byDataService(({ error }) => one(Number(error !== undefined)))
+  },
+  {
+    name: 'coterie_service_sent_bytes_total',
+    type: 'counter',
+    help: 'Bytes that this node has sent in the moves of a service.',
+    read: byDataService(({ bytesSent }) => one(bytesSent))
   },
   {
     name: 'coterie_log_memory_bytes',

@@ -7,6 +7,8 @@ import { NO_SCRUBBING } from '../admin/scrub-status.ts'
 import { listRebalances } from '../admin/recent-rebalances.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import { RebalanceStats } from '../partitions/rebalance-stats.ts'
+import type { ServiceStatus } from '../protocol/service-status.ts'
+import { announcedServices } from './announced-services.ts'
 import type { DataDirectory } from './data-directory.ts'
 import { partitionCounts } from './partition-counts.ts'
 import type { RunningNode } from './running-node.ts'
@@ -19,6 +21,7 @@ export interface StatusSources extends Pick<NodeStatus, 'storeId' | 'address' | 
   readonly isDev: boolean
   readonly access: NodeStatus['access']
   readonly certificates: NodeStatus['certificates']
+  readonly services: readonly ServiceStatus[]
   readonly clock: Clock
   readonly logBytesMax: number
   readonly directory: DataDirectory | undefined
@@ -26,7 +29,7 @@ export interface StatusSources extends Pick<NodeStatus, 'storeId' | 'address' | 
 }
 
 export function nodeStatus(sources: StatusSources, rebalancesSince: number): NodeStatus {
-  const { storeId, address, state, clock, logBytesMax, directory, running } = sources
+  const { storeId, address, state, clock, logBytesMax, directory, running, services } = sources
   const { host, membership, clients, leaving, drain } = running ?? {}
   const view = running?.placement.view
   const placement = view?.state.placement
@@ -43,6 +46,7 @@ export function nodeStatus(sources: StatusSources, rebalancesSince: number): Nod
   const repairHold = running?.placement.hold.status(clock.now())
   const hungDisk = host?.hungDisk
   const hotPartition = host?.slow.hotPartition
+  const announced = view === undefined ? [] : announcedServices(view.configuration, storeId)
   return {
     storeId,
     address,
@@ -86,6 +90,8 @@ export function nodeStatus(sources: StatusSources, rebalancesSince: number): Nod
     operationsInFlight: clients?.data.inFlight ?? 0,
     operations: (clients?.data.meter ?? new OperationMeter()).status(clock.wallNow()),
     transactions: (clients?.data.transactions ?? new TransactionMeter()).status(host?.replicas ?? [], clock.now()),
+    ...(services.length === 0 ? {} : { services }),
+    ...(announced.length === 0 ? {} : { announcedServices: announced }),
     scrub: running?.scrubber.status() ?? NO_SCRUBBING,
     memory: { logBytes: host?.logMemory.bytes ?? 0, logBytesMax, unwrittenBytes: host?.unwrittenBytes ?? 0 },
     ...(host === undefined ? {} : { disk: host.diskTimes }),

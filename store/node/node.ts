@@ -265,6 +265,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
         access: accessStatus(this.#environment.transport),
         certificates: accessOf(this.#environment.transport)?.certificates?.status(),
         levels: this.#plugins.levels,
+        services: this.#services.statuses(),
         clock: this.#environment.clock,
         logBytesMax: this.#options.replication.logMemoryBytesMax,
         directory: this.#directory,

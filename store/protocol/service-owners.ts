@@ -60,7 +60,7 @@ export function nextServiceOwners(
 }
 
 /** Sorted, because the order of a member's tags differs between processes. */
-function announcedNames({ members }: Pick<Configuration, 'members'>): string[] {
+export function announcedNames({ members }: Pick<Configuration, 'members'>): string[] {
   const names = new Set<string>()
   for (const { metadata } of members) {
     for (const tag of Object.keys(metadata.tags))

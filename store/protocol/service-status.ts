@@ -4,6 +4,7 @@ import type { StoreId } from '../../membership/model/index.ts'
 
 /** One service, as one process runs it. */
 export interface ServiceStatus {
+  /** The name of the service. */
   readonly name: string
   /** The number of partitions of the whole service. */
   readonly partitions: number
@@ -19,6 +20,18 @@ export interface ServiceStatus {
   readonly error?: string
   /** Present if the service has the option `data`. */
   readonly data?: ServiceDataStatus
+}
+
+/** A service that members announce in their tags, whether or not the reporting node runs it. */
+export interface AnnouncedService {
+  /** The name of the service. */
+  readonly name: string
+  /** The number of its partitions. */
+  readonly partitions: number
+  /** The number of members that announce it. */
+  readonly nodes: number
+  /** True if the reporting node is one of them. */
+  readonly isOnThisNode: boolean
 }
 
 /** The homes and moves of a service with the option `data`, according to the latest record that the process has read. */
@@ -47,7 +60,9 @@ export interface ServiceDataStatus {
   readonly blocked?: string
 }
 
+/** A store that has data of a service. */
 export interface ServiceHome {
+  /** The ID of its data directory. */
   readonly storeId: StoreId
   /** The address at which the store last ran the service. */
   readonly address: Address
@@ -55,6 +70,7 @@ export interface ServiceHome {
   readonly partitions: number
 }
 
+/** A plan of moves for a service with data, and its progress. */
 export interface ServiceRebalance {
   /** The epoch of the configuration that the plan is for. */
   readonly epoch: number
@@ -66,7 +82,9 @@ export interface ServiceRebalance {
   readonly stalled: number
 }
 
+/** A partition that is on its way to its next home. */
 export interface ServiceMove {
+  /** The index of the partition. */
   readonly partition: number
   /** The address of the next home. */
   readonly to: Address

@@ -123,6 +123,8 @@ const HEALTH_CHECKS = [
   'repair-hold',
   'replica-summary',
   'scrub-status',
+  'service-findings',
+  'service-health',
   'status',
   'survey',
   'upgrade',

@@ -23,6 +23,7 @@ import { accessLines } from '../access-summary.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError, withAdvice } from '../command.ts'
 import { statusesIn } from '../../admin/member-states.ts'
 import { type ClusterTarget, fetchOwnStatuses, findWitness, parseTarget, viewAt } from '../connection.ts'
+import { serviceTable } from '../service-table.ts'
 import { SPACE_HEAD, spaceCells } from '../space-columns.ts'
 import { definitionList, table } from '../table.ts'
 import { jsonLine } from '../text.ts'
@@ -39,7 +40,11 @@ const NEVER_OBSTACLES: readonly Finding['kind'][] = [
   'held',
   'absent',
   'aside',
-  'certificate'
+  'certificate',
+  'service-failing',
+  'service-unserved',
+  'service-away',
+  'service-returned'
 ]
 
 /** Fetches the cluster view from the node with the highest epoch. Returns undefined if no member responds. */
@@ -277,6 +282,8 @@ function printText({ named, all, health }: Inspection, terminal: Terminal, listA
   for (const line of table(verbose ? [...HEAD, ...VERBOSE_HEAD] : HEAD, rows, terminal.columns)) terminal.out(line)
   if (listed.length < all.length)
     terminal.out(`${count(all.length - listed.length, 'ready node')} not shown; use --all to list every node`)
+  const services = serviceTable(health.services ?? [], terminal.columns)
+  if (services.length > 0) for (const line of ['', ...services]) terminal.out(line)
   const totals = [levelLine(statuses), transactionsLine(statuses)].filter(line => line !== undefined)
   if (totals.length > 0) for (const line of ['', ...totals]) terminal.out(line)
   const access = accessLines(statuses.flatMap(status => status.access ?? []))

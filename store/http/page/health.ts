@@ -45,7 +45,8 @@ function exposureWarning(addresses: readonly string[]): TemplateResult | typeof 
 }
 
 const isWarning = ({ kind }: Finding): boolean =>
-  ['broken-link', 'failure-domain', 'certificate', 'hot-partition'].includes(kind)
+  ['broken-link', 'failure-domain', 'certificate', 'hot-partition'].includes(kind) ||
+  (kind.startsWith('service-') && kind !== 'service-moving')
 
 const warning = (finding: Finding): TemplateResult =>
   html`<div class="health exposed"><span class="sign" aria-hidden="true">!</span><p>${findingText(finding)}</p></div>`

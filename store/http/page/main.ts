@@ -14,6 +14,7 @@ import { MemberTable } from './members.ts'
 import { PlacementPanel } from './placement.ts'
 import { queuesPanel } from './queues.ts'
 import { rebalancePanel } from './rebalance.ts'
+import { servicesPanel } from './services.ts'
 import { askForToken, failureNotice } from './sign-in.ts'
 import { summaryPanel } from './summary.ts'
 import { TrafficCharts } from './traffic.ts'
@@ -61,6 +62,9 @@ function show(next: Overview): void {
   render(rebalancePanel(next), element('rebalance'))
   render(hotPartitionsPanel(next, placement.select), element('hot-partitions'))
   render(changesPanel(next), element('changes'))
+  const { services } = next.health
+  element('services').hidden = services === undefined
+  render(services && servicesPanel(services), element('services'))
   element('queues').hidden = (next.queues?.queues.length ?? 0) === 0
   render(next.queues && queuesPanel(next.queues), element('queues'))
 }
