@@ -203,7 +203,7 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     expect(await page.locator('#health img').count()).toBe(0)
     await shows('#summary').toContain('Rebalance25% 3 service partitions to move')
     expect(await text('#rebalance .service')).toBe(
-      `Service users: 1 of 4 partitions moved. Partition 7, ${nodes[1]!.address} → b:7000: copying, 2 KiB`
+      `Service users: 1 of 4 partitions moved. Partition 7, ${nodes[1]!.address} → b:7000: copying, 2.0 KiB`
     )
     stop()
     await expect.poll(() => page.isVisible('#services'), PATIENCE).toBe(false)
