@@ -21,6 +21,13 @@ const payload = wire.bytes(SERVICE_LIMITS.callBytesMax)
 /** Keys and error messages come from the application. Only the frame size limits them. */
 const userText = wire.text(Number.MAX_SAFE_INTEGER)
 
+/** Why an owner does not serve its partition yet. `error` is the latest error of `acquire`, if that is failing. */
+const CallObstacle = object({
+  reason: userText,
+  error: nullable(object({ message: userText, code: nullable(userText) }))
+})
+export type CallObstacle = wire.Infer<typeof CallObstacle>
+
 export const ServiceMessage = wire.union({
   /** Calls the owner of `key`. `waitMs` is how long the caller will wait. */
   call: object({ ...ofCall, key: userText, waitMs: natural(), message: payload }),
@@ -29,8 +36,15 @@ export const ServiceMessage = wire.union({
   done: object({ ...ofCall, answer: payload }),
   /** `code` is the code of the error that the application threw. If `definite` is true, the call had no effect. */
   failed: object({ ...ofCall, message: userText, code: nullable(userText), definite: wire.boolean }),
-  /** The call did not start, because the sender does not serve the partition. `owner` is the likely owner, if known. */
-  elsewhere: object({ ...ofCall, owner: nullable(wire.text<StoreId>(TEXT_MAX)) }),
+  /**
+   * The call did not start, because the sender does not serve the partition. `owner` is the likely owner, if known.
+   * `obstacle` is a hint (rule U2): the sender is the owner, and the call has waited for nearly all of its time.
+   */
+  elsewhere: object({
+    ...ofCall,
+    owner: nullable(wire.text<StoreId>(TEXT_MAX)),
+    obstacle: wire.optional(CallObstacle)
+  }),
   ownership: object({ service, message: OwnershipMessage })
 })
 export type ServiceMessage = wire.Infer<typeof ServiceMessage>

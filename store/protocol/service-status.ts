@@ -18,6 +18,8 @@ export interface ServiceStatus {
   readonly releasing: number
   /** The message of the latest error of a failing partition. */
   readonly error?: string
+  /** Present if the process keeps partitions although its weight is 0, because no other process can take them. */
+  readonly isLastResort?: true
   /** Present if the service has the option `data`. */
   readonly data?: ServiceDataStatus
 }

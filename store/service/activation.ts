@@ -26,6 +26,10 @@ interface ActivationComponents<Held> {
   readonly user: ResolvedServiceOptions<Held>
   /** True if this process may act as the owner right now. */
   readonly mayAct: () => boolean
+  /** True while the node is being drained or is leaving, and nothing has asked it to hurry. */
+  readonly isDraining: () => boolean
+  /** Called when `release` exceeds its usual time limit, and gets up to `ms` more because of a drain. */
+  readonly releaseIsSlow: (ms: number) => void
   /** Called when the activation is ready for calls. */
   readonly acquired: () => void
   /** Called when an attempt of `acquire` has thrown or timed out. */
@@ -70,6 +74,8 @@ interface KeyQueue {
  * limit for `acquire`.
  */
 const ABANDON_AFTER_LEASES = 30
+/** During a drain, `release` may run this long before any other limit applies. A drain must not lose a slow state. */
+const DRAIN_RELEASE_MS = 600_000
 const RETRY_FIRST_MS = 50
 const RETRY_MAX_MS = 2000
 /** After this many failures, which take about five seconds, `acquire` is also tried without the state. */
@@ -91,8 +97,8 @@ export class Activation<Held> {
   readonly #queues = new Map<string, KeyQueue>()
   #ending: { to: StoreId | undefined } | undefined
   #isStopped = false
-  /** True once `release` has been called. Anything that a call does after that is missing from the released state. */
-  #isReleased = false
+  /** When `release` was called. Anything that a call does after that is missing from the released state. */
+  #releasedAtMs: number | undefined
   #isFinished = false
   /** Wakes `#serve`, which waits for `end` and for the last call. */
   #wake = (): void => {}
@@ -117,6 +123,11 @@ export class Activation<Held> {
       }
     )
     this.#context = { token: options.token, signal }
+  }
+
+  /** True until `acquire` has succeeded. */
+  get isAcquiring(): boolean {
+    return this.#held === undefined
   }
 
   /** True while new calls may start. */
@@ -151,10 +162,13 @@ export class Activation<Held> {
     this.#scheduleTimeout()
   }
 
-  /** Aborts the signal. From now on, waits at most `leases` leases for the calls, and as long again for `release`. */
+  /**
+   * Aborts the signal. From now on, waits at most `leases` leases for the calls, and as long again for `release`. A
+   * drain postpones both for `release`.
+   */
   abort(leases: number): void {
     this.#abandonAfterLeases = Math.min(leases, this.#abandonAfterLeases)
-    this.stop()
+    if (this.#drainLeftMs() <= 0) this.stop()
     this.#scheduleTimeout()
   }
 
@@ -174,7 +188,7 @@ export class Activation<Held> {
     this.#cancelTimeout()
     if (this.#isFinished) return
     if (this.#isStopped) {
-      this.#cancelTimeout = clock.setTimer(leaseMs * this.#abandonAfterLeases, () => {
+      this.#escalateAfter(leaseMs * this.#abandonAfterLeases, () => {
         this.#abandonStage()
       })
       return
@@ -182,9 +196,25 @@ export class Activation<Held> {
     const now = clock.now()
     let untilMs = now + deadlineMs
     for (const call of this.#running) untilMs = Math.max(untilMs, call.untilMs)
-    this.#cancelTimeout = clock.setTimer(Math.min(untilMs - now, TIMER_MS_MAX), () => {
+    this.#escalateAfter(Math.min(untilMs - now, TIMER_MS_MAX), () => {
       this.stop()
     })
+  }
+
+  #escalateAfter(ms: number, escalate: () => void): void {
+    const { clock, releaseIsSlow } = this.#components
+    this.#cancelTimeout = clock.setTimer(ms, () => {
+      const leftMs = this.#drainLeftMs()
+      if (leftMs <= 0) return escalate()
+      releaseIsSlow(leftMs)
+      this.#cancelTimeout = clock.setTimer(leftMs, escalate)
+    })
+  }
+
+  /** How much longer a drain exempts the running `release` from the time limits. */
+  #drainLeftMs(): number {
+    const { clock, isDraining } = this.#components
+    return this.#releasedAtMs !== undefined && isDraining() ? this.#releasedAtMs + DRAIN_RELEASE_MS - clock.now() : 0
   }
 
   async #unlessAbandoned<Result>(stage: Promise<Result>): Promise<Result | typeof ABANDONED> {
@@ -309,9 +339,9 @@ export class Activation<Held> {
   }
 
   async #release(held: Held): Promise<Uint8Array | undefined> {
-    const { user, failed, warn } = this.#components
+    const { clock, user, failed, warn } = this.#components
     const { partition } = this.#options
-    this.#isReleased = true
+    this.#releasedAtMs = clock.now()
     try {
       const state = await user.release?.(partition, { ...this.#context, held, to: this.#ending?.to })
       return state === undefined ? undefined : encodeUserValue(state, 'the state', SERVICE_LIMITS.stateBytesMax, warn)
@@ -393,9 +423,14 @@ export class Activation<Held> {
     }
     this.#running.add(call)
     try {
-      const answer = await user.call!(message, { ...this.#context, key: call.key, held: this.#held!.value })
+      const answer = await user.call!(message, {
+        ...this.#context,
+        key: call.key,
+        partition: this.#options.partition,
+        held: this.#held!.value
+      })
       // The next owner may have started without the effects of this call.
-      if (this.#isReleased || !mayAct())
+      if (this.#releasedAtMs !== undefined || !mayAct())
         return failure('the process lost the partition while it carried out the call', false)
       // Encode the result now, because the next call may modify the objects that it refers to.
       return { kind: 'done', answer: encodeUserValue(answer ?? null, 'the answer', SERVICE_LIMITS.callBytesMax, warn) }

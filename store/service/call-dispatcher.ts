@@ -11,8 +11,8 @@ import type { Address, LinkEvent } from '../../membership/environment/index.ts'
 import { backoff, jitter, whenAborted } from '../../membership/base/index.ts'
 import { StoreError } from '../base/errors.ts'
 import type { ServicePort } from '../node/service-router.ts'
-import type { CallResponse, CallMessage, CallResult } from '../protocol/service-messages.ts'
-import { failure } from './call-failure.ts'
+import type { CallResponse, CallMessage, CallObstacle, CallResult } from '../protocol/service-messages.ts'
+import { type CallFailure, failure } from './call-failure.ts'
 
 interface CallDispatcherComponents {
   readonly port: ServicePort
@@ -28,7 +28,7 @@ interface CallDispatcherComponents {
   readonly cancelLocally: (call: number) => void
 }
 
-interface CallLimits {
+export interface CallLimits {
   readonly deadlineMs: number
   readonly signal: AbortSignal | undefined
 }
@@ -82,6 +82,11 @@ export class CallDispatcher {
         owner === undefined ? undefined : await this.#sendTo(owner, partition, key, message, leftMs, signal)
       if (outcome?.kind === 'done') return outcome.answer
       if (outcome?.kind === 'failed') throw callFailed(outcome)
+      if (outcome?.obstacle !== undefined) {
+        // Another attempt would end without a response, and so with an unknown outcome.
+        await this.#backOff(Math.max(0, deadline - clock.now()), signal)
+        throw notServed(this.#components.service, partition, outcome.obstacle)
+      }
       // Follow the first redirect immediately. A second redirect means that a handover is in progress, so back off.
       const next: StoreId | null = outcome?.owner ?? null
       hint = next === owner ? null : next
@@ -240,12 +245,22 @@ export class CallDispatcher {
 }
 
 /** If the user's error had a `code`, the `cause` of the result has the same code. */
-function callFailed({ message, code, definite }: CallResult & { readonly kind: 'failed' }): StoreError {
+function callFailed({ message, code, definite }: CallFailure): StoreError {
   return new StoreError('SERVICE_CALL_FAILED', message, {
     definite,
-    cause: code === null ? undefined : Object.assign(new Error(message), { code })
+    cause: code === null ? undefined : userError({ message, code })
   })
 }
+
+function notServed(service: string, partition: number, { reason, error }: CallObstacle): StoreError {
+  const message = `partition ${partition} of the service '${service}' was not ready in time: ${reason}`
+  return error === null
+    ? new StoreError('STORE_DEADLINE_EXCEEDED', message)
+    : new StoreError('STORE_DEADLINE_EXCEEDED', `${message}: ${error.message}`, { cause: userError(error) })
+}
+
+const userError = ({ message, code }: Pick<CallFailure, 'message' | 'code'>): Error =>
+  Object.assign(new Error(message), code === null ? {} : { code })
 
 /** Tells a pending wait that the dispatcher has closed. The wait converts it to an error with the right `definite`. */
 class ClosedMarker extends Error {}

@@ -47,8 +47,10 @@ export interface ReleaseContext<Held> extends OwnershipContext {
 
 /** The second argument of `call`. */
 export interface ServiceCall<Held> extends OwnershipContext {
-  /** The key that the caller passed. */
+  /** The key that the caller passed. With `callAll`, it is an arbitrary key of the partition. */
   readonly key: string
+  /** The partition of the key. */
+  readonly partition: number
   /** The value that `acquire` returned. */
   readonly held: Held
 }

@@ -15,6 +15,7 @@ import { MemberTags } from '../node/member-tags.ts'
 import type { OwnershipMessage } from '../protocol/ownership-messages.ts'
 import { computeAssignment, instanceId, instancesOf, type ServiceAnnouncement, tagValue } from './assignment.ts'
 import type { ResolvedServiceOptions } from './options.ts'
+import type { Ownership } from './ownership.ts'
 import type { StateStore } from './state-store.ts'
 import {
   type LoadResult,
@@ -72,7 +73,7 @@ const LOSS_REASONS: Readonly<Record<StateLoss | 'unsaved' | 'superseded' | 'ende
     'too-large': 'they exceed the frame size of the transport'
   })
 
-export class OwnershipDriver {
+export class OwnershipDriver implements Ownership {
   readonly #components: OwnershipDriverComponents
   readonly #options: ResolvedServiceOptions<unknown>
   readonly #protocol: OwnershipProtocol
@@ -125,7 +126,6 @@ export class OwnershipDriver {
     return { now, wall: this.#wallClock.read(now, clock.wallNow(), clock.now()) }
   }
 
-  /** True if this process may act as the owner at this moment. Check immediately before acting. */
   owns(partition: number): boolean {
     return this.#isRunning && this.#protocol.owns(this.#moment, partition)
   }
@@ -135,10 +135,12 @@ export class OwnershipDriver {
   get involved(): ReadonlySet<number> {
     return this.#isRunning ? this.#protocol.involved : new Set()
   }
+  get isLastResort(): boolean {
+    return this.#isRunning && this.#protocol.isLastResort
+  }
   ownerOf(partition: number): StoreId | undefined {
     return this.#protocol.ownerOf(partition)
   }
-  /** Returns undefined if the store is not a member. */
   addressOf(storeId: StoreId): Address | undefined {
     return this.#addresses.get(storeId)
   }

@@ -122,6 +122,11 @@ export class OwnershipProtocol {
     return new Set(this.#terms.map(({ partition }) => partition))
   }
 
+  /** True if this instance is assigned partitions although its weight is 0. */
+  get isLastResort(): boolean {
+    return this.#assignment?.owners.some(owner => owner?.id === this.#outbox.self && owner.weight === 0) === true
+  }
+
   /** True if nothing is left to release, hand over or save. */
   get isIdle(): boolean {
     return this.#current.size === 0 && this.#past.size === 0

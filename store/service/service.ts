@@ -1,13 +1,13 @@
 /**
  * `Service`: one instance of a user-defined service whose partitions each have at most one owner.
  *
- * The ownership driver (ownership-driver.ts) decides which partitions this process owns. The service runs the user's
- * code for each of them in an activation (activation.ts), and sends calls to their owners (call-dispatcher.ts).
+ * An `Ownership` (ownership.ts) decides which partitions this process owns. The service runs the user's code for each
+ * of them in an activation (activation.ts), sends calls to their owners (call-dispatcher.ts), and runs those that
+ * arrive (incoming-calls.ts).
  *
- * Owns the driver, the activations, and the calls that are running or waiting in this process.
+ * Owns these components and the activations.
  */
-import { plainCount } from '../../membership/base/index.ts'
-import { type Address, type Remote, silentLog } from '../../membership/environment/index.ts'
+import { type Address, LogThrottle, type Remote, silentLog } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { partitionOf } from '../../ring/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../base/validation.ts'
@@ -18,20 +18,17 @@ import { StoreError } from '../base/errors.ts'
 import type { ServicePort, ServiceReceiver } from '../node/service-router.ts'
 import { describeThrown } from '../protocol/command-outcome.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
-import {
-  type CallMessage,
-  type CallResult,
-  type ServiceMessage,
-  encodeServiceMessage
-} from '../protocol/service-messages.ts'
+import type { CallObstacle, ServiceMessage } from '../protocol/service-messages.ts'
 import type { ServiceStatus } from '../protocol/service-status.ts'
 import { decodeUserValue, encodeUserValue } from '../protocol/user-values.ts'
 import { createWarnOnce, type WarnOnce } from '../base/warnings.ts'
 import { Activation } from './activation.ts'
-import { type CallFailure, failure, failureOf } from './call-failure.ts'
-import { CallPacer } from './call-pacer.ts'
-import { CallDispatcher } from './call-dispatcher.ts'
+import { callEach, partitionKeys } from './call-all.ts'
+import { CallDispatcher, type CallLimits } from './call-dispatcher.ts'
+import { type CallFailure, failureOf } from './call-failure.ts'
+import { IncomingCalls } from './incoming-calls.ts'
 import { type ResolvedServiceOptions, SERVICE_DEFAULTS } from './options.ts'
+import type { Ownership } from './ownership.ts'
 import { type UserCodeEffect, OwnershipDriver, type ServiceMembership } from './ownership-driver.ts'
 import { StateStore } from './state-store.ts'
 
@@ -59,8 +56,11 @@ const NODE_CLOSE_GRACE_MS = 1000
 /** The status has only the start of a longer error message, because it is polled. */
 const ERROR_LENGTH_MAX = 500
 
-/** @param from undefined for a call from this process */
-const callName = (from: Address | undefined, call: number): string => `${from ?? ''}/${call}`
+/** The process that owns a partition of a service. */
+export interface ServiceOwner {
+  readonly storeId: StoreId
+  readonly address: Address
+}
 
 /** An instance of a service in this process, as returned by `createService`. */
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- as in ServiceOptions
@@ -68,26 +68,26 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
   readonly #components: ServiceComponents
   readonly #options: ResolvedServiceOptions<Held>
   readonly #port: ServicePort
-  readonly #driver: OwnershipDriver
-  readonly #pacer: CallPacer
+  readonly #ownership: Ownership
+  readonly #incoming: IncomingCalls
   readonly #calls: CallDispatcher
+  readonly #lines: LogThrottle
   readonly #warn: WarnOnce
   readonly #activations = new Map<number, Activation<Held>>()
   /** The number of consecutive `acquire` timeouts, by partition. */
   readonly #timeouts = new Map<number, number>()
   /** The latest error of `acquire` for each failing partition. The most recent error comes last. */
   readonly #failures = new Map<number, CallFailure>()
-  /** Calls that wait until this process either serves their partition or no longer expects to. */
-  readonly #waitingCalls = new Set<{ readonly partition: number; readonly wake: () => void }>()
-  /** The calls that are running or waiting in this process, by `callName`. */
-  readonly #callsInFlight = new Map<string, { readonly from: Address | undefined; isCancelled: boolean }>()
+  /** The keys with which `callAll` reaches the partitions. */
+  #partitionKeys: readonly string[] | undefined
+  /** `leaving`: the service closes for a node that leaves after a drain, so a slow `release` still gets its time. */
+  #phase: 'open' | 'leaving' | 'closing' | 'stopped' = 'open'
   #closing: Promise<void> | undefined
   #ended: Promise<void> | undefined
-  /** Cancels the link listener, and the timers that `close` has set. */
+  /** Cancels the timers that `close` has set. */
   readonly #cancels: (() => void)[] = []
   /** Called when the last activation has finished, or when the service has stopped. */
   #drained = (): void => {}
-  #isStopped = false
 
   /**
    * Use `createService` instead.
@@ -105,6 +105,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
       status: () => this.status(),
       closing: async isUrgent => {
         if (isUrgent) this.#abortAfter(NODE_CLOSE_GRACE_MS, NODE_CLOSE_GRACE_MS / options.leaseMs)
+        if (this.#phase === 'open' || this.#phase === 'leaving') this.#phase = isUrgent ? 'closing' : 'leaving'
         await this.close()
       },
       closed: () => {
@@ -112,7 +113,8 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
       }
     }))
     this.#warn = createWarnOnce(port.log, { service: name })
-    const driver = (this.#driver = new OwnershipDriver(
+    this.#lines = new LogThrottle(port)
+    const ownership: Ownership = (this.#ownership = new OwnershipDriver(
       {
         membership,
         port,
@@ -126,8 +128,8 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
         },
         ownershipChanged: () => {
           for (const partition of this.#failures.keys())
-            if (!driver.expects(partition)) this.#failures.delete(partition)
-          this.#wakeCalls()
+            if (!ownership.expects(partition)) this.#failures.delete(partition)
+          this.#incoming.wake()
         },
         memberLeft: address => {
           this.#calls.memberLeft(address)
@@ -138,24 +140,25 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
       },
       options as ResolvedServiceOptions<unknown>
     ))
-    this.#pacer = new CallPacer(this.#port.clock, () => this.#callsInFlight.size > SERVICE_LIMITS.callsMax / 2)
+    this.#incoming = new IncomingCalls({
+      port,
+      service: name,
+      hasHandler: options.call !== undefined,
+      ownership,
+      serving: partition => this.#serving(partition),
+      obstacleOf: partition => this.#obstacleOf(partition)
+    })
     this.#calls = new CallDispatcher({
       port,
       service: name,
       get self() {
-        return driver.self
+        return ownership.self
       },
-      ownerOf: partition => driver.ownerOf(partition),
-      addressOf: storeId => driver.addressOf(storeId),
-      callLocally: (partition, call) => this.#handleCall(partition, call, undefined),
-      cancelLocally: call => this.#cancelCall(undefined, call)
+      ownerOf: partition => ownership.ownerOf(partition),
+      addressOf: storeId => ownership.addressOf(storeId),
+      callLocally: (partition, call) => this.#incoming.handle(partition, call, undefined),
+      cancelLocally: call => this.#incoming.cancel(undefined, call)
     })
-    this.#cancels.push(
-      port.onLink(({ kind, address }) => {
-        if (kind !== 'closed') return
-        for (const call of this.#callsInFlight.values()) if (call.from === address) call.isCancelled = true
-      })
-    )
   }
 
   /**
@@ -166,16 +169,16 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
     const { deadlineMs } = this.#options
     try {
       // A deadline that was chosen for calls may be too short for a view change.
-      await this.#driver.start(
+      await this.#ownership.start(
         this.#components.client === undefined ? deadlineMs : Math.max(deadlineMs, SERVICE_DEFAULTS.deadlineMs)
       )
     } catch (error) {
-      const wasClosed = this.#isStopped || this.#closing !== undefined
+      const wasClosed = this.#phase !== 'open'
       // Close gracefully: the announcement may have taken effect, and handovers to this instance may be in flight.
       await (this.#closing ??= this.#close(1))
       if (!wasClosed) throw error
     }
-    if (this.#isStopped || this.#closing !== undefined)
+    if (this.#phase !== 'open')
       throw new StoreError('STORE_CLOSED', 'the node was closed before the service had started')
   }
 
@@ -190,13 +193,19 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
   status(): ServiceStatus {
     const { name, partitions } = this.#options
     const counts = { owned: 0, loading: 0, failing: 0, releasing: 0 }
-    for (const partition of new Set([...this.#driver.involved, ...this.#activations.keys()])) {
+    for (const partition of new Set([...this.#ownership.involved, ...this.#activations.keys()])) {
       if (this.#serving(partition) !== undefined) counts.owned++
-      else if (!this.#driver.expects(partition)) counts.releasing++
+      else if (!this.#ownership.expects(partition)) counts.releasing++
       else counts[this.#failures.has(partition) ? 'failing' : 'loading']++
     }
     const error = counts.failing === 0 ? undefined : [...this.#failures.values()].at(-1)?.message
-    return { name, partitions, ...counts, ...(error === undefined ? {} : { error: error.slice(0, ERROR_LENGTH_MAX) }) }
+    return {
+      name,
+      partitions,
+      ...counts,
+      ...(error === undefined ? {} : { error: error.slice(0, ERROR_LENGTH_MAX) }),
+      ...(this.#ownership.isLastResort ? { isLastResort: true } : {})
+    }
   }
 
   /** Returns the partition of a key. Keys with the same `{tag}` are in the same partition. */
@@ -206,14 +215,26 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
 
   /**
    * Returns true if this process owns the key's partition right now. This is never true in two processes at the same
-   * time. Ownership can end at any moment, so check immediately before you act.
+   * time. Ownership can end at any moment, so check immediately before you act. It begins before `acquire` is called,
+   * and lasts until `release` has returned.
    */
   owns(key: string): boolean {
     return this.#ownsPartition(this.partitionOf(key))
   }
 
+  /**
+   * Returns the process to which a call for `key` would be sent now; undefined if there is none. It makes no request, so
+   * the result can be out of date, and that process may still be loading the partition.
+   */
+  ownerOf(key: string): ServiceOwner | undefined {
+    const storeId = this.#ownership.ownerOf(this.partitionOf(key))
+    if (storeId === undefined || this.#phase === 'stopped') return undefined
+    const address = this.#ownership.addressOf(storeId)
+    return address === undefined ? undefined : { storeId, address }
+  }
+
   #ownsPartition(partition: number): boolean {
-    return this.#activations.has(partition) && this.#driver.owns(partition)
+    return this.#activations.has(partition) && this.#ownership.owns(partition)
   }
 
   /**
@@ -222,18 +243,50 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
    * @returns the result of the `call` function
    * @throws {StoreError} SERVICE_CALL_FAILED if the function threw, or if the owner was lost before it responded;
    * STORE_DEADLINE_EXCEEDED; STORE_ABORTED; STORE_INVALID_VALUE; STORE_CLOSED. The error's `definite` is true if the
-   * call certainly had no effect.
+   * call certainly had no effect. If the deadline passes because `acquire` keeps failing, that error is the `cause`.
    */
   async call(key: string, message: Message, options?: CallOptions): Promise<Answer> {
     try {
-      refuseUnknownNames(options, ['deadlineMs', 'signal'])
+      const limits = this.#limitsOf(options)
       if (typeof key !== 'string') return optionChecks.fail('the key of a call must be a string')
-      const limits = { deadlineMs: callDeadlineMs(options, this.#options.deadlineMs), signal: callSignal(options) }
-      const bytes = encodeUserValue(message ?? null, 'the message', SERVICE_LIMITS.callBytesMax, this.#warn)
-      return decodeUserValue(await this.#calls.call(this.partitionOf(key), key, bytes, limits)) as Answer
+      return decodeUserValue(
+        await this.#calls.call(this.partitionOf(key), key, this.#encode(message), limits)
+      ) as Answer
     } catch (error) {
       throw forCaller(error)
     }
+  }
+
+  /**
+   * Runs the service's `call` function once for each partition, with up to 32 calls in flight. The deadline covers all
+   * of them. After a failure, no further call starts, and those in flight are awaited.
+   * @returns the results, indexed by partition
+   * @throws {StoreError} the error of `call` for the lowest partition that failed, which the message names. Its
+   * `definite` is true only if none of the calls had an effect.
+   */
+  async callAll(message: Message, options?: CallOptions): Promise<Answer[]> {
+    try {
+      const { clock } = this.#port
+      const { deadlineMs, signal } = this.#limitsOf(options)
+      const bytes = this.#encode(message)
+      const keys = (this.#partitionKeys ??= partitionKeys(this.#options.partitions))
+      const untilMs = clock.now() + deadlineMs
+      return await callEach(keys.length, async partition => {
+        const limits = { deadlineMs: Math.min(deadlineMs, untilMs - clock.now()), signal }
+        return decodeUserValue(await this.#calls.call(partition, keys[partition]!, bytes, limits)) as Answer
+      })
+    } catch (error) {
+      throw forCaller(error)
+    }
+  }
+
+  #limitsOf(options: CallOptions | undefined): CallLimits {
+    refuseUnknownNames(options, ['deadlineMs', 'signal'])
+    return { deadlineMs: callDeadlineMs(options, this.#options.deadlineMs), signal: callSignal(options) }
+  }
+
+  #encode(message: Message): Uint8Array {
+    return encodeUserValue(message ?? null, 'the message', SERVICE_LIMITS.callBytesMax, this.#warn)
   }
 
   /**
@@ -255,8 +308,9 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
 
   /** @param leases how long to wait for the cluster to agree */
   async #close(leases?: number): Promise<void> {
+    if (this.#phase === 'open') this.#phase = 'closing'
     this.#abortAfter(this.#options.leaseMs * CLOSE_GRACE_LEASES, 1)
-    await this.#driver.close(leases)
+    await this.#ownership.close(leases)
     // The user's code has to stop even if the cluster was unreachable.
     this.#stop()
     if (this.#activations.size > 0 && this.#ended === undefined)
@@ -277,11 +331,11 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
   }
 
   #stop(): void {
-    if (this.#isStopped) return
-    this.#isStopped = true
-    this.#driver.end()
+    if (this.#phase === 'stopped') return
+    this.#phase = 'stopped'
+    this.#ownership.end()
     for (const activation of this.#activations.values()) activation.abort(1)
-    this.#wakeCalls()
+    this.#incoming.wake()
   }
 
   /** Stops immediately. Other processes take over as they would after a crash. */
@@ -293,6 +347,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
     const { client, ownsClient } = this.#components
     this.#stop()
     for (const cancel of this.#cancels) cancel()
+    this.#incoming.close()
     this.#calls.close()
     this.#port.close()
     this.#drained()
@@ -304,7 +359,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
   #runUserCode(effect: UserCodeEffect): void {
     switch (effect.kind) {
       case 'acquire':
-        if (!this.#isStopped) void this.#activate(effect)
+        if (this.#phase !== 'stopped') void this.#activate(effect)
         return
       case 'stop':
         this.#activations.get(effect.partition)?.stop()
@@ -315,19 +370,26 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
   }
 
   async #activate({ partition, token, from, state }: UserCodeEffect & { kind: 'acquire' }): Promise<void> {
-    const driver = this.#driver
+    const ownership = this.#ownership
     const { clock, log } = this.#port
     const timeouts = this.#timeouts.get(partition) ?? 0
     const activation = new Activation<Held>(
       {
         clock,
-        pacer: this.#pacer,
+        pacer: this.#incoming.pacer,
         user: this.#options,
         warn: this.#warn,
-        mayAct: () => driver.owns(partition),
+        mayAct: () => ownership.owns(partition),
+        isDraining: () =>
+          this.#phase === 'leaving' ||
+          (this.#phase === 'open' && this.#components.membership.self.metadata.weight === 0),
+        releaseIsSlow: ms => {
+          const message = `the drain is waiting for a slow release in the service '${this.#options.name}'`
+          this.#lines.write('warn', { partition, abortsInMs: Math.round(ms) }, message)
+        },
         acquired: () => {
           this.#failures.delete(partition)
-          for (const waiting of this.#waitingCalls) if (waiting.partition === partition) waiting.wake()
+          this.#incoming.wakePartition(partition)
         },
         acquireFailed: error => {
           this.#failures.delete(partition)
@@ -343,13 +405,13 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
             )
         }
       },
-      { partition, token, self: driver.self, from, state, timeouts }
+      { partition, token, self: ownership.self, from, state, timeouts }
     )
     this.#activations.set(partition, activation)
     const released = await activation.run()
     this.#activations.delete(partition)
     this.#timeouts.set(partition, activation.hasTimedOut ? timeouts + 1 : 0)
-    driver.released(partition, released)
+    ownership.released(partition, released)
     if (this.#activations.size === 0) this.#drained()
   }
 
@@ -357,101 +419,31 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
 
   #serving(partition: number): Activation<Held> | undefined {
     const activation = this.#activations.get(partition)
-    return activation?.isServing === true && this.#driver.owns(partition) ? activation : undefined
+    return activation?.isServing === true && this.#ownership.owns(partition) ? activation : undefined
   }
 
-  #mustWait(partition: number): boolean {
-    return this.#serving(partition) === undefined && this.#driver.expects(partition)
-  }
-
-  #wakeCalls(): void {
-    for (const waiting of this.#waitingCalls) if (!this.#mustWait(waiting.partition)) waiting.wake()
+  #obstacleOf(partition: number): CallObstacle {
+    const failure = this.#failures.get(partition)
+    if (failure !== undefined)
+      return { reason: 'acquire failed', error: { message: failure.message, code: failure.code } }
+    const awaited =
+      this.#activations.get(partition)?.isAcquiring === true ? 'acquire to return' : 'a handover or a lease'
+    return { reason: `it is still loading, and waits for ${awaited}`, error: null }
   }
 
   #receive(message: ServiceMessage, remote: Remote): void {
     switch (message.kind) {
       case 'call':
-        this.#handleCall(this.partitionOf(message.key), message, remote.address)
-          .then(result => {
-            this.#respond(message, result, remote)
-          })
-          .catch((error: unknown) => {
-            this.#port.log.error({ error }, `could not respond to a call of the service '${this.#options.name}'`)
-          })
+        this.#incoming.receive(this.partitionOf(message.key), message, remote)
         return
       case 'cancel':
-        this.#cancelCall(remote.address, message.call)
+        this.#incoming.cancel(remote.address, message.call)
         return
       case 'ownership':
-        this.#driver.receive(message.message, remote)
+        this.#ownership.receive(message.message, remote)
         return
       default:
         this.#calls.onResponse(message, remote.address)
     }
-  }
-
-  #respond({ service, call }: CallMessage, result: CallResult, remote: Remote): void {
-    try {
-      remote.reply(encodeServiceMessage({ service, call, ...result }), call)
-    } catch (error) {
-      if (!(error instanceof RangeError)) throw error
-      remote.reply(
-        encodeServiceMessage({ service, call, ...failure(`the answer cannot be sent: ${error.message}`, false) }),
-        call
-      )
-    }
-  }
-
-  #cancelCall(from: Address | undefined, number: number): void {
-    const call = this.#callsInFlight.get(callName(from, number))
-    if (call !== undefined) call.isCancelled = true
-  }
-
-  /** Runs a call if this process owns the partition or is about to. Otherwise redirects it. */
-  async #handleCall(
-    partition: number,
-    { call, key, message, waitMs }: CallMessage,
-    from: Address | undefined
-  ): Promise<CallResult> {
-    const { name, call: handler } = this.#options
-    if (handler === undefined) return failure(`the service '${name}' has no function 'call'`, true)
-    const { callsMax } = SERVICE_LIMITS
-    if (this.#callsInFlight.size >= callsMax)
-      return failure(`the owner already has ${plainCount(callsMax, 'call')} of the service '${name}' in flight`, true)
-    const entry = { from, isCancelled: false }
-    const isCancelled = (): boolean => entry.isCancelled
-    this.#callsInFlight.set(callName(from, call), entry)
-    const untilMs = this.#port.clock.now() + waitMs
-    try {
-      await this.#awaitOwnership(partition, waitMs)
-      this.#pacer.advance()
-      const result = isCancelled()
-        ? undefined
-        : await this.#serving(partition)?.call({ key, message, untilMs, isCancelled })
-      if (result !== undefined) return result
-      const owner = this.#driver.ownerOf(partition) ?? null
-      return { kind: 'elsewhere', owner: owner === this.#driver.self ? null : owner }
-    } finally {
-      this.#callsInFlight.delete(callName(from, call))
-    }
-  }
-
-  /** Waits until this process serves the partition or no longer expects to, for at most `waitMs`. */
-  async #awaitOwnership(partition: number, waitMs: number): Promise<void> {
-    if (!this.#mustWait(partition)) return
-    await new Promise<void>(resolve => {
-      const waiting = {
-        partition,
-        wake: () => {
-          this.#waitingCalls.delete(waiting)
-          cancel()
-          resolve()
-        }
-      }
-      const cancel = this.#port.clock.setTimer(waitMs, () => {
-        waiting.wake()
-      })
-      this.#waitingCalls.add(waiting)
-    })
   }
 }

@@ -1,0 +1,32 @@
+/** What a service needs from the component that decides which partitions its process owns. */
+import type { Address, Remote } from '../../membership/environment/index.ts'
+import type { StoreId } from '../../membership/model/index.ts'
+import type { OwnershipMessage } from '../protocol/ownership-messages.ts'
+
+export interface Ownership {
+  readonly self: StoreId
+  /** True if this process may act as the owner at this moment. Check immediately before acting. */
+  owns(partition: number): boolean
+  /** True if this process serves the partition or is about to. */
+  expects(partition: number): boolean
+  /** The partitions that this process expects, and those that it is still releasing, handing over or saving. */
+  readonly involved: ReadonlySet<number>
+  /** True if this process is assigned partitions although its weight is 0, because no other can take them. */
+  readonly isLastResort: boolean
+  /** The partition's owner, as far as this process knows. It may not have started yet. */
+  ownerOf(partition: number): StoreId | undefined
+  /** Returns undefined if the store is not a member. */
+  addressOf(storeId: StoreId): Address | undefined
+  /** Reports that the user's code for a partition has finished. */
+  released(partition: number, state: Uint8Array | undefined): void
+  receive(message: OwnershipMessage, remote: Remote): void
+  /** Resolves when the cluster knows of this instance, or when the service has stopped. If it throws, call `close`. */
+  start(deadlineMs: number): Promise<void>
+  /**
+   * Releases all partitions gracefully.
+   * @param leases how long to wait for the cluster to agree
+   */
+  close(leases?: number): Promise<void>
+  /** Stops immediately. */
+  end(): void
+}
