@@ -4,7 +4,8 @@
  * A drained node is a member with weight 0. The cluster agrees on the weight like on any other metadata change (rule
  * M13). The placement then assigns the node's replica slots to other nodes, and ordinary handovers move the data while
  * the old groups keep serving. The drain is finished when the node has no replica left, because a replica is deleted
- * only after every member of the next group has all the data (rule S5). The weight lasts until `undrain` or a restart.
+ * only after every member of the next group has all the data (rule S5), and when its services have handed their
+ * partitions over (service-drain.ts). The weight lasts until `undrain` or a restart.
  *
  * `Drain` reads the replicas but never changes them.
  */
@@ -18,10 +19,12 @@ import { StoreError } from '../base/errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { heldWeightsOf } from '../protocol/announcement.ts'
 import { homeOf } from '../protocol/cluster-change.ts'
+import type { ServiceStatus } from '../protocol/service-status.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { OwnWeight, SendWeight } from './own-weight.ts'
 import { drainShortage } from './remaining-nodes.ts'
 import { DAMAGE_ADVICE } from './scrub-status.ts'
+import { type DrainingService, drainingServices, serviceBlockage } from './service-drain.ts'
 
 /** The interval at which a drain is checked for completion. */
 const POLL_MS = 50
@@ -29,8 +32,8 @@ const POLL_MS = 50
 /** The progress of a drain, as reported by `status().drain`. */
 export interface DrainStatus {
   /**
-   * `none`: the node is not being drained. `draining`: it has weight 0 but still has data or replica slots. `drained`:
-   * it has neither.
+   * `none`: the node is not being drained. `draining`: it has weight 0 but still has data, replica slots or
+   * partitions of a service. `drained`: it has none of these.
    */
   readonly state: 'none' | 'draining' | 'drained'
   /** The number of partitions that the node leads. */
@@ -39,6 +42,8 @@ export interface DrainStatus {
   readonly members: number
   /** The number of replicas on the node, complete or not. */
   readonly copies: number
+  /** The services that the drain is waiting for; absent if there are none. */
+  readonly services?: readonly DrainingService[]
   /** Why the drain cannot finish; absent if it can. */
   readonly blocked?: string
 }
@@ -51,6 +56,7 @@ export interface DrainComponents {
   readonly replicas: ReadonlyMap<number, Replica>
   /** True once the released replicas have been deleted too. */
   readonly isStorageEmpty: () => boolean
+  readonly services: () => readonly ServiceStatus[]
   /** True when the node has stopped. */
   readonly stopped: () => boolean
 }
@@ -80,6 +86,17 @@ export class Drain {
   }
 
   status(): DrainStatus {
+    const store = this.storeStatus()
+    if (store.state === 'none') return store
+    const statuses = this.#components.services()
+    const services = drainingServices(statuses)
+    if (services.length === 0) return store
+    const blocked = store.blocked ?? serviceBlockage(statuses)
+    return { ...store, state: 'draining', services, ...(blocked === undefined ? {} : { blocked }) }
+  }
+
+  /** The status without regard to services. */
+  storeStatus(): DrainStatus {
     const { self, replicas, membership } = this.#components
     let [leading, members, copies] = [0, 0, 0]
     for (const replica of replicas.values()) {
@@ -141,7 +158,7 @@ export class Drain {
   }
 
   /**
-   * Resolves when this store has no data left.
+   * Resolves when this node has no replicas and no partitions of services left.
    * @throws {StoreError} the errors of `StoreNode.drain`
    */
   async waitUntilDrained(options: DrainOptions = {}): Promise<void> {
@@ -153,9 +170,15 @@ export class Drain {
   }
 
   /** @throws {StoreError} STORE_TOO_FEW_STORES if the drain cannot finish with the nodes that are there */
-  checkShortage({ blocked }: DrainStatus): void {
+  checkShortage({ blocked }: Pick<DrainStatus, 'blocked'>): void {
     if (blocked !== undefined)
       throw new StoreError('STORE_TOO_FEW_STORES', `the drain cannot finish: ${blocked}`, { definite: false })
+  }
+
+  /** @throws {StoreError} STORE_TOO_FEW_STORES if no other node can take the data of a service */
+  checkServices(): void {
+    const blocked = serviceBlockage(this.#components.services())
+    if (blocked !== undefined) this.checkShortage({ blocked })
   }
 
   /** @throws {StoreError} STORE_CHANGE_REFUSED if damage keeps every partition that this store leads from moving */

@@ -30,6 +30,7 @@ import { burstOf, describeBurst } from './burst.ts'
 import { type Layout, layoutWarning } from './fault-tolerance.ts'
 import { hasStalled, movementOf } from './movement.ts'
 import { DAMAGE_ADVICE } from './scrub-status.ts'
+import { servicesAwaited } from './service-drain.ts'
 import type { NodeStatus } from './status.ts'
 import { partitionShortage } from './partition-advice.ts'
 
@@ -551,7 +552,7 @@ export function departingNodes(statuses: readonly StatusReport[]): Finding[] {
     const message =
       drain.state === 'drained'
         ? `${node} is drained: it has no data, and can be stopped`
-        : `${node} is being drained: ${count(drain.copies, 'replica')} left`
+        : `${node} is being drained: ${count(drain.copies, 'replica')} left${servicesAwaited(drain.services)}`
     return [{ ...note('leaving', [node], message), next }]
   })
 }

@@ -8,6 +8,7 @@ import type { Membership } from '../../membership/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
+import type { ServiceStatus } from '../protocol/service-status.ts'
 import { graceOf } from '../replication/transfer/grace-period.ts'
 import type { Drain } from './drain.ts'
 import type { LeaveController } from './leave.ts'
@@ -33,6 +34,7 @@ export interface LeaveOnStopComponents {
   readonly clock: Clock
   readonly host: Pick<PartitionHost, 'self' | 'replicas' | 'deletions' | 'roster'>
   readonly drain: Pick<Drain, 'status'>
+  readonly services: () => readonly ServiceStatus[]
   readonly leaving: LeaveController
   readonly setStopTag: () => Promise<void>
   /** Calls `then` if the member responds. */
@@ -75,13 +77,14 @@ export class LeaveOnStop {
   }
 
   #view(): StopView {
-    const { membership, host, drain } = this.#components
+    const { membership, host, drain, services } = this.#components
     return {
       configuration: membership.configuration,
       state: membership.state,
       hasQuorum: membership.status === 'member',
       closing: host.roster.announced,
       replicas: drain.status().copies,
+      services: services(),
       refusal: this.#refusal
     }
   }

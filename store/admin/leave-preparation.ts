@@ -49,7 +49,7 @@ export class LeavePreparation {
     const { self, membership, replicas, drain, withTag, removeTag } = this.#components
     const { placement, controls } = membership.state
     if (placement === undefined || membership.configuration.members.length === 1) return
-    const isDrained = drain.status().state === 'drained'
+    const isDrained = drain.storeStatus().state === 'drained'
     const keepsReplicas = !isDrained && drain.shortage() !== undefined
     const refusal = keepsReplicas ? placementRefusal(self, placement, true) : undefined
     if (refusal !== undefined) throw refusal
@@ -86,7 +86,10 @@ export class LeavePreparation {
       const step = await drain.until(status => {
         // A cancellation that is not agreed yet would give the node new replicas while it leaves.
         if (!weight.isSettled) return false
-        let step = status.state === 'drained' ? 'leave' : nextStep()
+        drain.checkServices()
+        let step = drain.storeStatus().state === 'drained' ? 'leave' : nextStep()
+        // Services hand over even if the node leaves with its replicas.
+        if (step === 'leave' && status.services !== undefined) step = 'wait'
         if (step === 'leave') step = voterCheck.next(clock.now(), membership.configuration)
         if (step === 'drain') drain.checkShortage(status)
         if (step === 'leave') drain.makeFinal()

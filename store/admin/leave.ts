@@ -27,6 +27,8 @@ export interface LeavingStatus {
 export interface BeforeLeavingOptions extends DrainOptions {
   /** How long the last voter waits for the agents to leave. */
   readonly deadlineMs: number
+  /** Aborted, together with `signal`, when the node is asked to leave at once. */
+  readonly skipped: AbortSignal
 }
 
 export interface LeaveComponents {
@@ -130,7 +132,9 @@ export class LeaveController {
     this.#status = { state: 'draining' }
     try {
       const ending = new JointSignal(signal === undefined ? [skipDrain.signal] : [signal, skipDrain.signal])
-      await ending.during(either => this.#components.drain.beforeLeaving({ signal: either, deadlineMs }))
+      await ending.during(either =>
+        this.#components.drain.beforeLeaving({ signal: either, deadlineMs, skipped: skipDrain.signal })
+      )
     } catch (error) {
       if (skipDrain.signal.aborted && signal?.aborted !== true) return
       const { code, message } = error as { code?: unknown; message: string }

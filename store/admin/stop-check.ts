@@ -17,7 +17,9 @@ import { StoreError } from '../base/errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 import { stoppingStores } from '../protocol/leave-tag.ts'
 import { storesAside } from '../protocol/repair-controls.ts'
+import type { ServiceStatus } from '../protocol/service-status.ts'
 import { withShrinkAdvice } from './remaining-nodes.ts'
+import { describeDraining, drainingServices } from './service-drain.ts'
 
 /** No data moves until this long after the latest member began to stop, because all the others may follow. */
 const GATHER_MS = 2000
@@ -26,7 +28,10 @@ const GATHER_MS_MAX = 6000
 const PATIENCE_MS = 15_000
 /** All but the lowest store ID wait this much longer, and so see that member close first. */
 const TURN_MS = 5000
-/** Up to this long after progress, a node waits for a chunk in transit, or for a grace period (60 s by default). */
+/**
+ * Up to this long after progress, a node waits for a chunk in transit, a service's `release`, or a grace period (60 s by
+ * default).
+ */
 const WAIT_MS_MAX = 120_000
 
 const handovers = wire.natural()
@@ -63,6 +68,7 @@ export interface StopView {
   readonly closing: ReadonlySet<StoreId>
   /** The number of replicas on this node. */
   readonly replicas: number
+  readonly services: readonly ServiceStatus[]
   /** Why the latest attempt to leave failed. */
   readonly refusal: string | undefined
 }
@@ -87,6 +93,8 @@ export class StopCheck {
   /** The last time that the node was waiting for a chunk to arrive or a grace period to end. */
   #waitedAt = -Infinity
   #replicasMin = Infinity
+  /** The fewest partitions that the services had left to move, and the bytes that they have sent. */
+  #services = { remainingMin: Infinity, bytesSent: 0 }
   /** What handovers have been waiting for since the last progress. */
   #obstacle: string | undefined
 
@@ -130,6 +138,7 @@ export class StopCheck {
     if (others.length === 0) return { reason: 'it is the only member' }
     const stopping = stoppingStores(view.configuration)
     this.#observe(now, view, others, stopping)
+    this.#observeServices(now, view.services)
     const [isKnown, hasGathered] = [stopping.has(this.#self), now >= this.#gatheredAt]
     if (others.every(store => stopping.has(store) || view.closing.has(store)))
       return isKnown || hasGathered ? { reason: 'all members are stopping' } : 'wait'
@@ -148,6 +157,18 @@ export class StopCheck {
     const changes = newStops + addAll(seen.joined, others) + addAll(seen.closing, closing) + addAll(seen.gone, gone)
     if (changes > 0 || replicas < this.#replicasMin) this.progressed(now)
     this.#replicasMin = Math.min(this.#replicasMin, replicas)
+  }
+
+  #observeServices(now: number, services: readonly ServiceStatus[]): void {
+    const { remainingMin, bytesSent: sentBefore } = this.#services
+    const remaining = drainingServices(services).reduce((sum, service) => sum + service.remaining, 0)
+    const bytesSent = services.reduce((sum, { data }) => sum + (data?.bytesSent ?? 0), 0)
+    // A move that keeps failing sends the same bytes again and again.
+    const isSending = bytesSent > sentBefore && services.every(({ data }) => data?.error === undefined)
+    if (remaining < remainingMin || isSending) this.progressed(now)
+    if (services.some(({ releasing, data }) => releasing + (data?.sending.length ?? 0) + (data?.dropping ?? 0) > 0))
+      this.expectsProgress(now, now)
+    this.#services = { remainingMin: Math.min(remaining, remainingMin), bytesSent }
   }
 
   /** If too many members stop, those with the highest store IDs keep their weight, so that the others can leave. */
@@ -170,7 +191,10 @@ export class StopCheck {
     if (view.refusal !== undefined) return view.refusal
     if (controls.announcement !== undefined) return 'its drain is waiting for an announced change'
     if (controls.isRebalancePaused === true) return 'rebalancing is paused'
-    return this.#obstacle ?? `it has made no progress for ${PATIENCE_MS / 1000} s`
+    if (this.#obstacle !== undefined) return this.#obstacle
+    const services = drainingServices(view.services)
+    if (services.length > 0) return `it is still waiting for ${services.map(describeDraining).join(', ')}`
+    return `it has made no progress for ${PATIENCE_MS / 1000} s`
   }
 }
 

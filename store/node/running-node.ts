@@ -217,6 +217,7 @@ export class RunningNode {
       self,
       replicas: host.replicas,
       isStorageEmpty: () => directory.engine.isEmpty,
+      services: () => components.services.statuses(),
       stopped: owner.hasStopped
     })
     this.forcing = new Forcing(
@@ -308,6 +309,7 @@ export class RunningNode {
       clock: this.#components.environment.clock,
       host,
       drain,
+      services: () => this.#components.services.statuses(),
       leaving,
       setStopTag: () => MemberTags.of(membership).set(STOP_TAG, 'true'),
       queryTransfers: (store, then) => {
@@ -468,7 +470,8 @@ export class RunningNode {
       drain: {
         beforeLeaving: async options => {
           await preparation.run(options)
-          await services.closeServices(false)
+          // The drain is final by now, so the caller's signal no longer ends the wait.
+          await unlessAborted(services.closeServices(false), { signal: options.skipped, onAbort: () => {} })
         }
       },
       clock: environment.clock,

@@ -36,9 +36,10 @@ export type ServiceNode = StoreNode & {
  * time; on a node, also the errors of `Client.get`
  * @throws {MembershipError} the same codes as `Membership.update`
  */
-export async function createService<Held, Message = unknown, Answer = unknown>(
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- as in ServiceOptions
+export async function createService<Held, Message = unknown, Answer = unknown, State = any>(
   on: ServiceNode | ServiceMembership,
-  options: ServiceOptions<Held, Message, Answer>
+  options: ServiceOptions<Held, Message, Answer, State>
 ): Promise<Service<Held, Message, Answer>> {
   if ('readiness' in Object(on) && !('openService' in on))
     optionChecks.fail('a service cannot run on a node in another thread: start the node with startNode')

@@ -26,15 +26,15 @@ export interface OwnershipContext {
 }
 
 /** The second argument of `acquire`. */
-export interface AcquireContext extends OwnershipContext {
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- it is what the user's own `release` returned
+export interface AcquireContext<State = any> extends OwnershipContext {
   /** The store ID of the previous owner, which can be this process; undefined if there was no previous owner. */
   readonly from: StoreId | undefined
   /**
    * The value that the previous owner's `release` returned; undefined if that owner crashed, was cut off, or returned
    * nothing.
    */
-  // eslint-disable-next-line @typescript-eslint/no-explicit-any -- it is what the user's own `release` returned
-  readonly state: any
+  readonly state: State | undefined
 }
 
 /** The second argument of `release`. */
@@ -64,9 +64,12 @@ export type Acquisition = AcquireContext
 /** @deprecated Use {@link ReleaseContext}. */
 export type Parting<Held> = ReleaseContext<Held>
 
-/** The second argument of `createService`: the service's name, its functions and its settings. */
+/**
+ * The second argument of `createService`: the service's name, its functions and its settings.
+ * `State` is the type that `release` passes to `acquire`. It is never inferred.
+ */
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- messages have whatever type the user's code gives them
-export interface ServiceOptions<Held = unknown, Message = any, Answer = unknown> {
+export interface ServiceOptions<Held = unknown, Message = any, Answer = unknown, State = any> {
   /**
    * Identifies the service within the cluster: 1 to 64 characters from a-z, A-Z, 0-9, `_`, `.` and `-`. All processes
    * of a service must use the same `name` and `partitions`.
@@ -112,7 +115,7 @@ export interface ServiceOptions<Held = unknown, Message = any, Answer = unknown>
    * than both 30 leases and `deadlineMs`, `signal` is aborted and it is called again with a new token and twice the
    * time limit.
    */
-  acquire(partition: number, context: AcquireContext): Held | Promise<Held>
+  acquire(partition: number, context: AcquireContext<NoInfer<State>>): Held | Promise<Held>
   /**
    * Called when this process gives up a partition, once for each successful `acquire`. All calls have finished by then,
    * except calls that ignored `signal` and were abandoned.
@@ -120,7 +123,7 @@ export interface ServiceOptions<Held = unknown, Message = any, Answer = unknown>
    * The result is passed to the next owner as `state`. It can be any value that is valid as a message, up to 4 MiB. If
    * `signal` was aborted, the state is handed over only if no other process has started without it.
    */
-  release?(partition: number, context: ReleaseContext<Held>): unknown
+  release?(partition: number, context: ReleaseContext<Held>): NoInfer<State | undefined | Promise<State | undefined>>
   /**
    * Handles a call on the owner of its key. If it throws, the call fails. Set `definite: true` on your error to tell
    * the caller that the call had no effect. That property is ignored on Coterie's own errors, where it describes a

@@ -6,6 +6,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { plainCount } from '../../../membership/base/index.ts'
 import { StoreError } from '../../base/errors.ts'
+import { servicesAwaited } from '../../admin/service-drain.ts'
 import type { NodeStatus } from '../../admin/status.ts'
 import { announceDrains, checkDrains } from '../cluster-controls.ts'
 import { CLIENT_OPTIONS, codeOf, type CliCommand, EXIT } from '../command.ts'
@@ -19,7 +20,7 @@ const POLL_MS = 500
 
 const progressOf = ({ address, drain }: NodeStatus): string =>
   `${address}: ${drain!.state}; still leads ${plainCount(drain!.leading, 'partition')} and holds ` +
-  `${plainCount(drain!.copies, 'replica')}`
+  `${plainCount(drain!.copies, 'replica')}${servicesAwaited(drain!.services)}`
 
 export const drainCommand: CliCommand = {
   name: 'drain',

@@ -9,6 +9,7 @@ import { decodeAgreedState } from '../../protocol/agreed-state.ts'
 import type { ClusterView, LeaveMode } from '../../protocol/client-messages.ts'
 import { StoreError, STORE_ERROR_CODES, type StoreErrorCode } from '../../base/errors.ts'
 import { countUnsettled, type NodeStatus } from '../../admin/status.ts'
+import { servicesAwaited } from '../../admin/service-drain.ts'
 import { count, list, number, plainCount } from '../../../membership/base/index.ts'
 import type { PlacementTable } from '../../../ring/index.ts'
 import { heldWeightsIn } from '../../admin/announcement-timer.ts'
@@ -45,7 +46,7 @@ function describeStep({ address, drain, leaving }: NodeStatus): string {
   if (leaving?.state !== 'draining') return `${address}: ${leaving?.state ?? 'requested'}`
   return (
     `${address}: draining; still leads ${plainCount(drain!.leading, 'partition')} ` +
-    `and holds ${plainCount(drain!.copies, 'replica')}`
+    `and holds ${plainCount(drain!.copies, 'replica')}${servicesAwaited(drain!.services)}`
   )
 }
 
