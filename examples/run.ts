@@ -7,6 +7,7 @@ const EXAMPLES: Readonly<Record<string, () => Promise<unknown>>> = {
   'hundred-nodes': () => import('./hundred-nodes/main.ts'),
   jobs: () => import('./jobs/main.ts'),
   'membership-only': () => import('./membership-only.ts'),
+  nginx: () => import('./nginx/main.ts'),
   'observe-rebalance': () => import('./observe-rebalance.ts'),
   'own-data-store': () => import('./own-data-store.ts'),
   shop: () => import('./shop/main.ts'),

@@ -35,7 +35,7 @@ export class Workspace {
   }
 
   /** Kills the process at the end. */
-  addProcess(child: ChildProcess): ChildProcess {
+  addProcess(child: ChildProcess, stopSignal: NodeJS.Signals = 'SIGKILL'): ChildProcess {
     const exited = new Promise(resolve => child.once('exit', resolve))
     child.once('exit', (_, signal) => {
       // A terminal's Ctrl-C also ends the child processes, whose exits may be reported first.
@@ -43,7 +43,7 @@ export class Workspace {
     })
     this.#add(async () => {
       // `kill` returns false if the process has exited, or never started.
-      if (child.kill('SIGKILL')) await exited
+      if (child.kill(stopSignal)) await exited
     })
     return child
   }

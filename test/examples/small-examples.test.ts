@@ -10,6 +10,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { ENGINES } from '../../examples/engines/index.ts'
 import { freePorts } from '../../examples/hundred-nodes/ports.ts'
 import { POSIX } from '../platform.ts'
+import { findProgram } from '../programs.ts'
 import { built, copyExamples, runCopy, runNode, runProgram } from './run-program.ts'
 
 const EXAMPLES: Readonly<Record<string, readonly (string | RegExp)[]>> = {
@@ -62,6 +63,8 @@ const EXAMPLES: Readonly<Record<string, readonly (string | RegExp)[]>> = {
   ]
 }
 
+const HAS_NGINX = POSIX && findProgram('nginx') !== undefined
+
 let project: string
 
 beforeAll(async () => {
@@ -84,6 +87,13 @@ describe('the examples', () => {
     const run = await runCopy(project, 'hundred-nodes/main.ts', tiny)
     expect(run.stdout).toContain('All checks passed.')
     expect(run).toMatchObject({ code: 0, stderr: '', leftBehind: [], alive: [] })
+  })
+
+  test.runIf(HAS_NGINX)('nginx drops five killed backends together, and fails no request', async () => {
+    const run = await runCopy(project, 'nginx/main.ts')
+    expect(run).toMatchObject({ code: 0, stderr: '', leftBehind: [], alive: [] })
+    // As in hundred-nodes, a member that the machine keeps waiting can cause a second view change.
+    expect(run.stdout).toMatch(/serves 20 backends after (1 reload|2 reloads)\n0 of \d+ requests failed/)
   })
 
   test('embedded loses no visit when a process is replaced', async () => {
@@ -157,6 +167,11 @@ describe.runIf(POSIX).each([
   const names = ['accounts', 'embedded', 'jobs', 'observe-rebalance', 'own-data-store', 'shop', 'storage-engines']
   test.each(names)('%s', async name => {
     const run = await runNode([built('run.js'), name], { ctrlC })
+    expect(run).toMatchObject({ code: 130, stderr: '', leftBehind: [], alive: [] })
+  })
+
+  test.runIf(HAS_NGINX)('nginx', async () => {
+    const run = await runNode([built('run.js'), 'nginx'], { ctrlC })
     expect(run).toMatchObject({ code: 130, stderr: '', leftBehind: [], alive: [] })
   })
 
