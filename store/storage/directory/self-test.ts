@@ -30,6 +30,8 @@ const BATCH_KEYS = 100
 const READS_MAX = 100
 
 const METHODS = Object.freeze(['open', 'close', 'get', 'getMany', 'put', 'batch', 'iterator', 'keys', 'clear'] as const)
+/** Methods that identify `abstract-leveldown` and `levelup`. */
+const PREDECESSOR_METHODS = Object.freeze(['_setupIteratorOptions', 'createReadStream'])
 
 /** Returns a key for tests, which no record has. */
 export const probeKey = (...bytes: readonly number[]): Buffer => Buffer.concat([PROBES.gte, Buffer.from(bytes)])
@@ -101,10 +103,13 @@ async function keepsSnapshots(database: Database): Promise<boolean> {
   }
 }
 
+/** Every other test needs this feature. */
+const BINARY_DATA = "binary keys and values (the encoding 'view')"
+
 /** The required features, worded to follow "it does not support", each with a test that resolves to true on success. */
 const REQUIREMENTS: readonly (readonly [need: string, probe: (database: Database) => Promise<boolean>])[] = [
   [
-    "binary keys and values (the encoding 'view')",
+    BINARY_DATA,
     async database => {
       const value = Buffer.from(Array.from({ length: 256 }, (_, byte) => byte))
       // Invalid UTF-8, which a database that stores keys as text would mix up.
@@ -195,10 +200,12 @@ const REQUIREMENTS: readonly (readonly [need: string, probe: (database: Database
   ]
 ]
 
-function refuse(directory: string, missing: readonly string[], cause?: unknown): never {
+const lacking = (missing: readonly string[]): string => `it does not support ${missing.join('; ')}`
+
+function refuse(directory: string, reason: string, cause?: unknown): never {
   throw new StoreError(
     'STORE_INVALID_OPTIONS',
-    `the storage given for ${directory} is unsuitable: it does not support ${missing.join('; ')}. ` +
+    `the storage given for ${directory} is unsuitable: ${reason}. ` +
       'Use an abstract-level database that stores bytes, such as classic-level or memory-level, or omit storage',
     { cause }
   )
@@ -216,11 +223,10 @@ export function checkDatabase(database: Database, directory: string): void {
     )
   }
   const missing = METHODS.filter(name => typeof (database as Partial<Database> | undefined)?.[name] !== 'function')
-  if (missing.length > 0)
-    refuse(
-      directory,
-      missing.map(name => `${name}()`)
-    )
+  if (missing.length === 0) return
+  if (PREDECESSOR_METHODS.some(name => name in Object(database)))
+    refuse(directory, 'it has the interface of abstract-leveldown or levelup, which abstract-level has replaced')
+  refuse(directory, lacking(missing.map(name => `${name}()`)))
 }
 
 /** The limits that the self-test discovers. */
@@ -233,7 +239,7 @@ export interface StorageTraits {
 
 /**
  * Runs the self-test on an open database. It takes a few milliseconds.
- * @throws {StoreError} STORE_INVALID_OPTIONS, listing every missing feature. Disk and corruption errors are rethrown
+ * @throws {StoreError} STORE_INVALID_OPTIONS, listing the missing features. Disk and corruption errors are rethrown
  * unchanged.
  */
 export async function selfTestStorage(database: Database, directory: string): Promise<StorageTraits> {
@@ -249,11 +255,12 @@ export async function selfTestStorage(database: Database, directory: string): Pr
       cause ??= error
       missing.push(`${need} (${error instanceof Error ? error.message : inspect(error)})`)
     }
+    if (need === BINARY_DATA && missing.length > 0) break
   }
   if (missing.length > 0) {
     // Best effort: this fails if the database mangled the test keys.
     await database.clear({ ...PROBES, keyEncoding: 'view' }).catch(() => {})
-    refuse(directory, missing, cause)
+    refuse(directory, lacking(missing), cause)
   }
   const keyBytesMax = await longestKey(database)
   await database.clear({ ...PROBES, keyEncoding: 'view' })

@@ -6,6 +6,8 @@ import { Supervisor } from './supervisor.ts'
 export interface Check<Setting> {
   /** The rule, as shown to users. It has no final full stop. */
   readonly name: string
+  /** Set if the later rules are not run after a violation, because they would only repeat it. */
+  readonly isPrerequisite?: true
   /** Throws if the plugin violates the rule. */
   readonly run: (setting: Setting, supervisor: Supervisor) => void | Promise<void>
 }
@@ -52,18 +54,20 @@ export type PartError = ConformanceError
 const describe = (error: unknown): string =>
   error instanceof Error ? error.message : typeof error === 'string' ? error : inspect(error)
 
-/** Runs every check, even after a failure other than a hang, and returns the violations. */
+/** Runs every check, unless one hangs or a prerequisite fails, and returns the violations. */
 export async function problemsOf<Setting>(
   checks: readonly Check<Setting>[],
   setting: Setting,
   supervisor: Supervisor = new Supervisor()
 ): Promise<Problem[]> {
   const problems: Problem[] = []
-  for (const { name, run } of checks) {
+  for (const { name, isPrerequisite, run } of checks) {
     try {
       await supervisor.run(() => run(setting, supervisor))
     } catch (error) {
-      problems.push({ rule: name, found: describe(error) })
+      const stops = isPrerequisite === true && !supervisor.hasStalled
+      problems.push({ rule: name, found: `${describe(error)}${stops ? '. The remaining rules were not run' : ''}` })
+      if (stops) break
     }
     if (supervisor.hasStalled) break
   }

@@ -92,7 +92,7 @@ async function withDatabases(
   const place = newPlace(directory)
   await run(async name => {
     const database = storage(`${place}-${name}`)
-    checkDatabase(database, name)
+    checkDatabase(database, directory)
     await database.open()
     supervisor.defer(() => database.close())
     supervisor.progressed()
@@ -136,9 +136,10 @@ class RandomInputs {
 export const STORAGE_CHECKS: readonly Check<StorageSetting>[] = [
   {
     name: 'passes the self-test that a node runs at startup',
+    isPrerequisite: true,
     run: (setting, supervisor) =>
       withDatabases(setting, supervisor, async open => {
-        await selfTestStorage(await open('tried'), 'the storage')
+        await selfTestStorage(await open('tried'), setting.directory)
       })
   },
   {
@@ -266,7 +267,7 @@ export const STORAGE_CHECKS: readonly Check<StorageSetting>[] = [
       })
   },
   {
-    name: 'keeps all of many concurrent writes, while several iterators are open',
+    name: `keeps all of many concurrent writes while ${CONCURRENT_CALLS} iterators are open, which must not exhaust a connection pool`,
     run: (setting, supervisor) =>
       withDatabases(setting, supervisor, async open => {
         const database = await open('concurrent')
@@ -328,7 +329,8 @@ export function storageSetting(storage: StorageFactory, expectations: StorageExp
  * The suite cannot verify that a write with `sync` has reached the disk. To test that, cut the machine's power
  * during writes, or trace its system calls. Killing the process tests only crash recovery.
  * @param storage a function that returns the database for a directory, as passed to `startNode`
- * @throws {ConformanceError} listing every rule that the storage violates
+ * @throws {ConformanceError} listing every rule that the storage violates, or only the self-test if a node would refuse
+ * the storage
  * @throws {StoreError} STORE_INVALID_OPTIONS if `expectations` is invalid
  */
 export async function checkStorage(storage: StorageFactory, expectations?: StorageExpectations): Promise<void> {

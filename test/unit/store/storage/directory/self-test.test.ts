@@ -143,7 +143,9 @@ const wrong: readonly (readonly [string, () => unknown, RegExp])[] = [
   ['a promise', () => Promise.resolve(fresh()), /not a promise/],
   ['a rejected promise', () => Promise.reject(new Error('no such module')), /not a promise/],
   ['a map', () => new Map(), /does not support open\(\)/],
-  ['keys that are text', () => new Memory({ storeEncoding: 'utf8' }), /does not support binary keys and values/],
+  ['abstract-leveldown', () => ({ open() {}, _setupIteratorOptions() {} }), /interface of abstract-leveldown or/],
+  ['levelup', () => ({ open() {}, createReadStream() {} }), /interface of abstract-leveldown or levelup/],
+  ['keys that are text', () => new Memory({ storeEncoding: 'utf8' }), /does not support binary keys and values[^;]*$/],
   [
     'an unknown error for a key that is absent',
     () => Object.assign(new Throwing(OPTIONS), { code: 'MISSING' }),

@@ -303,6 +303,20 @@ describe('the suite rejects', () => {
     }
   )
 
+  test.each([
+    ['stores only text', /binary keys and values/, () => new Memory({ storeEncoding: 'utf8' })],
+    ['predates abstract-level', /abstract-leveldown/, () => ({ _setupIteratorOptions() {} }) as unknown as Database]
+  ])('a storage that %s only once', async (_what, reason, storage) => {
+    const problems = await problemsOf(STORAGE_CHECKS, storageSetting(storage))
+    expect(problems).toHaveLength(1)
+    expect(problems[0]!.found).toMatch(reason)
+    expect(problems[0]!.found).toMatch(/^the storage given for check-storage is [^;]* remaining rules were not run$/)
+  })
+
+  test('nothing in a database that also has the streams of levelup', async () => {
+    await checkStorage(altered(() => ({ createReadStream() {} })))
+  })
+
   test('a broken storage with an error that lists the violations', async () => {
     await expect(checkStorage(() => one)).rejects.toThrow(
       /^the storage plugin violates \d of 11 rules:\n(.*\n)*- keeps directories separate\n {2}the entries of the other directory: expected \[\], got \[.*\]/
