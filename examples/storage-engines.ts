@@ -1,8 +1,8 @@
 /**
- * Runs one cluster whose nodes use different storage engines: LevelDB, SQLite, LMDB and, where it works, RocksDB.
+ * Runs one cluster whose nodes use different storage engines: LevelDB, SQLite, LMDB and, if installed, RocksDB.
  *
  * SQLite and LMDB are imported from `coterie/engines/sqlite` and `coterie/engines/lmdb` (see engines/index.ts).
- * engines/rocksdb.ts shows how to adapt another database.
+ * engines/rocksdb.ts uses the package `@nxtedition/rocksdb`.
  *
  * Run it: npm run example -- storage-engines
  */

@@ -67,8 +67,8 @@ export async function copyExamples(project: string): Promise<void> {
   await writeFile(join(project, 'loader.mjs'), LOADER)
   await mkdir(join(project, 'node_modules'))
   await symlink(resolve('.'), join(project, 'node_modules/coterie'))
-  // `rocksdb` is optional, and its link may dangle.
-  for (const name of ['abstract-level', 'memory-level', 'rocksdb'])
+  // RocksDB is optional, and its link may dangle.
+  for (const name of ['abstract-level', 'libsql', 'memory-level', '@nxtedition'])
     await symlink(resolve('node_modules', name), join(project, 'node_modules', name))
 }
 

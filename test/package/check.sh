@@ -118,7 +118,7 @@ node --test-reporter spec runtimes.test.mjs
 step 'installing the third-party packages'
 cp "$here"/package.json "$here"/package-lock.json "$tools"
 cd "$tools"
-# With scripts, npm would compile rocksdb and sqlite3 for many minutes. @keyv/test-suite does not use its sqlite3.
+# With scripts, npm would compile sqlite3 for many minutes. @keyv/test-suite depends on it, but does not use it.
 npm ci "${quiet[@]}" --ignore-scripts > /dev/null
 
 step 'with other packages: bundlers, tsx, Jest, libraries for Level, engines, and the adapters while a node is killed'
