@@ -57,6 +57,9 @@ const FACTS: Readonly<Record<string, readonly Fact[]>> = {
     ['after # seconds, and calls `release`', 'service/service.ts', 'CLOSE_GRACE_LEASES', LEASES_PER_SECOND],
     ['signals after # second', 'service/service.ts', 'NODE_CLOSE_GRACE_MS', 1000],
     ['waits for at most # seconds', 'node/service-router.ts', 'CLOSE_MS_MAX', 1000],
+    ['may take # minutes', 'service/activation.ts', 'DRAIN_RELEASE_MS', 60_000],
+    ['up to # calls in flight', 'service/call-all.ts', 'CONCURRENCY'],
+    ['at most # ms early', 'service/incoming-calls.ts', 'REPLY_MS_MAX'],
     ['up to # s of backoff', 'service/activation.ts', 'RETRY_MAX_MS', 1000]
   ],
   snapshots: [['dead for # seconds', 'protocol/snapshot-messages.ts', 'pinIdleMs', 1000]],

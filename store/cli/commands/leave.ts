@@ -9,7 +9,7 @@ import { decodeAgreedState } from '../../protocol/agreed-state.ts'
 import type { ClusterView, LeaveMode } from '../../protocol/client-messages.ts'
 import { StoreError, STORE_ERROR_CODES, type StoreErrorCode } from '../../base/errors.ts'
 import { countUnsettled, type NodeStatus } from '../../admin/status.ts'
-import { servicesAwaited } from '../../admin/service-drain.ts'
+import { describeDraining, servicesAwaited } from '../../admin/service-drain.ts'
 import { count, list, number, plainCount } from '../../../membership/base/index.ts'
 import type { PlacementTable } from '../../../ring/index.ts'
 import { heldWeightsIn } from '../../admin/announcement-timer.ts'
@@ -204,6 +204,8 @@ export const leaveCommand: CliCommand = {
     const hasLeft = (node: string): boolean => nodes.get(node)!.leaving?.state === 'left'
     /** Nodes that still held data when they last responded. */
     const unfinished: string[] = []
+    /** Warnings about nodes whose services still had partitions when they last responded. */
+    const stranded: string[] = []
     const printProgress = changePrinter(notices)
     let silentPolls = 0
     const stalls = new StallWatch(view, notices)
@@ -244,6 +246,8 @@ export const leaveCommand: CliCommand = {
         if (still.includes(storeId)) continue
         nodes.delete(node)
         if (leaving?.state === 'draining' && drain!.copies > 0) unfinished.push(node)
+        for (const service of leaving?.state === 'draining' ? (drain!.services ?? []) : [])
+          stranded.push(`${node} may have crashed before it handed over ${describeDraining(service)}`)
       }
       if (still.length > 0 && silentPolls > target.deadlineMs / POLL_MS) {
         throw new StoreError(
@@ -264,6 +268,7 @@ export const leaveCommand: CliCommand = {
     const doubts = unfinished.map(
       node => `${node} may have crashed while draining, but the other nodes have all its data`
     )
+    doubts.push(...stranded)
     for (const doubt of doubts) notices?.error(`warning: ${doubt}`)
     const warnings = loss === undefined ? doubts : [loss, ...doubts]
     if (json) terminal.out(jsonLine({ ok: true, nodes: left, ...(warnings.length === 0 ? {} : { warnings }) }))

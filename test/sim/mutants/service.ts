@@ -186,5 +186,21 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
     find: "await this.#write(partition, record, { kind: 'owned', epoch: firstEpoch }, undefined)",
     replace: '',
     test: 'test/sim/service/service.test.ts'
+  },
+  {
+    name: 'a drain does not wait for services',
+    rule: 'T8',
+    file: 'store/admin/drain.ts',
+    find: 'if (services.length === 0) return store',
+    replace: 'if (services.length >= 0) return store',
+    test: 'test/sim/service/drain.test.ts'
+  },
+  {
+    name: 'a drain gives up on a slow release',
+    rule: 'T8',
+    file: 'store/service/activation.ts',
+    find: 'if (leftMs <= 0) return escalate()',
+    replace: 'if (leftMs < Infinity) return escalate()',
+    test: 'test/sim/service/drain.test.ts'
   }
 ]
