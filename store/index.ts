@@ -141,6 +141,7 @@ export type { ServiceMembership } from './service/ownership-driver.ts'
 export {
   type AcquireContext,
   type Acquisition,
+  type DataServiceOptions,
   type OwnershipContext,
   type Parting,
   type ReleaseContext,
@@ -148,4 +149,6 @@ export {
   type ServiceOptions,
   type Tenure
 } from './service/options.ts'
+export type { DataContext, ExportContext, ImportContext, ServiceData } from './service/homes/data-options.ts'
+export type { GivenUpHome } from './service/homes/give-up.ts'
 export { STORE_ERROR_CODES, StoreError, type StoreErrorCode } from './base/errors.ts'

@@ -15,11 +15,11 @@ export interface DrainingService {
   readonly releasing: number
 }
 
-/** The services that are not drained yet. */
+/** The services that are not drained yet. Until a due plan is made, an earlier one may still send data to the node. */
 export function drainingServices(services: readonly ServiceStatus[]): DrainingService[] {
   return services
+    .filter(service => remainingOf(service) > 0 || service.data?.isPlanDue === true)
     .map(service => ({ name: service.name, remaining: remainingOf(service), releasing: service.releasing }))
-    .filter(({ remaining }) => remaining > 0)
 }
 
 function remainingOf({ owned, loading, failing, releasing, isLastResort, data }: ServiceStatus): number {
@@ -38,7 +38,7 @@ export function serviceBlockage(services: readonly ServiceStatus[]): string | un
 
 /** `3 partitions of the service 'rooms' (2 being released)` */
 export const describeDraining = ({ name, remaining, releasing }: DrainingService): string =>
-  `${plainCount(remaining, 'partition')} of the service '${name}'${releasing > 0 ? ` (${releasing} being released)` : ''}`
+  `${remaining === 0 ? 'the next plan' : plainCount(remaining, 'partition')} of the service '${name}'${releasing > 0 ? ` (${releasing} being released)` : ''}`
 
 /** A suffix for a description of a drain's progress. It is empty unless the drain waits for services. */
 export const servicesAwaited = (services: readonly DrainingService[] = []): string =>

@@ -1,5 +1,5 @@
 /**
- * The messages of services: calls to the owner of a partition, their responses, and the ownership protocol.
+ * The messages of services: calls to the owner of a partition, their responses, the ownership protocol, and moves.
  *
  * They share the transport channel `client` with the client protocol, and are recognized by their field `service`.
  * user-values.ts encodes the application's messages and results.
@@ -8,6 +8,7 @@
  */
 import { wire } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
+import { MoveMessage } from './move-messages.ts'
 import { invalidServiceMessage, OwnershipMessage } from './ownership-messages.ts'
 import { SERVICE_LIMITS } from './service-limits.ts'
 
@@ -45,7 +46,8 @@ export const ServiceMessage = wire.union({
     owner: nullable(wire.text<StoreId>(TEXT_MAX)),
     obstacle: wire.optional(CallObstacle)
   }),
-  ownership: object({ service, message: OwnershipMessage })
+  ownership: object({ service, message: OwnershipMessage }),
+  move: object({ service, message: MoveMessage })
 })
 export type ServiceMessage = wire.Infer<typeof ServiceMessage>
 

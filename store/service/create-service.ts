@@ -10,9 +10,16 @@ import { forCaller } from '../base/caller-stack.ts'
 import { StoreError } from '../base/errors.ts'
 import type { StoreNode } from '../node/node.ts'
 import { ServiceRouter } from '../node/service-router.ts'
+import { featureRefusal, OWNERSHIP_LEVEL } from '../protocol/levels.ts'
 import { storesAside } from '../protocol/repair-controls.ts'
 import { NODE_SERVICE_TAGS } from '../protocol/service-tags.ts'
-import { type ResolvedServiceOptions, resolveServiceOptions, type ServiceOptions } from './options.ts'
+import type { RunningCode } from './homes/local-data.ts'
+import {
+  type DataServiceOptions,
+  type ResolvedServiceOptions,
+  resolveServiceOptions,
+  type ServiceOptions
+} from './options.ts'
 import type { ServiceMembership } from './ownership-driver.ts'
 import { Service } from './service.ts'
 
@@ -33,13 +40,13 @@ export type ServiceNode = StoreNode & {
  * @param on a started node, or a started membership without a node. Close the service before you close its membership,
  * or its states are lost.
  * @throws {StoreError} STORE_INVALID_OPTIONS; STORE_CLOSED; STORE_DEADLINE_EXCEEDED if the cluster does not agree in
- * time; on a node, also the errors of `Client.get`
+ * time; on a node, also the errors of `Client.get`; with `data`, STORE_UPGRADE_REQUIRED below cluster level 5
  * @throws {MembershipError} the same codes as `Membership.update`
  */
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- as in ServiceOptions
 export async function createService<Held, Message = unknown, Answer = unknown, State = any>(
   on: ServiceNode | ServiceMembership,
-  options: ServiceOptions<Held, Message, Answer, State>
+  options: ServiceOptions<Held, Message, Answer, State> | DataServiceOptions<Held, Message, Answer, State>
 ): Promise<Service<Held, Message, Answer>> {
   if ('readiness' in Object(on) && !('openService' in on))
     optionChecks.fail('a service cannot run on a node in another thread: start the node with startNode')
@@ -65,9 +72,12 @@ function onMembership<Held, Message, Answer>(
   membership: ServiceMembership,
   options: ResolvedServiceOptions<Held>
 ): Service<Held, Message, Answer> {
-  const { name, client } = options
-  if (client !== undefined)
-    optionChecks.fail('client is only for services on a node: this service runs on a membership, which has no store')
+  const { name, client, data } = options
+  for (const [option, given] of Object.entries({ client, data }))
+    if (given !== undefined)
+      optionChecks.fail(
+        `${option} is only for services on a node: this service runs on a membership, which has no store`
+      )
   return new Service(
     { membership, open: receiver => routerOf(membership).open(name, receiver), tag: `service.${name}` },
     options
@@ -111,6 +121,8 @@ async function onNode<Held, Message, Answer>(
     optionChecks.fail('client is required, because this node has no connect method')
   }
   const { membership } = node
+  const refusal = options.data && featureRefusal(membership.state.controls, OWNERSHIP_LEVEL, 'a service with data')
+  if (refusal !== undefined) throw new StoreError(refusal.code, refusal.message)
   const client = given ?? (await connectTo(node as Required<ServiceNode>))
   const ownsClient = given === undefined
   try {
@@ -121,6 +133,12 @@ async function onNode<Held, Message, Answer>(
         tag: NODE_SERVICE_TAGS + name,
         client,
         ownsClient,
+        dataNode: options.data && {
+          membership,
+          client,
+          running: runningCodeOf(node, name),
+          reserveBytes: bytes => node.reserveServiceBytes(bytes)
+        },
         epochOffset: () => membership.state.controls.restore?.epochOffset ?? 0,
         agreedOwners: () => membership.state.services?.get(name),
         storesAside: () => storesAside(membership.state.controls)
@@ -131,6 +149,16 @@ async function onNode<Held, Message, Answer>(
     if (ownsClient) await client.close()
     throw error
   }
+}
+
+/** An import that ignores its signal can outlive its instance, and the next instance must wait for it (rule T13). */
+const runningCode = new WeakMap<StoreNode, Map<string, RunningCode>>()
+
+function runningCodeOf(node: StoreNode, service: string): RunningCode {
+  const byService = runningCode.get(node) ?? new Map<string, RunningCode>()
+  const running: RunningCode = byService.get(service) ?? new Map()
+  runningCode.set(node, byService.set(service, running))
+  return running
 }
 
 /**

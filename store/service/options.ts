@@ -9,6 +9,7 @@ import { isPartitionCount } from '../../ring/index.ts'
 import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
+import { resolveData, type ServiceData } from './homes/data-options.ts'
 import { isServiceName } from '../protocol/service-tags.ts'
 
 /** Describes this process's ownership of a partition. Every function of a service receives it. */
@@ -35,6 +36,11 @@ export interface AcquireContext<State = any> extends OwnershipContext {
    * nothing.
    */
   readonly state: State | undefined
+  /**
+   * Only with the option `data`: true if an operator has given up the partition's home, so that it starts without its
+   * data. It stays true until `acquire` has succeeded, and no call runs before that. `from` and `state` are undefined.
+   */
+  readonly isLost?: boolean
 }
 
 /** The second argument of `release`. */
@@ -107,6 +113,12 @@ export interface ServiceOptions<Held = unknown, Message = any, Answer = unknown,
    */
   readonly client?: AnyClient | undefined
   /**
+   * For a service whose data is on the node's disk: how to export, import and drop a partition. Each partition then
+   * stays at its home until Coterie has moved its data, `acquire` is optional, and the result of `release` is ignored.
+   * Only for services on a node, from cluster level 5 on.
+   */
+  readonly data?: ServiceData | undefined
+  /**
    * Called when this process becomes the owner of a partition, after every earlier owner has stopped. Calls wait until
    * it returns. Its result is passed to `call` and `release` as `held`.
    *
@@ -132,6 +144,14 @@ export interface ServiceOptions<Held = unknown, Message = any, Answer = unknown,
   call?(message: Message, context: ServiceCall<Held>): Answer | Promise<Answer>
 }
 
+/** The options of a service with `data`, which needs no `acquire`. */
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- as in ServiceOptions
+export type DataServiceOptions<Held = undefined, Message = any, Answer = unknown, State = any> = Omit<
+  ServiceOptions<Held, Message, Answer, State>,
+  'acquire' | 'data'
+> &
+  Partial<Pick<ServiceOptions<Held, Message, Answer, State>, 'acquire'>> & { readonly data: ServiceData }
+
 export const SERVICE_DEFAULTS = Object.freeze({ partitions: 64, leaseMs: 2000, deadlineMs: 10_000 })
 
 const NAMES = Object.freeze([
@@ -141,6 +161,7 @@ const NAMES = Object.freeze([
   'deadlineMs',
   'serial',
   'client',
+  'data',
   'acquire',
   'release',
   'call'
@@ -151,7 +172,6 @@ export type ResolvedServiceOptions<Held> = ServiceOptions<Held> & {
   readonly leaseMs: number
   readonly deadlineMs: number
   readonly serial: boolean
-  readonly data?: unknown
   /** The async context of `createService`. The functions are already bound to it. */
   readonly inContext: InContext
 }
@@ -163,7 +183,7 @@ export type ResolvedServiceOptions<Held> = ServiceOptions<Held> & {
 export function resolveServiceOptions<Held>(options: Partial<ServiceOptions<Held>> = {}): ResolvedServiceOptions<Held> {
   refuseUnknownNames(options, NAMES)
   const { boolean, fail, integer } = optionChecks
-  const { name, client, acquire, release, call } = options
+  const { name, client, data, acquire = data && ((): Held => undefined as Held), release, call } = options
   if (typeof name !== 'string' || !isServiceName(name))
     return fail("name must be 1 to 64 letters, digits, '_', '.' or '-'")
   if (typeof acquire !== 'function')
@@ -181,6 +201,7 @@ export function resolveServiceOptions<Held>(options: Partial<ServiceOptions<Held
   return {
     name,
     client: client ?? undefined,
+    data: data === undefined ? undefined : resolveData(data),
     acquire: bindContext(acquire.bind(options)),
     ...(release === undefined ? {} : { release: bindContext(release.bind(options)) }),
     ...(call === undefined ? {} : { call: bindContext(call.bind(options)) }),

@@ -33,7 +33,7 @@ export class OwnerLeases {
   }
 
   /** How much longer this instance may act in a term. Rule T3: leases for epochs after the term do not count. */
-  timeLeft(at: Moment, { lastEpoch = Infinity, extension }: OwnershipTerm): number {
+  timeLeft(at: Moment, { lastEpoch = Infinity, extension }: Pick<OwnershipTerm, 'lastEpoch' | 'extension'>): number {
     let left = extension === undefined ? 0 : timeLeft(extension, at)
     for (const [epoch, lease] of this.#leases) if (epoch <= lastEpoch) left = Math.max(left, timeLeft(lease, at))
     return left

@@ -13,7 +13,14 @@ import { StoreError } from '../base/errors.ts'
 import type { ServicePort } from '../node/service-router.ts'
 import { MemberTags } from '../node/member-tags.ts'
 import type { OwnershipMessage } from '../protocol/ownership-messages.ts'
-import { computeAssignment, instanceId, instancesOf, type ServiceAnnouncement, tagValue } from './assignment.ts'
+import {
+  type Assignment,
+  computeAssignment,
+  instanceId,
+  instancesOf,
+  type ServiceAnnouncement,
+  tagValue
+} from './assignment.ts'
 import type { ResolvedServiceOptions } from './options.ts'
 import type { Ownership } from './ownership.ts'
 import type { StateStore } from './state-store.ts'
@@ -35,7 +42,7 @@ export type ServiceMembership = Pick<
 /** The effects that start and stop the user's code. */
 export type UserCodeEffect = OwnershipEffect & { readonly kind: 'acquire' | 'stop' | 'release' }
 
-interface OwnershipDriverComponents {
+export interface OwnershipDriverComponents {
   readonly membership: ServiceMembership
   readonly port: ServicePort
   /** The name of the tag that announces the service. */
@@ -50,6 +57,8 @@ interface OwnershipDriverComponents {
   readonly runUserCode: (effect: UserCodeEffect) => void
   /** Called when the owners have changed or a lease has been renewed. */
   readonly ownershipChanged: () => void
+  /** Called after each step of the protocol. */
+  readonly stepped?: () => void
   readonly memberLeft: (address: Address) => void
   /** Called when the membership has closed or halted. */
   readonly membershipEnded: () => void
@@ -82,6 +91,8 @@ export class OwnershipDriver implements Ownership {
   readonly #wallClock = new ForwardClock()
   #configurationId: ConfigurationId | undefined
   #addresses = new Map<StoreId, Address>()
+  #assignment: Assignment | undefined
+  #instanceId = ''
   #isRunning = false
   /** Cancels the pending quorum confirmation. */
   readonly #stopped = new AbortController()
@@ -118,6 +129,17 @@ export class OwnershipDriver implements Ownership {
 
   get self(): StoreId {
     return this.#components.membership.self.storeId
+  }
+
+  /** The assignment of the latest view, and this instance's ID in it. */
+  get assignment(): Assignment | undefined {
+    return this.#assignment
+  }
+  get instanceId(): string {
+    return this.#instanceId
+  }
+  get leaseLeftMs(): number {
+    return this.#isRunning ? this.#protocol.leaseLeftMs(this.#moment) : 0
   }
 
   get #moment(): Moment {
@@ -300,10 +322,12 @@ export class OwnershipDriver implements Ownership {
     for (const address of before.values()) if (!present.has(address)) memberLeft(address)
     const { partitions, hasData } = this.#announcement
     const assignment = computeAssignment(configuration, tag, partitions, storesAside(), hasData, agreedOwners?.())
+    this.#assignment = assignment
+    this.#instanceId = instanceId(self.id, this.#announcement.instance)
     this.#apply({
       kind: 'view',
       assignment,
-      self: { id: instanceId(self.id, this.#announcement.instance), storeId: self.storeId },
+      self: { id: this.#instanceId, storeId: self.storeId },
       follows,
       epochOffset: this.#components.epochOffset()
     })
@@ -320,6 +344,7 @@ export class OwnershipDriver implements Ownership {
     }
     for (const effect of effects) this.#runEffect(effect)
     this.#setTimer()
+    this.#components.stepped?.()
     this.#checkWaits()
   }
 

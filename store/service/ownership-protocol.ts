@@ -76,6 +76,9 @@ const TOKEN_BASE = 2 ** 45
 /** The limit on messages that are buffered for a future epoch. Further messages are dropped; their senders retry. */
 const BUFFERED_MAX = 4096
 
+/** The first fencing token of an owner that starts in this epoch, or in this revision of a table of homes. */
+export const tokenOf = (epoch: number): number => TOKEN_BASE + epoch * TOKENS_PER_EPOCH
+
 export class OwnershipProtocol {
   readonly #leaseMs: number
   readonly #outbox = new OwnershipOutbox()
@@ -105,6 +108,11 @@ export class OwnershipProtocol {
   owns(at: Moment, partition: number): boolean {
     const term = this.#active.get(partition)
     return term?.isStopped === false && this.#leases.timeLeft(at, term) > 0
+  }
+
+  /** How much longer an instance with data may act on its homes (rule T10). */
+  leaseLeftMs(at: Moment): number {
+    return this.#leases.timeLeft(at, { lastEpoch: undefined, extension: undefined })
   }
 
   /** True if this instance serves the partition or is about to. */
@@ -307,7 +315,9 @@ export class OwnershipProtocol {
     }
     if (ended.length > 0) this.#handOver(at.now, ended)
     if (!awaitsExpiry) this.#expiry.clear()
-    if (this.#current.size > 0) this.#leases.renewIfDue(at, assignment)
+    const hasData = assignment.instances.get(this.#outbox.self)?.hasData === true
+    if (this.#current.size > 0 || hasData) this.#leases.renewIfDue(at, assignment)
+    if (hasData && this.leaseLeftMs(at) > 0) this.#outbox.wakeAt(at.now + this.leaseLeftMs(at))
     this.#granter.confirmIfDue(at, assignment, this.#outbox)
   }
 
@@ -325,10 +335,7 @@ export class OwnershipProtocol {
     }
     const { partition, from, state } = term
     if (this.#leases.timeLeft(at, term) <= 0 || this.#active.has(partition)) return
-    const token = Math.max(
-      term.token + 1,
-      TOKEN_BASE + (this.#assignment!.epoch + this.#epochOffset) * TOKENS_PER_EPOCH
-    )
+    const token = Math.max(term.token + 1, tokenOf(this.#assignment!.epoch + this.#epochOffset))
     Object.assign(term, { phase: 'active', token, isStopped: false, isReleasing: false, state: undefined })
     this.#active.set(partition, term)
     this.#outbox.emit({ kind: 'acquire', partition, token, from, state })
