@@ -2,11 +2,11 @@
  * Tracks the progress of a rebalance for the partitions that this node leads: how many handovers are left, what they
  * are waiting for, their rate, the estimated time to completion, and whether they are stalled.
  *
- * Progress is measured about once a second. The rate covers the last ten measurements, and is reset when the number of
- * handovers grows or a pause ends. Handovers that wait for an absent store to return (grace-period.ts) are not
- * counted, because they may turn out to be unnecessary. The estimate divides the bytes left to send by the rate. A node
- * knows only the average size of its replicas, and uses that for each. While no bytes flow, the estimate counts
- * handovers instead. There is none while a replica of unknown size moves, or once the handovers are overdue.
+ * Progress is measured about once a second. The rates are reset when the number of handovers grows, a pause ends or the
+ * rate limit changes. Handovers that wait for an absent store to return (grace-period.ts) are not counted, because they
+ * may turn out to be unnecessary. The estimate divides the bytes left to send by the byte rate. A node knows only the
+ * average size of its replicas, and uses that for each. While no bytes flow, the estimate counts handovers instead.
+ * There is none while a replica of unknown size moves, or once the handovers are overdue.
  *
  * Repeated chunks and the writes that are streamed to a receiver are not progress (copy-progress.ts).
  *
@@ -97,8 +97,13 @@ const MEASURE_MS = 1000
 const IDLE_MS = 5000
 /** An idle measurement may run this much early, to share a wakeup with another timer in the process. */
 const IDLE_SLACK_MS = 1000
-/** The number of measurements from which the rate is computed. */
-const MEASUREMENTS_MAX = 10
+/**
+ * The number of measurements from which the byte rate is computed. Senders take turns at a receiver, and under a rate
+ * limit a turn lasts many seconds. Over a shorter time, the wait for a turn would look like a slow transfer.
+ */
+const MEASUREMENTS_MAX = 60
+/** The number of measurements from which the rate of handovers is computed. */
+const RECENT_MEASUREMENTS = 10
 /** A rebalance is stalled if for this long no handover has finished, and no transfer or comparison has advanced. */
 const STALL_MS = 5000
 
@@ -132,6 +137,7 @@ export class RebalanceMeter {
   /** Oldest first. Invariant: length <= MEASUREMENTS_MAX, and `left` never increases. */
   #measurements: Measurement[] = []
   #sentBytes = 0
+  #bytesPerSecondMax = Infinity
   /** The last time that there was progress, or nothing to do. */
   #movedAt = -Infinity
   /** The last time that the number of handovers changed. */
@@ -141,13 +147,15 @@ export class RebalanceMeter {
    * @param sentBytes the total bytes by which this node's full transfers have advanced
    * @param bytesLeft an estimate of the bytes that it still has to send, or Infinity if there is none
    * @param advancedAt the last time that a transfer made progress of any kind
+   * @param bytesPerSecondMax the byte limit
    */
   measure(
     now: number,
     { pending, stores }: Pick<PendingHandovers, 'pending' | 'stores'>,
     sentBytes: number,
     bytesLeft = 0,
-    advancedAt = -Infinity
+    advancedAt = -Infinity,
+    bytesPerSecondMax = Infinity
   ): ProgressStatus {
     const left = Object.values(pending).reduce((sum, count) => sum + count, 0) - pending.grace
     const last = this.#measurements.at(-1)
@@ -158,12 +166,17 @@ export class RebalanceMeter {
     this.#sentBytes = Math.max(this.#sentBytes, sentBytes)
     const active = left - pending.paused
     if (active === 0 || (last !== undefined && (left > last.left || active > last.active))) this.#measurements = []
+    if (bytesPerSecondMax !== this.#bytesPerSecondMax) this.#measurements = []
+    this.#bytesPerSecondMax = bytesPerSecondMax
     if (this.#measurements.length === 0 || now - this.#measurements.at(-1)!.at >= MEASURE_MS)
       this.#measurements.push({ at: now, left, active, sentBytes })
     if (this.#measurements.length > MEASUREMENTS_MAX) this.#measurements.shift()
     const first = this.#measurements[0]!
-    const perMs = now > first.at ? (first.left - left) / (now - first.at) : 0
-    const bytesPerMs = now > first.at ? (sentBytes - first.sentBytes) / (now - first.at) : 0
+    const recent = this.#measurements.at(-RECENT_MEASUREMENTS) ?? first
+    const perMs = now > recent.at ? (recent.left - left) / (now - recent.at) : 0
+    // The limit allows a burst at the start, but that rate does not last.
+    const bytesPerMs =
+      now > first.at ? Math.min((sentBytes - first.sentBytes) / (now - first.at), bytesPerSecondMax / 1000) : 0
     const isCopying = bytesLeft > 0 && bytesPerMs > 0
     const leftMs = isCopying ? bytesLeft / bytesPerMs : active / perMs
     this.#movedAt = Math.max(this.#movedAt, advancedAt)
@@ -272,7 +285,14 @@ export class ProgressReporter {
     const waiting = sent.waiting + pending.pending.deferred
     // The same goes for one that waits while other work on this node is paid for.
     const advancedAt = pending.pending.rate > 0 && rate.work.availableInMs(now) > 0 ? now : progress.at
-    const measured = this.#progress.measure(now, pending, progress.bytes - unpaid, bytesLeft, advancedAt)
+    const measured = this.#progress.measure(
+      now,
+      pending,
+      progress.bytes - unpaid,
+      bytesLeft,
+      advancedAt,
+      rate.bytes.rate
+    )
     return { ...sent, waiting, ...pending, ...measured }
   }
 

@@ -24,13 +24,17 @@ export function listRebalances(
 ): Pick<NodeStatus, 'rebalances' | 'rebalancesSince'> {
   const counted = new Set(stats.epochs())
   const epochs = [...new Set([...plans.keys(), ...counted])].sort((a, b) => a - b)
-  const entryOf = (epoch: number): RebalanceStatus => ({
-    epoch,
-    moves: 0,
-    lowerBound: 0,
-    ...plans.get(epoch),
-    ...stats.page(epoch)
-  })
+  const entryOf = (epoch: number): RebalanceStatus => {
+    const tookMs = stats.tookMs(epoch)
+    return {
+      epoch,
+      moves: 0,
+      lowerBound: 0,
+      ...plans.get(epoch),
+      ...stats.page(epoch),
+      ...(tookMs !== undefined && { tookMs })
+    }
+  }
   if (since === 0) return { rebalances: epochs.map(entryOf) }
   const moving = epochs.filter(epoch => counted.has(epoch) || plans.get(epoch)!.moves > 0)
   const recent = moving.length > RECENT_MAX ? moving.slice(-RECENT_MAX) : [0]

@@ -7,6 +7,7 @@
 import type { AccessStatus } from '../access/status.ts'
 import type { AnnouncementStatus } from './announcement-timer.ts'
 import type { BurstStatus } from './burst.ts'
+import type { ChangeSummary } from './change-summary.ts'
 import type { ReplicaSummary } from './replica-summary.ts'
 import type { OperationStatus } from './operation-meter.ts'
 import type { Explanation, Membership, MembershipMetrics, Role } from '../../membership/index.ts'
@@ -34,6 +35,11 @@ export interface RebalanceStatus extends RebalanceCounts {
   readonly lowerBound: number
   /** The epoch in which the rebalance began, if this view change continues an earlier one on this node. */
   readonly since?: number
+  /**
+   * The milliseconds from the view change until this node received its latest replica of that plan. Absent if it has
+   * received none, or was restarted after the view change.
+   */
+  readonly tookMs?: number
   /**
    * The addresses of the nodes that the moves are for, and the new number of replicas if that has changed. Absent if
    * nothing moves, or if this node did not see the previous epoch.
@@ -308,6 +314,8 @@ export interface NodeExplanation extends Explanation {
   readonly addresses: Readonly<Record<MemberId, string>>
   /** The current time on the same clock. */
   readonly nowMs: number
+  /** Absent if the node did not see the previous epoch. Nodes of release 0.6 omit it. */
+  readonly change?: ChangeSummary
 }
 
 /** @returns null if the node did not see that epoch, or no longer remembers it */
@@ -315,7 +323,8 @@ export function nodeExplanation(
   membership: Pick<Membership<unknown>, 'explain' | 'configuration'>,
   former: FormerMembers,
   now: number,
-  epoch: number
+  epoch: number,
+  change: ChangeSummary | undefined
 ): NodeExplanation | null {
   const explanation = membership.explain(epoch)
   if (explanation === undefined) return null
@@ -323,7 +332,8 @@ export function nodeExplanation(
   return {
     ...explanation,
     addresses: { ...former.addresses(), ...Object.fromEntries(members.map(({ id, address }) => [id, address])) },
-    nowMs: now
+    nowMs: now,
+    ...(change && { change })
   }
 }
 

@@ -69,8 +69,14 @@ export const isAvailable = ({ state, findings }: Health): boolean =>
 const isPendingMove = ({ kind, nodes }: Finding): boolean =>
   kind === 'moving' || kind === 'announced' || (kind === 'paused' && nodes.length > 0)
 
+/** One sentence for the moves that the store has left, and one for those of each service. */
+export function describeMoves({ findings }: Health): string[] {
+  const moves = [findings.find(isPendingMove), ...findings.filter(({ kind }) => kind === 'service-moving')]
+  return moves.flatMap(move => move?.message ?? [])
+}
+
 /** Returns why the cluster does not meet `goal`, or undefined if it does. */
-function obstacleTo(goal: WaitGoal, { named, all, epoch, health }: Inspection): string | undefined {
+export function obstacleTo(goal: WaitGoal, { named, all, epoch, health }: Inspection): string | undefined {
   const absent = firstAbsent(named)
   if (absent !== undefined && 'error' in absent) return absent.error.message
   if (goal === 'available' ? !isAvailable(health) : health.state !== 'healthy') return health.summary
@@ -82,11 +88,7 @@ function obstacleTo(goal: WaitGoal, { named, all, epoch, health }: Inspection): 
   if (epochs.some(own => own > epoch || (own < epoch && goal === 'balanced')))
     return 'The latest view change has not reached every node yet'
   if (goal === 'healthy') return undefined
-  const moves = [
-    health.findings.find(isPendingMove),
-    ...health.findings.filter(({ kind }) => kind === 'service-moving')
-  ]
-  const sentences = moves.flatMap(move => move?.message ?? [])
+  const sentences = describeMoves(health)
   if (sentences.length > 0) return sentences.join('. ')
   // A partition that is between two leaders is in no node's list of handovers.
   const unsettled = countUnsettled(statusesIn(all))

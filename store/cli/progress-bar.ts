@@ -42,16 +42,17 @@ export class ProgressBar {
 
   /** Prints a line above the bar. */
   print(line: string): void {
-    this.#erase()
+    this.erase()
     this.#terminal.error(line)
   }
 
   close(): void {
     clearInterval(this.#timer)
-    this.#erase()
+    this.erase()
   }
 
-  #erase(): void {
+  /** Clears the line until the next redraw, so that other output can take its place. */
+  erase(): void {
     if (this.#timer !== undefined) this.#terminal.statusLine?.(() => '')
   }
 }

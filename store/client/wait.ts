@@ -209,7 +209,7 @@ function checkArguments(
   }
 }
 
-function progressOf({ all, health }: Inspection, summary: string): WaitProgress {
+export function progressOf({ all, health }: Inspection, summary: string): WaitProgress {
   const nodes = statusesIn(all)
   const serviceMoves = countServiceMoves(health.services)
   const leftMs = serviceMoves > 0 ? 0 : movementOf(nodes).leftMs

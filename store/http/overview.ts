@@ -27,7 +27,7 @@ import type { ByteClient } from './keys.ts'
 import { fetchReports } from './members.ts'
 import { type DeadNode, deadNodes, type NodeOverview, nodeOverview } from './node-overview.ts'
 import type { QueueReport, QueueReporter } from './queue-report.ts'
-import { keepProgress, movesDoneAt, rebalanceOf, type RebalanceOverview } from './rebalance-overview.ts'
+import { keepProgress, movesDoneAt, paceOf, rebalanceOf, type RebalanceOverview } from './rebalance-overview.ts'
 import { keepPeaks, sumTraffic, type TrafficHistory } from './traffic-history.ts'
 import type { ViewChangeEntry } from './view-change-log.ts'
 
@@ -186,7 +186,13 @@ function overviewOf(view: ClusterView | undefined, report: ClusterReport, local:
     activity: activityOf(movement, statuses),
     ...(rebalance === undefined
       ? {}
-      : { rebalance: { ...rebalance, ...(causes && { cause: describeCauses(causes) }) } }),
+      : {
+          rebalance: {
+            ...rebalance,
+            ...paceOf(rebalance, statuses, local.changes, state!.controls.transferRate),
+            ...(causes && { cause: describeCauses(causes) })
+          }
+        }),
     traffic,
     hottest: hottestPartitions(statuses),
     changes: local.changes

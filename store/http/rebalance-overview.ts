@@ -12,6 +12,7 @@ import { burstOf, type BurstStatus } from '../admin/burst.ts'
 import { movementOf } from '../admin/movement.ts'
 import type { PartitionState } from '../admin/partition-states.ts'
 import type { NodeStatus } from '../admin/status.ts'
+import type { ViewChangeEntry } from './view-change-log.ts'
 
 export interface RebalanceOverview {
   readonly epoch: number
@@ -32,7 +33,11 @@ export interface RebalanceOverview {
   readonly underWay: number
   readonly waiting: number
   readonly bytesPerSecond: number
+  /** The limit on what one node sends. Present if an operator has set it, or if transfers are waiting for it. */
+  readonly bytesPerSecondMax?: number
   readonly leftMs?: number
+  /** The time from the first view change to the latest finished move. Absent if it is unknown. */
+  readonly tookMs?: number
   readonly standsStill?: { readonly reason: string; readonly stores: readonly string[]; readonly forMs: number }
 }
 
@@ -116,6 +121,30 @@ export function rebalanceOf(
       ? {}
       : { standsStill: { reason: still.state, stores: still.stores.map(nameOf), forMs: still.forMs } })
   }
+}
+
+/**
+ * Returns the duration of a rebalance so far, and the rate limit that applies to it.
+ * @param changes the view changes of the serving node, which give the time between overlapping rebalances
+ * @param transferRate the limit that an operator has set for the cluster
+ */
+export function paceOf(
+  { epoch, since = epoch }: Pick<RebalanceOverview, 'epoch' | 'since'>,
+  statuses: readonly Pick<NodeStatus, 'rebalances' | 'transfers'>[],
+  changes: readonly Pick<ViewChangeEntry, 'epoch' | 'atMs'>[],
+  transferRate: number | undefined
+): Pick<RebalanceOverview, 'tookMs' | 'bytesPerSecondMax'> {
+  const timeOf = (at: number): number => changes.find(change => change.epoch === at)?.atMs ?? NaN
+  // One unknown time makes the maximum NaN, because that node may have been the last.
+  const tookMs = Math.max(
+    ...statuses
+      .flatMap(({ rebalances }) => rebalances)
+      .filter(entry => since <= entry.epoch && entry.epoch <= epoch && entry.done > 0)
+      .map(entry => (entry.epoch === since ? 0 : timeOf(entry.epoch) - timeOf(since)) + (entry.tookMs ?? NaN))
+  )
+  const limits = statuses.flatMap(({ transfers }) => (transfers.pending.rate > 0 ? transfers.bytesPerSecondMax : []))
+  const limit = Math.min(transferRate ?? Infinity, ...limits)
+  return { ...(tookMs >= 0 && { tookMs }), ...(limit < Infinity && { bytesPerSecondMax: limit }) }
 }
 
 /** Adds the finished moves of the members that have no status to the counts of a burst. */

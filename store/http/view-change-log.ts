@@ -5,27 +5,16 @@
  * Pure: time is an argument.
  */
 import type { ViewChange } from '../../membership/index.ts'
-import { describeProposal } from '../admin/admin-log.ts'
+import { type ChangeSummary, NAMED_MAX, summarizeChange } from '../admin/change-summary.ts'
 import { Histogram, type DurationTotals } from '../base/histogram.ts'
 
 /** Number of view changes that are kept. */
 const CHANGES_MAX = 100
-/** Maximum length of each list in an entry. `joinedCount` and `removedCount` have the full numbers. */
-const NAMED_MAX = 50
 
-export interface ViewChangeEntry {
+export interface ViewChangeEntry extends ChangeSummary {
   readonly epoch: number
   /** Milliseconds since 1970. */
   readonly atMs: number
-  readonly members: number
-  /** Addresses. Empty for the first configuration that this process saw, since the previous members are unknown. */
-  readonly joined: readonly string[]
-  readonly joinedCount: number
-  readonly removed: readonly string[]
-  readonly removedCount: number
-  readonly updated: readonly string[]
-  /** Present if the only updated member proposed a change of the cluster, such as `asked to pause rebalancing`. */
-  readonly proposal?: string
   readonly learned: ViewChange<unknown>['reason']['learned']
   /** True if one round of votes decided. Undefined if this process did not take part in the decision. */
   readonly fast: boolean | undefined
@@ -65,25 +54,18 @@ export class ViewChangeLog {
     return this.#entries
   }
 
-  add(wallNow: number, { configuration, previous, joined, removed, updated, reason }: ViewChange<unknown>): void {
+  add(wallNow: number, change: ViewChange<unknown>): void {
+    const { configuration, removed, reason } = change
     for (const { id, address } of [...removed, ...configuration.members]) this.#addresses.set(id, address)
     const nameOf = (id: string): string => this.#addresses.get(id) ?? 'a former member'
-    const newMembers = previous === undefined ? [] : joined
     const { fast, voters, firstAlertAtMs, decidedAtMs } = reason
     const tookMs = firstAlertAtMs === undefined ? undefined : decidedAtMs - firstAlertAtMs
     const path = reason.learned !== 'decided' ? 'fetched' : fast === true ? 'fast' : 'recovery'
     if (tookMs !== undefined) this.#durations[path].add(tookMs)
-    const proposal = updated.length === 1 ? describeProposal(updated[0]!, previous) : undefined
     this.#entries.unshift({
       epoch: configuration.epoch,
       atMs: wallNow,
-      members: configuration.members.length,
-      joined: newMembers.slice(0, NAMED_MAX).map(({ address }) => address),
-      joinedCount: newMembers.length,
-      removed: removed.slice(0, NAMED_MAX).map(({ address }) => address),
-      removedCount: removed.length,
-      updated: updated.slice(0, NAMED_MAX).map(({ address }) => address),
-      ...(proposal === undefined ? {} : { proposal }),
+      ...summarizeChange(change),
       learned: reason.learned,
       fast,
       votes: voters.length,

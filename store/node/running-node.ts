@@ -422,7 +422,10 @@ export class RunningNode {
         this.host.checkDisk()
         return { ...owner.status(rebalancesSince), inventory: summarizeReplicas(this.host.replicas) }
       },
-      explain: epoch => nodeExplanation(this.membership, this.placement.formerMembers, environment.clock.now(), epoch),
+      explain: epoch => {
+        const { formerMembers, changes } = this.placement
+        return nodeExplanation(this.membership, formerMembers, environment.clock.now(), epoch, changes.get(epoch))
+      },
       scrub: job => this.scrubber.poll(job),
       survey: () => this.forcing.survey(),
       hotKeys: () => this.clients.data.hotKeys.hottest(environment.clock.wallNow()),

@@ -39,6 +39,8 @@ function addCounts(sum: Counts, page: RebalanceCounts): void {
 
 export class RebalanceStats {
   readonly #byEpoch = new Map<number, Counts>()
+  /** For the pages that this process began: when it did, and how much later the latest move was done. Not on disk. */
+  readonly #times = new Map<number, { readonly plannedAt: number; tookMs?: number }>()
   /** The sum of the dropped pages. */
   readonly #dropped: Counts = { ...EMPTY }
   /** The epochs whose pages must be written, or removed if they were dropped. */
@@ -54,10 +56,16 @@ export class RebalanceStats {
     this.#dropOldest()
   }
 
-  add(epoch: number, field: RebalanceCounter, amount: number): void {
+  /** @param now the time, for `tookMs` */
+  add(epoch: number, field: RebalanceCounter, amount: number, now?: number): void {
     if (epoch <= this.#droppedUpTo) return
     let page = this.#byEpoch.get(epoch)
-    if (page === undefined) this.#byEpoch.set(epoch, (page = { ...EMPTY }))
+    if (page === undefined) {
+      this.#byEpoch.set(epoch, (page = { ...EMPTY }))
+      if (now !== undefined) this.#times.set(epoch, { plannedAt: now })
+    }
+    const times = this.#times.get(epoch)
+    if (field === 'done' && times !== undefined && now !== undefined) times.tookMs = Math.round(now - times.plannedAt)
     page[field] += amount
     this.#changed.add(epoch)
     this.#dropOldest()
@@ -68,6 +76,7 @@ export class RebalanceStats {
     const oldest = Math.min(...this.#byEpoch.keys())
     addCounts(this.#dropped, this.#byEpoch.get(oldest)!)
     this.#byEpoch.delete(oldest)
+    this.#times.delete(oldest)
     this.#droppedUpTo = oldest
     this.#changed.add(oldest).add(DROPPED)
   }
@@ -81,6 +90,11 @@ export class RebalanceStats {
 
   page(epoch: number): RebalanceCounts {
     return this.#byEpoch.get(epoch) ?? EMPTY
+  }
+
+  /** See `RebalanceStatus.tookMs`. */
+  tookMs(epoch: number): number | undefined {
+    return this.#times.get(epoch)?.tookMs
   }
 
   epochs(): number[] {

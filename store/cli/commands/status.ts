@@ -24,9 +24,12 @@ import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError, withA
 import { statusesIn } from '../../admin/member-states.ts'
 import { type ClusterTarget, fetchOwnStatuses, findWitness, parseTarget, viewAt } from '../connection.ts'
 import { serviceTable } from '../service-table.ts'
+import { progressText } from '../cluster-feed.ts'
+import { fitLine, ProgressBar } from '../progress-bar.ts'
 import { SPACE_HEAD, spaceCells } from '../space-columns.ts'
 import { definitionList, table } from '../table.ts'
-import { jsonLine } from '../text.ts'
+import { jsonLine, printableLine } from '../text.ts'
+import { watchCluster } from './status-watch.ts'
 
 /** In larger clusters, ready nodes are listed only if `--node` names them or `--all` is set. */
 const LISTED_MAX = 20
@@ -76,14 +79,20 @@ async function inspectCluster(target: ClusterTarget): Promise<Inspection> {
   return withWitness(found, await findWitness(silentIn(nodes), others))
 }
 
-/** Inspects the cluster until all named nodes have joined it and it meets `goal`. */
-async function waitFor(goal: string, target: ClusterTarget, timeoutMs: number): Promise<Inspection> {
+/** Inspects the cluster until all named nodes have joined it and it meets `goal`. A terminal shows the progress. */
+async function waitFor(
+  goal: string,
+  target: ClusterTarget,
+  timeoutMs: number,
+  terminal: Terminal
+): Promise<Inspection> {
   if (!isWaitGoal(goal)) {
     throw new UsageError(`--wait must be available, healthy or balanced, not '${goal}'`, 'for example: --wait healthy')
   }
   const clock = createSystemClock()
   const endsAt = clock.now() + timeoutMs
   const polled = { ...target, deadlineMs: Math.min(timeoutMs, STATUS_TIMEOUT_MS) }
+  const bar = new ProgressBar(terminal)
   return await waitForGoal(goal, {
     clock,
     inspect: () => inspectCluster(polled),
@@ -92,12 +101,15 @@ async function waitFor(goal: string, target: ClusterTarget, timeoutMs: number): 
       // Waiting does not cure a refused token or an incompatible version.
       if (absent !== undefined && 'error' in absent && absent.error.code !== 'STORE_DEADLINE_EXCEEDED')
         throw absent.error
-      if (obstacle === undefined || clock.now() < endsAt) return
+      if (obstacle === undefined) return
+      const text = printableLine(progressText(obstacle, health))
+      bar.show(columns => fitLine(`[${duration(Math.floor(bar.elapsedMs / 1000) * 1000)}] ${text}`, columns))
+      if (clock.now() < endsAt) return
       const cause = health.findings.find(({ kind, next }) => next !== undefined && !NEVER_OBSTACLES.includes(kind))
       const advice = cause?.next ?? 'wait longer with --deadline'
       throw withAdvice(waitTimeout(goal, timeoutMs, obstacle), advice)
     }
-  })
+  }).finally(() => bar.close())
 }
 
 /** Adds the rebalances that a wait has not fetched. Everything else stays as it was when the goal was met. */
@@ -307,19 +319,34 @@ export const statusCommand: CliCommand = {
       type: 'string',
       value: 'state',
       choices: WAIT_GOALS,
-      help: 'first wait until the --node addresses have joined and the cluster is available (every partition has a leader and a majority), healthy, or balanced (healthy, and no data is moving). Fails after --deadline (default 5m)'
+      help: 'first wait until the --node addresses have joined and the cluster is available (every partition has a leader and a majority), healthy, or balanced (healthy, and no data is moving). Fails after --deadline (default 5m). A terminal shows the progress'
+    },
+    watch: {
+      type: 'boolean',
+      help: 'print view changes, changes of health and the progress of moves until interrupted; with --json, one object per line'
     },
     'exit-code': {
       type: 'boolean',
       help: `exit with ${EXIT.ok} if the cluster is healthy, ${EXIT.degraded} if it is degraded, ${EXIT.unavailable} if keys are unavailable, and ${EXIT.failed} if its health is unknown`
     }
   },
-  examples: ['coterie status', 'coterie status --node 127.0.0.1:7001 --verbose', 'coterie status --wait healthy'],
+  examples: [
+    'coterie status',
+    'coterie status --node 127.0.0.1:7001 --verbose',
+    'coterie status --wait healthy',
+    'coterie status --watch'
+  ],
   async run(given, terminal) {
     const [target, goal] = [parseTarget(given, terminal), given.text('wait')]
+    if (given.flag('watch')) {
+      const other = goal === undefined ? ['exit-code', 'all', 'verbose'].find(name => given.flag(name)) : 'wait'
+      if (other !== undefined) throw new UsageError(`--watch cannot be combined with --${other}`, 'use one of the two')
+      await watchCluster(target, terminal, given.flag('json'))
+      return EXIT.ok
+    }
     const timeoutMs = given.time('deadline', 'deadline-ms') ?? WAIT_MS
     const whole = given.flag('json') ? { ...target, rebalancesSince: 0 } : target
-    let found = await (goal === undefined ? inspectCluster(whole) : waitFor(goal, target, timeoutMs))
+    let found = await (goal === undefined ? inspectCluster(whole) : waitFor(goal, target, timeoutMs, terminal))
     if (given.flag('json')) found = await withAllRebalances(found, target)
     const answers = given.flag('all') ? found.all : found.named
     const contradiction = disagreement(answers)

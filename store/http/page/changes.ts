@@ -1,27 +1,15 @@
 /** The list of view changes, each with the reports and votes that decided it. */
 import { html, nothing, type TemplateResult } from 'lit-html'
 import { repeat } from 'lit-html/directives/repeat.js'
+import { describeChange } from '../../admin/change-words.ts'
 import type { Overview } from '../overview.ts'
 import type { ViewChangeEntry } from '../view-change-log.ts'
 import { count, latency, list, timeOfDay, truncatedList } from './format.ts'
 
 /** Summarizes a view change, such as `20 nodes joined` or `n7 was removed`. */
-export function whatChanged({
-  joined,
-  joinedCount,
-  removed,
-  removedCount,
-  updated,
-  proposal = 'changed',
-  members,
-  learned
-}: ViewChangeEntry): string {
-  const parts = [
-    joinedCount === 0 ? '' : joinedCount === 1 ? `${joined[0]!} joined` : `${joinedCount} nodes joined`,
-    removedCount === 0 ? '' : removedCount === 1 ? `${removed[0]!} was removed` : `${removedCount} nodes were removed`,
-    updated.length === 0 ? '' : `${list(updated, 3)} ${proposal}`
-  ].filter(part => part !== '')
-  if (parts.length > 0) return parts.join(', ')
+export function whatChanged(change: ViewChangeEntry): string {
+  const [{ learned, members }, text] = [change, describeChange(change)]
+  if (text !== '') return text
   return learned === 'founded'
     ? members === 1
       ? 'this node bootstrapped the cluster'

@@ -57,7 +57,7 @@ function show(next: Overview): void {
   render(summaryPanel(next), element('summary'))
   members.show(next)
   placement.show(next)
-  charts.show(next.traffic)
+  charts.show(next.traffic, next.changes)
   whatIf.show(next)
   render(rebalancePanel(next), element('rebalance'))
   render(hotPartitionsPanel(next, placement.select), element('hot-partitions'))

@@ -92,7 +92,7 @@ function storeRebalance(overview: Overview): TemplateResult {
     return html`<div><h2>Rebalance</h2><p class="quiet">${text}</p></div>`
   }
   const { epoch, planned, lowerBound, done, superseded, duplicates, bytes, bytesPerSecond, leftMs } = rebalance
-  const { since, movedOn = 0 } = rebalance
+  const { since, movedOn = 0, bytesPerSecondMax, tookMs } = rebalance
   // Of overlapping rebalances, the moves that a later one cancelled were never part of the whole change.
   const total = since === undefined ? planned : planned - superseded
   const change = changes.find(change => change.epoch === epoch)
@@ -120,5 +120,7 @@ function storeRebalance(overview: Overview): TemplateResult {
       ${figure('transferred', binarySize(bytes), isActive && bytesPerSecond > 0 ? `${binarySize(bytesPerSecond)}/s` : '')}
       ${figure('moved twice', number(duplicates + movedOn))}
       ${leftMs === undefined ? nothing : figure('time left', `about ${duration(leftMs)}`)}
+      ${bytesPerSecondMax === undefined ? nothing : figure('rate limit', `${binarySize(bytesPerSecondMax)}/s`, 'per sending node')}
+      ${tookMs === undefined || left > 0 ? nothing : figure('took', duration(tookMs))}
     </dl>`
 }

@@ -1,10 +1,15 @@
-/** Charts of cluster-wide throughput and latency over the last five minutes. */
+/** Charts of cluster-wide throughput and latency over the last five minutes, with a mark at each view change. */
+import { html, render } from 'lit-html'
 import UPlot from 'uplot'
 import 'uplot/dist/uPlot.min.css'
 import { keepPeaks, type TrafficHistory } from '../traffic-history.ts'
-import { latency, rate } from './format.ts'
+import type { ViewChangeEntry } from '../view-change-log.ts'
+import { whatChanged } from './changes.ts'
+import { latency, rate, timeOfDay } from './format.ts'
 
 const HEIGHT_PX = 150
+/** The room that the label of a view change needs. */
+const MARK_GAP_PX = 26
 /** Allowed tick spacings on the time axis, in seconds. Whole minutes only, because the labels omit seconds. */
 const MINUTES = [60, 120, 300]
 
@@ -12,14 +17,16 @@ export class TrafficCharts {
   readonly #rates: UPlot
   readonly #times: UPlot
   #history: TrafficHistory | undefined
+  #changes: readonly ViewChangeEntry[] = []
 
   constructor(rates: HTMLElement, times: HTMLElement) {
-    this.#rates = chart(rates, rate, [
+    const mark = (chart: UPlot): void => markChanges(chart, this.#changes)
+    this.#rates = chart(rates, rate, mark, [
       ['reads', '--read'],
       ['writes', '--write'],
       ['errors', '--bad']
     ])
-    this.#times = chart(times, latency, [
+    this.#times = chart(times, latency, mark, [
       ['p50', '--read'],
       ['p99', '--write']
     ])
@@ -32,7 +39,9 @@ export class TrafficCharts {
     new ResizeObserver(resize).observe(rates)
   }
 
-  show(traffic: TrafficHistory): void {
+  /** @param changes newest first */
+  show(traffic: TrafficHistory, changes: readonly ViewChangeEntry[]): void {
+    this.#changes = changes
     this.#history = keepPeaks(this.#history, traffic)
     const { fromMs, windowMs, reads, writes, failed, p50Ms, p99Ms } = this.#history
     // Each point is drawn at the end of its window.
@@ -48,6 +57,7 @@ export class TrafficCharts {
 function chart(
   target: HTMLElement,
   text: (value: number) => string,
+  onDraw: (chart: UPlot) => void,
   series: readonly (readonly [label: string, color: string])[]
 ): UPlot {
   const colorOf = (name: string) => (): string => getComputedStyle(document.documentElement).getPropertyValue(name)
@@ -65,6 +75,7 @@ function chart(
       cursor: { drag: { x: false, y: false } },
       scales: { y: { range: (_chart, _min, max) => [0, Math.max(1, (max ?? 0) * 1.1)] } },
       legend: { live: false },
+      hooks: { draw: [onDraw] },
       axes: [
         {
           ...axis,
@@ -89,6 +100,30 @@ function chart(
     },
     [[], ...series.map(() => [])],
     target
+  )
+}
+
+/** Draws a line at each view change, with its epoch and a tooltip. Changes that are too close to label share a mark. */
+function markChanges(chart: UPlot, changes: readonly ViewChangeEntry[]): void {
+  const { min, max } = chart.scales.x!
+  const marks: { readonly leftPx: number; readonly changes: ViewChangeEntry[] }[] = []
+  for (const change of changes.toReversed()) {
+    if (min == null || max == null || change.atMs < min * 1000) continue
+    // The latest change may be newer than the last complete window.
+    const leftPx = chart.valToPos(Math.min(change.atMs / 1000, max), 'x')
+    const last = marks.at(-1)
+    if (last !== undefined && leftPx - last.leftPx < MARK_GAP_PX) last.changes.push(change)
+    else marks.push({ leftPx, changes: [change] })
+  }
+  const line = (change: ViewChangeEntry): string =>
+    `${timeOfDay(change.atMs)}, epoch ${change.epoch}: ${whatChanged(change)}`
+  render(
+    marks.map(({ leftPx, changes }) => {
+      const text = changes.map(line).join('\n')
+      const label = `${changes[0]!.epoch}${changes.length > 1 ? '+' : ''}`
+      return html`<span class="view-mark" role="img" title=${text} aria-label=${text} style="left: ${leftPx}px">${label}</span>`
+    }),
+    chart.over
   )
 }
 
