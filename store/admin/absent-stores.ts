@@ -109,22 +109,22 @@ export function absenceNotes(
     const leftMs = Math.min(...stores.map(store => store.leftMs!))
     const replicas = count(sum(stores, 'waiting'), 'replica')
     return [
-      `absent: the repair of ${replicas} waits another ${duration(leftMs)} for ${isOne ? 'it' : 'them'} to return`
+      `missing: the repair of ${replicas} waits another ${duration(leftMs)} for ${isOne ? 'it' : 'them'} to return`
     ]
   })
   add('absent', needed, stores => [
-    `absent, with ${count(sum(stores, 'lacking'), 'replica')} that no other node has replaced yet`
+    `missing, with ${count(sum(stores, 'lacking'), 'replica')} that no other node has replaced yet`
   ])
   add('absent', rebuilt, (stores, isOne) => {
     const slots = count(sum(stores, 'slots'), 'slot')
     const [{ address, storeId }] = stores as [AbsentStore]
     return isOne
       ? [
-          `absent: other nodes hold its replicas, and it gets its ${slots} back if it returns`,
+          `missing: other nodes hold its replicas, and it gets its ${slots} back if it returns`,
           `if it will never return, start a new node or run coterie rebalance forget ${address ?? storeId}`
         ]
       : [
-          `absent: other nodes hold their replicas, and they get their ${slots} back if they return`,
+          `missing: other nodes hold their replicas, and they get their ${slots} back if they return`,
           'if they will never return, start new nodes or run coterie rebalance forget with their addresses'
         ]
   })
@@ -149,12 +149,12 @@ export function storeToForget(name: string, ownership: Ownership, members: Reado
   const matches = absent.filter(store => ownership.addresses.get(store) === name)
   if (matches.length === 1) return matches[0]!
   const refusal = (message: string): StoreError => new StoreError('STORE_CHANGE_REFUSED', message)
-  if (matches.length > 1) throw refusal(`several absent stores had the address ${name}: name one of ${list(matches)}`)
+  if (matches.length > 1) throw refusal(`several missing stores had the address ${name}: name one of ${list(matches)}`)
   if (Object.entries(members).some(member => member.includes(name)))
     throw refusal(
       `${name} is a member: remove it with coterie leave, or stop it and wait until the cluster has removed it`
     )
   const names = absent.map(store => ownership.addresses.get(store) ?? store)
-  const others = absent.length === 0 ? 'No store is absent' : `Absent: ${list(names)}`
-  throw refusal(`no absent store has the address or ID ${name}; it may have been replaced or forgotten. ${others}`)
+  const others = absent.length === 0 ? 'No store is missing' : `Missing: ${list(names)}`
+  throw refusal(`no missing store has the address or ID ${name}; it may have been replaced or forgotten. ${others}`)
 }

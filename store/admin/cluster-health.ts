@@ -285,7 +285,7 @@ function summarize(formed: FormedCluster, findings: Finding[]): Health {
   const gone = [...down].map(store => cluster.addresses[store] ?? store).concat(missingAddresses)
   const cause =
     down.size > 0 && missing.length > 0
-      ? `${number(gone.length)} of ${count(nodes.total, 'node')} are gone: ${list(gone)}`
+      ? `${number(gone.length)} of ${count(nodes.total, 'node')} are missing or not serving: ${list(gone)}`
       : findings.find(({ severity }) => severity === 'problem')?.message
   if (unavailable.length > 0) {
     findings.unshift(problem('unavailable', missingAddresses, impact, recoveryAdvice(unavailable, formed)))
@@ -346,7 +346,7 @@ function recoveryAdvice(
   })
   const lost = new Set(waiting.flatMap(({ absent }) => absent).filter(store => !isMember(store)))
   if (lost.size + down.size === 0) return 'check the network between the nodes, and their disks'
-  const restart = 'restart the nodes that are gone, each with its data directory'
+  const restart = 'restart the missing nodes, each with its data directory'
   const returning = statuses.filter(report => isRunning(report) && lost.has(report.status.storeId as StoreId))
   if (returning.length > 0) return `wait for ${list(returning.map(({ node }) => node))} to rejoin, and ${restart}`
   // `coterie force` needs a response from every member.

@@ -466,7 +466,7 @@ export function incompleteReplicas(
 
 /** Why a handover is stalled, by `HandoverState`. */
 const STALL_REASONS: Readonly<Record<string, string>> = Object.freeze({
-  majority: 'more than half of its replicas are gone',
+  majority: 'more than half of its replicas are missing',
   space: 'a node that should receive a replica has no room for it',
   place: 'a node is at its limit of concurrent transfers',
   rate: 'a node is at its transfer rate limit',

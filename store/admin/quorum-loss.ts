@@ -141,7 +141,7 @@ export function quorumLossAdvice(loss: QuorumLoss): string {
   if (!isRestored) {
     return (
       `${neededVoters(loss)}: ` +
-      'restart the nodes that are gone, each with its data directory, or repair the network to them: behind a network ' +
+      'restart the missing nodes, each with its data directory, or repair the network to them: behind a network ' +
       `partition they may still be serving clients. Only if they are stopped and permanently lost, preview a forced recovery: ${command}`
     )
   }

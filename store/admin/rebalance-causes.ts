@@ -28,7 +28,7 @@ export interface RebalanceCauses extends Causes {
 const PHRASES: Readonly<Record<Kind, readonly [singular: string, plural?: string]>> = Object.freeze({
   joined: ['joined'],
   draining: ['began to drain'],
-  removed: ['was removed', 'were removed'],
+  removed: ['went missing'],
   returned: ['returned'],
   reweighted: ['changed weight'],
   rezoned: ['changed zone'],

@@ -39,7 +39,7 @@ export const DAMAGE_ADVICE: Readonly<Record<Damage['state'], string>> = Object.f
   repaired: CHECK_HARDWARE,
   repairing: `the repair is automatic; ${CHECK_HARDWARE}`,
   unrepairable:
-    'a safe repair needs more intact replicas: start all absent nodes and run coterie check; if the damage remains, restore from a backup'
+    'a safe repair needs more intact replicas: start all missing nodes and run coterie check; if the damage remains, restore from a backup'
 })
 
 /** A repair is mentioned in the cluster's health for this long. */

@@ -130,7 +130,7 @@ export class StopCheck {
     if (pending.copying > 0) this.expectsProgress(now, now)
     if (isMoving) this.progressed(now)
     else if (pending.space > 0) this.#obstacle = 'the other nodes have no disk space for its replicas'
-    else if (pending.grace + pending.majority > 0) this.#obstacle ??= 'partitions are waiting for a node that is down'
+    else if (pending.grace + pending.majority > 0) this.#obstacle ??= 'partitions are waiting for a missing node'
   }
 
   next(now: number, view: StopView): StopStep {

@@ -89,7 +89,7 @@ export function repairControlsAfter<Controls extends RepairControls>(
     const { repairHold: _ended, ...rest } = controls
     return rest as Controls
   }
-  if (ownership === undefined) return 'absent stores keep their slots only with the default placement strategy'
+  if (ownership === undefined) return 'missing stores keep their slots only with the default placement strategy'
   const { home } = ownership
   const [store, aside] = [change.store as StoreId, storesAside(controls)]
   switch (change.kind) {

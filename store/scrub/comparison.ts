@@ -151,7 +151,7 @@ export class Comparison {
       return response
     }
     if (response?.kind === 'declined' && response.isFinal) this.#unreadable.push(member)
-    if (response === undefined) this.#skipped.set(member, { reason: 'is absent', isFinal: true })
+    if (response === undefined) this.#skipped.set(member, { reason: 'is missing', isFinal: true })
     else this.#skipped.set(member, response.kind === 'declined' ? response : { reason: 'was rebuilt', isFinal: false })
     return undefined
   }

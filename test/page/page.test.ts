@@ -336,7 +336,7 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     const { address } = nodes[3]!
     const before = (await overviewAt(nodes[0]!)).traffic
     await nodes.pop()!.kill()
-    await shows('#members tr.node').toMatch(new RegExp(`^${address} zone 3 dead Removed .* not been replaced yet`))
+    await shows('#members tr.node').toMatch(new RegExp(`^${address} zone 3 missing For .* not been replaced yet`))
     await shows('#rebalance').toContain('Waiting: a missing node may return.')
     await shows('.health.degraded').toContain(address)
     expect(await text('#health .next')).toMatch(/^Next: restart it with its data directory/)
@@ -345,20 +345,20 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     expect(Math.max(...traffic.writes)).toBeGreaterThanOrEqual(Math.max(...before.writes))
   })
 
-  test('shows a node as absent while a hold waits for it', async () => {
+  test('shows how long a hold waits for a missing node', async () => {
     await nodes[0]!.configure({ kind: 'holdRepairs', durationMs: 3 * 3600_000 })
-    await shows('#members tr.node').toMatch(/zone 3 absent Removed .* The repair of \d+ partitions starts in 3 h/)
+    await shows('#members tr.node').toMatch(/zone 3 missing For .* The repair of \d+ partitions starts in 3 h/)
     await shows('#health').toContain('Repairs are held for another 3 h')
-    await shows('#summary').toMatch(/^Nodes3 of 41 absent.*Held/)
+    await shows('#summary').toMatch(/^Nodes3 of 41 missing.*Held/)
     await nodes[0]!.configure({ kind: 'resumeRepairs' })
-    await shows('#members tr.node').toContain('zone 3 dead')
+    await shows('#rebalance').not.toContain('holds repairs')
   })
 
-  test('shows a replaced node as dead, also on a node that joined after its death', async () => {
+  test('shows a replaced node as missing, also on a node that joined after its death', async () => {
     const later = await browser.newPage()
     await later.goto(`http://${(await start()).address}/`)
-    await shows('#members tr.node:last-child', later).toMatch(/zone 3 dead Removed .* have replaced its replicas/)
-    await shows('#summary', later).toMatch(/^Nodes4 of 41 dead and replaced/)
+    await shows('#members tr.node:last-child', later).toMatch(/zone 3 missing For .* have replaced its replicas/)
+    await shows('#summary', later).toMatch(/^Nodes4 of 41 missing and replaced/)
     await shows('#rebalance', later).toContain('Rebalance complete.')
     await later.close()
   })

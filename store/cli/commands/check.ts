@@ -44,7 +44,7 @@ function failureOf(
     return { code: 'CHECK_INCOMPLETE', message, next: OUT_OF_REACH_ADVICE }
   }
   if (open.length === 0) {
-    const next = 'run coterie status, start the nodes that are absent, and run the check again'
+    const next = 'run coterie status, start the missing nodes, and run the check again'
     return { code: 'CHECK_INCOMPLETE', message: 'some data could not be checked', next }
   }
   const state = open.some(found => found.state === 'unrepairable') ? 'unrepairable' : 'repairing'

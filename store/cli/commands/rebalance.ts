@@ -47,7 +47,7 @@ function changesOf(given: Arguments, warn: Warn): ClusterChange[] {
     throw new UsageError(`expected pause, resume, hold or forget, not '${action}'`, next)
   }
   if (action === 'forget' && names.length === 0)
-    throw new UsageError('forget needs the address or store ID of an absent node', 'coterie status lists them')
+    throw new UsageError('forget needs the address or store ID of a missing node', 'coterie status lists them')
   if (action !== 'forget' && names.length > 0) {
     const example = action === 'hold' ? 'hold --for 2h' : action!
     throw new UsageError(
@@ -92,7 +92,7 @@ function holdNow(latest: RepairHold | undefined): RepairHoldStatus | undefined {
 export const rebalanceCommand: CliCommand = {
   name: 'rebalance',
   usage: '[pause|resume|hold|forget <node>...]',
-  summary: 'pause, resume or slow down rebalancing, hold repairs, or forget an absent node',
+  summary: 'pause, resume or slow down rebalancing, hold repairs, or forget a missing node',
   positionals: [0, Infinity],
   choices: ACTIONS,
   options: {
@@ -106,7 +106,7 @@ export const rebalanceCommand: CliCommand = {
       type: 'string',
       value: 'duration',
       time: 'seconds',
-      help: 'with hold: do not rebuild the replicas of absent nodes for this long, from 1s to 7d'
+      help: 'with hold: do not rebuild the replicas of missing nodes for this long, from 1s to 7d'
     },
     end: { type: 'boolean', help: 'with hold: end the hold now' }
   },

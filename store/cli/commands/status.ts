@@ -288,7 +288,7 @@ function printText({ named, all, health }: Inspection, terminal: Terminal, listA
     .map(({ address, forMs }) => [address, `missing for ${duration(forMs)}`])
   const absent = (health.absent ?? [])
     .filter(({ address }) => !gone.some(([missing]) => missing === address))
-    .map(store => [nameOf(store), 'absent'])
+    .map(store => [nameOf(store), 'missing'])
   terminal.out('')
   const rows = [...listed.map(answer => row(answer, verbose, health)), ...gone, ...absent]
   for (const line of table(verbose ? [...HEAD, ...VERBOSE_HEAD] : HEAD, rows, terminal.columns)) terminal.out(line)

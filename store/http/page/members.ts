@@ -99,8 +99,8 @@ const compareText = new Intl.Collator('en', { numeric: true }).compare
 
 export const toneOf = ({ condition }: NodeOverview): Tone => TONES[condition]
 
-/** True for a node that a hold of repairs waits for. It is not shown as dead, because its absence is planned. */
-export const isHeld = ({ storeId }: DeadNode, { health: { findings, absent = [] } }: Overview): boolean =>
+/** True for a node that a hold of repairs waits for. It is not shown as a problem, because its absence is planned. */
+const isHeld = ({ storeId }: DeadNode, { health: { findings, absent = [] } }: Overview): boolean =>
   findings.some(({ kind }) => kind === 'held') && absent.some(store => store.storeId === storeId && store.waiting > 0)
 
 function rowsOf(overview: Overview): Row[] {
@@ -108,7 +108,7 @@ function rowsOf(overview: Overview): Row[] {
   return [
     ...dead.map((node): Row => {
       const tone = node.isReplaced ? 'gone' : isHeld(node, overview) ? 'warn' : 'bad'
-      return { ...node, state: tone === 'warn' ? 'absent' : 'dead', tone, dead: node }
+      return { ...node, state: 'missing', tone, dead: node }
     }),
     ...nodes.map((node): Row => ({ ...node, state: node.condition, tone: toneOf(node), member: node }))
   ]
@@ -128,7 +128,7 @@ function absenceText({ dead }: Row, { health }: Overview): string {
   const { waiting = 0, leftMs } = health.absent?.find(({ storeId }) => storeId === dead.storeId) ?? {}
   const wait =
     leftMs === undefined ? '' : ` The repair of ${count(waiting, 'partition')} starts in ${duration(leftMs)}.`
-  return `${dead.forMs === undefined ? '' : `Removed ${duration(dead.forMs)} ago. `}${outcome}${wait}`
+  return `${dead.forMs === undefined ? '' : `For ${duration(dead.forMs)}. `}${outcome}${wait}`
 }
 
 /** The findings that name a node or, if a failing node has none, the cluster's most severe problem. */
@@ -222,7 +222,7 @@ export class MemberTable {
     render(
       html`
       <div class="heading">
-        <h2>Nodes <small>${count(overview.nodes.length, 'member')}${['absent', 'dead'].map(tally)}</small></h2>
+        <h2>Nodes <small>${count(overview.nodes.length, 'member')}${tally('missing')}</small></h2>
         ${all.length <= UNFILTERED_MAX && filter === '' ? nothing : html`<input type="search" placeholder="Address, zone or state" aria-label="Filter the nodes" .value=${this.#filter} @input=${onInput}>`}
       </div>
       <div class="scroll"><table>

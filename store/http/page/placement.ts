@@ -141,7 +141,7 @@ function describeNode(overview: Overview, storeId: string): string {
   const index = nodes.findIndex(node => node.storeId === storeId)
   if (index === -1) {
     const { address, partitions } = dead.find(node => node.storeId === storeId)!
-    return `${address} is dead, and is still a replica of ${count(partitions.length, 'partition')}.`
+    return `${address} is missing, and is still a replica of ${count(partitions.length, 'partition')}.`
   }
   const { address, status, copies, leads } = nodes[index]!
   if (status === undefined) {

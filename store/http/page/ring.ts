@@ -168,5 +168,5 @@ export function ringFigure(overview: Overview, { emphasized, flows, onHover, onC
           : svg`<text class="total" y="4">${number(nodes.length)}</text><text class="label" y="26">${nodes.length === 1 ? 'member' : 'members'}</text>`
       }
     </svg>
-    <div class="legend"><span class="leads">leader</span><span class="follows">follower</span><span class="incoming">incoming</span><span class="down">down</span></div>`
+    <div class="legend"><span class="leads">leader</span><span class="follows">follower</span><span class="incoming">incoming</span><span class="down">missing or unreachable</span></div>`
 }

@@ -2,7 +2,6 @@
 import { html, type TemplateResult } from 'lit-html'
 import type { Overview } from '../overview.ts'
 import { binarySize, count, latency, number, rate, sum, UNKNOWN } from './format.ts'
-import { isHeld } from './members.ts'
 import { rebalanceSummary } from './rebalance.ts'
 
 type Tone = '' | 'bad' | 'warn' | 'move'
@@ -12,15 +11,13 @@ const tile = (name: string, value: string, unit: string, note: string, tone: Ton
 
 function nodesTile(overview: Overview): TemplateResult {
   const [{ nodes }, dead] = [overview.health, overview.dead]
-  const held = dead.filter(node => !node.isReplaced && isHeld(node, overview)).length
   const replaced = dead.filter(({ isReplaced }) => isReplaced).length
   const missing = dead.length - replaced
   const others = nodes.total - nodes.present - missing
   const notes = [
-    held > 0 && `${number(held)} absent`,
-    missing > held && `${number(missing - held)} dead`,
+    missing > 0 && `${number(missing)} missing`,
     others > 0 && `${number(others)} not serving`,
-    replaced > 0 && `${number(replaced)} dead and replaced`
+    replaced > 0 && `${number(replaced)} missing and replaced`
   ].filter(note => note !== false)
   const tone = nodes.present < nodes.total ? 'bad' : ''
   return tile('Nodes', number(nodes.present), `of ${number(nodes.total)}`, notes.join(', ') || 'all live', tone)

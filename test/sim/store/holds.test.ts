@@ -143,7 +143,7 @@ describe('S33: a hold', () => {
     await scene.expectNoCopies(endsAt - cluster.simulation.nowMs - 2000)
     expect(notesOf(await scene.health())).toEqual([
       expect.stringMatching(/^Repairs are held for another/),
-      expect.stringContaining(`${cluster.addressOf(2)} is absent: the repair of`)
+      expect.stringContaining(`${cluster.addressOf(2)} is missing: the repair of`)
     ])
     await scene.expectRepair(5000)
   })
@@ -214,7 +214,7 @@ describe('forgetting a store', () => {
     await cluster.rest()
     const health = await scene.health()
     expect(health).toMatchObject({ state: 'healthy', absent: [{ storeId, address, lacking: 0, waiting: 0 }] })
-    expect(notesOf(health)).toEqual([expect.stringContaining(`${address} is absent: other nodes hold its replicas`)])
+    expect(notesOf(health)).toEqual([expect.stringContaining(`${address} is missing: other nodes hold its replicas`)])
 
     for (const store of [cluster.addressOf(0), cluster.nodes.get(0)!.storeId, 'unknown'])
       await expect(scene.configure({ kind: 'forget', store }, 5)).rejects.toMatchObject({

@@ -81,7 +81,7 @@ describe.each(seedsToRun(1))('seed %i', seed => {
       replication: { rereplicateAfterMs: 3_600_000 }
     })
     cluster.crash(1)
-    expect(await stop([0])).toMatchObject({ reasons: [saying('a node that is down')] })
+    expect(await stop([0])).toMatchObject({ reasons: [saying('a missing node')] })
   })
 
   test.each([1, 2])('one of three nodes closes if %i others are silent', async silent => {

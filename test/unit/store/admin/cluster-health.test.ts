@@ -311,7 +311,7 @@ describe('a node that is gone', () => {
       cluster(placed(3, 'abc', 'ab'), 'ab')
     )
     expect(health.summary).toBe(
-      '2 of 3 nodes are gone: 127.0.0.1:7001 and 127.0.0.1:7002. No key can be read or written.'
+      '2 of 3 nodes are missing or not serving: 127.0.0.1:7001 and 127.0.0.1:7002. No key can be read or written.'
     )
   })
 })

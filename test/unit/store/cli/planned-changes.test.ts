@@ -191,11 +191,11 @@ test('status names an absent node and its hold, until the node is forgotten', as
   await nodes[3]!.leave({ drain: false })
   await expect
     .poll(() => text('status'))
-    .toContain(`${address} is absent: the repair of 12 replicas waits another 3 h for it to return.`)
+    .toContain(`${address} is missing: the repair of 12 replicas waits another 3 h for it to return.`)
   const absent = { storeId, address, slots: 12 }
   expect(await json('status')).toMatchObject({ health: { state: 'degraded', absent: [{ ...absent, lacking: 12 }] } })
   const mistyped = await coterie('rebalance', 'forget', address, '10.9.9.9:7000')
-  expect(mistyped).toMatchObject({ code: 1, text: expect.stringContaining(`Absent: ${address}`) as string })
+  expect(mistyped).toMatchObject({ code: 1, text: expect.stringContaining(`Missing: ${address}`) as string })
   expect(nodes[0]!.membership.state.controls.forgotten).toBeUndefined()
 
   expect(await text('rebalance', 'hold', '--end')).toMatch(/^repairs are not held\n/)
