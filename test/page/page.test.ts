@@ -338,6 +338,8 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     await nodes.pop()!.kill()
     await shows('#members tr.node').toMatch(new RegExp(`^${address} zone 3 missing For .* not been replaced yet`))
     await shows('#rebalance').toContain('Waiting: a missing node may return.')
+    for (const chart of ['#rates', '#times'])
+      await page.locator(`${chart} .view-mark[title$="${address} was removed"]`).waitFor({ state: 'attached' })
     await shows('.health.degraded').toContain(address)
     expect(await text('#health .next')).toMatch(/^Next: restart it with its data directory/)
     const { moving, traffic } = await overviewAt(nodes[0]!)
@@ -351,7 +353,7 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     await shows('#health').toContain('Repairs are held for another 3 h')
     await shows('#summary').toMatch(/^Nodes3 of 41 missing.*Held/)
     await nodes[0]!.configure({ kind: 'resumeRepairs' })
-    await shows('#rebalance').not.toContain('holds repairs')
+    await shows('#rebalance').toContain('Waiting: a missing node may return.')
   })
 
   test('shows a replaced node as missing, also on a node that joined after its death', async () => {

@@ -8,8 +8,8 @@ import { whatChanged } from './changes.ts'
 import { latency, rate, timeOfDay } from './format.ts'
 
 const HEIGHT_PX = 150
-/** The room that the label of a view change needs. */
-const MARK_GAP_PX = 26
+/** The room that the label of a view change needs, to the left of its line. */
+const LABEL_PX = 26
 /** Allowed tick spacings on the time axis, in seconds. Whole minutes only, because the labels omit seconds. */
 const MINUTES = [60, 120, 300]
 
@@ -103,28 +103,19 @@ function chart(
   )
 }
 
-/** Draws a line at each view change, with its epoch and a tooltip. Changes that are too close to label share a mark. */
+/** Draws a line at each view change, with a tooltip, and with its epoch if there is room. */
 function markChanges(chart: UPlot, changes: readonly ViewChangeEntry[]): void {
   const { min, max } = chart.scales.x!
-  const marks: { readonly leftPx: number; readonly changes: ViewChangeEntry[] }[] = []
-  for (const change of changes.toReversed()) {
-    if (min == null || max == null || change.atMs < min * 1000) continue
-    // The latest change may be newer than the last complete window.
-    const leftPx = chart.valToPos(Math.min(change.atMs / 1000, max), 'x')
-    const last = marks.at(-1)
-    if (last !== undefined && leftPx - last.leftPx < MARK_GAP_PX) last.changes.push(change)
-    else marks.push({ leftPx, changes: [change] })
-  }
-  const line = (change: ViewChangeEntry): string =>
-    `${timeOfDay(change.atMs)}, epoch ${change.epoch}: ${whatChanged(change)}`
-  render(
-    marks.map(({ leftPx, changes }) => {
-      const text = changes.map(line).join('\n')
-      const label = `${changes[0]!.epoch}${changes.length > 1 ? '+' : ''}`
-      return html`<span class="view-mark" role="img" title=${text} aria-label=${text} style="left: ${leftPx}px">${label}</span>`
-    }),
-    chart.over
-  )
+  if (min == null || max == null) return
+  const shown = changes.filter(({ atMs }) => atMs >= min * 1000)
+  // The latest change may be newer than the last complete window.
+  const positions = shown.map(({ atMs }) => chart.valToPos(Math.min(atMs / 1000, max), 'x'))
+  const marks = shown.map((change, index) => {
+    const text = `${timeOfDay(change.atMs)}, epoch ${change.epoch}: ${whatChanged(change)}`
+    const label = positions[index]! - (positions[index + 1] ?? -Infinity) < LABEL_PX ? '' : change.epoch
+    return html`<span class="view-mark" role="img" title=${text} aria-label=${text} style="left: ${positions[index]}px">${label}</span>`
+  })
+  render(marks, chart.over)
 }
 
 function isolatedPoints({ data }: UPlot, series: number): number[] {
