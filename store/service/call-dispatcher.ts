@@ -13,6 +13,7 @@ import { StoreError } from '../base/errors.ts'
 import type { ServicePort } from '../node/service-router.ts'
 import type { CallResponse, CallMessage, CallObstacle, CallResult } from '../protocol/service-messages.ts'
 import { type CallFailure, failure } from './call-failure.ts'
+import { replyMsOf } from './incoming-calls.ts'
 
 interface CallDispatcherComponents {
   readonly port: ServicePort
@@ -42,6 +43,7 @@ interface PendingCall {
 
 const BACKOFF_FIRST_MS = 2
 const BACKOFF_MAX_MS = 100
+const ROUND_TRIP_MS_MIN = 5
 
 export class CallDispatcher {
   readonly #components: CallDispatcherComponents
@@ -87,7 +89,10 @@ export class CallDispatcher {
       if (outcome?.kind === 'done') return outcome.answer
       if (outcome?.kind === 'failed') throw callFailed(outcome)
       if (outcome?.obstacle !== undefined) {
-        // Another attempt would end without a response, and so with an unknown outcome.
+        const restMs = deadline - clock.now()
+        const roundTripMs = Math.max(ROUND_TRIP_MS_MIN, replyMsOf(leftMs) - restMs)
+        if (replyMsOf(restMs) >= 2 * roundTripMs) continue
+        // Another attempt could end without a response, and so with an unknown outcome.
         await this.#backOff(Math.max(0, deadline - clock.now()), signal)
         throw notServed(this.#components.service, partition, outcome.obstacle)
       }

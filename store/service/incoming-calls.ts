@@ -38,6 +38,8 @@ interface IncomingCallsComponents {
 const REPLY_FRACTION = 0.1
 const REPLY_MS_MAX = 500
 
+export const replyMsOf = (waitMs: number): number => Math.min(waitMs * REPLY_FRACTION, REPLY_MS_MAX)
+
 /** @param from undefined for a call from this process */
 const callName = (from: Address | undefined, call: number): string => `${from ?? ''}/${call}`
 
@@ -90,10 +92,7 @@ export class IncomingCalls {
     this.#inFlight.set(callName(from, call), entry)
     const untilMs = port.clock.now() + waitMs
     try {
-      const hasTimedOut = await this.#awaitOwnership(
-        partition,
-        waitMs - Math.min(waitMs * REPLY_FRACTION, REPLY_MS_MAX)
-      )
+      const hasTimedOut = await this.#awaitOwnership(partition, waitMs - replyMsOf(waitMs))
       if (hasTimedOut && this.#mustWait(partition))
         return { kind: 'elsewhere', owner: null, obstacle: obstacleOf(partition) }
       this.pacer.advance()

@@ -59,7 +59,6 @@ const FACTS: Readonly<Record<string, readonly Fact[]>> = {
     ['waits for at most # seconds', 'node/service-router.ts', 'CLOSE_MS_MAX', 1000],
     ['may take # minutes', 'service/activation.ts', 'DRAIN_RELEASE_MS', 60_000],
     ['up to # calls in flight', 'service/call-all.ts', 'CONCURRENCY'],
-    ['at most # ms early', 'service/incoming-calls.ts', 'REPLY_MS_MAX'],
     ['up to # s of backoff', 'service/activation.ts', 'RETRY_MAX_MS', 1000]
   ],
   snapshots: [['dead for # seconds', 'protocol/snapshot-messages.ts', 'pinIdleMs', 1000]],

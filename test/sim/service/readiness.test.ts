@@ -77,3 +77,15 @@ test('an acquire that has timed out counts as failing', async () => {
   await hosts.simulation.runFor(40_000)
   expect(service!.status()).toEqual({ ...NONE, failing: 2, error: 'acquire did not return within 60000 ms' })
 })
+
+test('a call runs if its partition becomes ready shortly before the deadline', async () => {
+  const hosts = await ServiceHosts.form(1, 2)
+  const { simulation } = hosts
+  let load = (): void => {}
+  const loaded = new Promise<void>(resolve => (load = resolve))
+  const [service] = await hosts.openAll(2, { ...counting(2), acquire: () => loaded.then(() => ({ count: 0 })) })
+  const calls = Promise.all(keysOf(service!, 2).map(key => service!.call(key, 1, { deadlineMs: 5000 })))
+  await simulation.runFor(4900)
+  load()
+  expect(await simulation.settle(calls)).toEqual([1, 1])
+})
