@@ -123,6 +123,7 @@ const HEALTH_CHECKS = [
   'repair-hold',
   'replica-summary',
   'scrub-status',
+  'service-drain',
   'service-findings',
   'service-health',
   'status',

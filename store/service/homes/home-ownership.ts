@@ -18,7 +18,7 @@ import {
 } from '../../../membership/environment/index.ts'
 import type { Membership } from '../../../membership/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
-import { StoreError } from '../../base/errors.ts'
+import type { StoreError } from '../../base/errors.ts'
 import type { WarnOnce } from '../../base/warnings.ts'
 import type { AnyClient } from '../../client/client.ts'
 import type { AgreedState } from '../../protocol/agreed-state.ts'

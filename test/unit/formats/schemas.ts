@@ -10,6 +10,7 @@ import { StoredMarks } from '../../../store/peers/write-marks.ts'
 import { ClientRequest, NodeResponse } from '../../../store/protocol/client-messages.ts'
 import { Controls } from '../../../store/protocol/cluster-change.ts'
 import { OwnershipMessage } from '../../../store/protocol/ownership-messages.ts'
+import { StoredHomes } from '../../../store/protocol/home-record.ts'
 import { ServiceMessage } from '../../../store/protocol/service-messages.ts'
 import { WatchRequest, WatchResponse } from '../../../store/protocol/watch-messages.ts'
 import { GroupMessage } from '../../../store/replication/protocol/messages.ts'
@@ -21,6 +22,7 @@ export const SCHEMAS: Readonly<Record<string, wire.Schema<unknown>>> = {
   'watch request': WatchRequest,
   'watch response': WatchResponse,
   service: ServiceMessage,
+  homes: StoredHomes,
   envelope: Envelope,
   replica: GroupMessage,
   authentication: AccessFrame,
