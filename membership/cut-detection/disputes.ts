@@ -61,7 +61,8 @@ export function parties(open: readonly Tally[], tallies: ReadonlyMap<MemberId, T
 
 /**
  * The sides whose removal would end a dispute, in the order of preference: one member at which all broken links end,
- * and then the parties in one zone.
+ * and then the parties in a zone that holds one end of each. A link that stayed broken could separate the two replicas
+ * that a partition has left.
  *
  * Smaller zones come first. In a large cluster, a side is removed in several cuts, because only some of its members
  * have L observers on the other side. Each cut makes its zone smaller, so the next one is from the same side. Nothing
@@ -76,11 +77,9 @@ export function sidesOf(
   const zones = new Map<string, Set<MemberId>>()
   for (const { id, metadata } of members)
     if (metadata.zone !== '') zones.set(metadata.zone, (zones.get(metadata.zone) ?? new Set<MemberId>()).add(id))
-  const involved = [...new Set(disputed.flatMap(({ subject, reporters }) => [subject, ...reporters]))]
+  const involved = [...new Set(links.flat())]
   const separates = (zone: ReadonlySet<MemberId>): boolean =>
-    disputed.every(
-      ({ subject, reporters, low }) => [...reporters].filter(id => zone.has(id) === zone.has(subject)).length < low
-    )
+    links.every(([observer, subject]) => zone.has(observer) !== zone.has(subject))
   const byZone = [...zones]
     .sort(([a, inA], [b, inB]) => inA.size - inB.size || (a < b ? 1 : -1))
     .filter(([, zone]) => separates(zone))

@@ -26,8 +26,8 @@ export const DISPUTE_MUTANTS: readonly Mutant[] = [
     name: 'both sides of a cut within one zone are removed',
     rule: 'M21',
     file: 'membership/cut-detection/disputes.ts',
-    find: 'zone.has(id) === zone.has(subject)',
-    replace: '!zone.has(id) && !zone.has(subject)',
+    find: 'zone.has(observer) !== zone.has(subject)',
+    replace: 'zone.has(observer) || zone.has(subject)',
     test: DETECTOR
   },
   {

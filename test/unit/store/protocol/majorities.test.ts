@@ -21,7 +21,7 @@ interface Layout {
   readonly sizes: readonly number[]
   /** How many members of a and of c are cut apart. */
   readonly cut: readonly [number, number]
-  readonly zoneOf?: (group: string) => string
+  readonly zoneOf?: (group: string, index: number) => string
   readonly replicas?: number
   readonly level?: number
   /** Fails before the cut. */
@@ -30,12 +30,12 @@ interface Layout {
 
 const nameOf = ({ address }: Member): string => address.split('-')[0]!
 
-/** Returns the names of the removed members, and the number of partitions that the cut has left without a majority. */
+/** Returns the names of the removed members, and the number of partitions that this cost their connected majority. */
 function run(seed: number, { sizes, cut, zoneOf = group => group, replicas = 3, level = 5, absent }: Layout) {
   const tags = levelTags({ min: 1, max: level }, level)
   const groups = sizes.map((size, at) =>
     Array.from({ length: size }, (_, index) =>
-      makeMember(`${'abc'[at]}${index}-${seed}`, { metadata: { zone: zoneOf('abc'[at]!), weight: 1, tags } })
+      makeMember(`${'abc'[at]}${index}-${seed}`, { metadata: { zone: zoneOf('abc'[at]!, index), weight: 1, tags } })
     )
   )
   const members = groups.flat().sort(compareMembers)
@@ -49,10 +49,14 @@ function run(seed: number, { sizes, cut, zoneOf = group => group, replicas = 3, 
     configuration = nextConfiguration(configuration, { joins: [], removals, updates: [] }) as typeof configuration
     state = fold.next(state, configuration)
   }
+  const isCut = (one: Member, other: Member): boolean => a!.includes(one.id) && c!.includes(other.id)
   const down = (): number =>
-    Array.from({ length: PARTITIONS }, (_, index) => first.seats(index as PartitionIndex)).filter(
-      stores => 2 * configuration.members.filter(({ storeId }) => stores.includes(storeId)).length <= stores.length
-    ).length
+    Array.from({ length: PARTITIONS }, (_, index) => first.seats(index as PartitionIndex)).filter(stores => {
+      const live = configuration.members.filter(({ storeId }) => stores.includes(storeId))
+      return live.every(
+        one => 2 * live.filter(other => !isCut(one, other) && !isCut(other, one)).length <= stores.length
+      )
+    }).length
   if (absent !== undefined) remove([members.find(member => nameOf(member) === absent)!.id])
   const [before, downBefore] = [configuration.members, down()]
   for (;;) {
@@ -120,6 +124,18 @@ describe('M21: a partial partition', () => {
     }
   })
 
+  test('costs at most one side and no key if the sides do not match the zones', () => {
+    for (const seed of seedsToRun(200)) {
+      const random = makeRandom(seed)
+      const upTo = (count: number): number => 1 + Math.floor(random() * count)
+      const sizes = [1 + upTo(3), 2 + upTo(4), 1 + upTo(3)]
+      const zoneOf = (group: string): string => (random() < 0.6 ? group : 'abcd'[upTo(4) - 1]!)
+      const { removed, lost } = run(seed, { sizes, cut: [sizes[0]!, sizes[2]!], zoneOf })
+      expect(lost, `seed ${seed}`).toBe(0)
+      expect(new Set(removed.map(name => name[0])).size, `seed ${seed}: ${removed.join()}`).toBeLessThan(2)
+    }
+  })
+
   test.for<[string, Layout, string]>([
     ['the smaller zone', { sizes: [3, 3, 4], cut: [3, 4] }, 'a0 a1 a2'],
     ['the last of equal zones', { sizes: [3, 3, 3], cut: [3, 3] }, 'c0 c1 c2'],
@@ -127,6 +143,11 @@ describe('M21: a partial partition', () => {
     ['the larger zone, if it already lacks a node', { sizes: [5, 3, 3], cut: [5, 3], absent: 'a0' }, 'a1 a2 a3 a4'],
     ['the same at level 4', { sizes: [5, 3, 3], cut: [5, 3], absent: 'a0', level: 4 }, 'a1 a2 a3 a4'],
     ['nobody if the third zone lacks a node', { sizes: [3, 4, 3], cut: [3, 3], absent: 'b0' }, ''],
+    [
+      'nobody if each zone holds only part of a side',
+      { sizes: [4, 3, 4], cut: [4, 4], zoneOf: (group, index) => (index === 0 ? 'shared' : group) },
+      ''
+    ],
     ['nobody with two replicas', { sizes: [3, 3, 3], cut: [3, 3], replicas: 2 }, ''],
     ['nobody without zones', { sizes: [3, 3, 3], cut: [3, 3], zoneOf: () => '' }, '']
   ])('removes %s', ([, layout, expected]) => {
