@@ -85,6 +85,22 @@ test('a full member that drops the entries that it has missed does not hold back
   expect([net.data('D'), net.faults]).toEqual([{ key: 'missed' }, []])
 })
 
+test.each([
+  ['view changes that do not concern the next group do not extend the wait for a silent member', 'F', 'ABD'],
+  ['each return of a silent member starts the wait for it again', 'B', 'ABC']
+])('%s', (_, restarting, expected) => {
+  const net = raised('ABC', 2, 'ABC')
+  net.lost = of('*', 'B')
+  net.crash('A')
+  net.restart('A')
+  for (let epoch = 4; epoch < 12; epoch += 2) {
+    net.view(epoch, 'ABCDF'.replace(restarting, ''), 'ABD')
+    net.view(epoch + 1, 'ABCDF', 'ABD')
+    net.pass(OPTIONS.patienceMs / 2)
+  }
+  expect(groupAt(net, 'A')).toBe(expected)
+})
+
 test('a transfer takes no permit until its receiver has responded', () => {
   const net = raised('A', 2, 'A')
   const acquire = vi.spyOn(net.replica('A').state.transfers, 'acquire')
