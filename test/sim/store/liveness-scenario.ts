@@ -236,9 +236,15 @@ class LivenessScenario {
     if (!isReady()) throw new Error(`the random faults have ended, but ${core.obstacle()}`)
   }
 
-  /** A cut leaves no connected majority to a group that lacks a member, so it begins only at rest. */
+  /**
+   * A cut leaves no connected majority to a group that lacks a member, so it begins only at rest. A cluster with fewer
+   * nodes than replicas never gets there, so it first gets a new node for each one that is missing.
+   */
   async #healAll(): Promise<void> {
+    const { nodes, options } = this.#cluster
+    const { victims } = this.#faults
     this.#faults.heal([])
+    while (nodes.size - victims.leaving.size < (options.replicas ?? 3)) victims.join()
     await this.#cluster.rest(2 * RECOVERY_MS_MAX)
   }
 
