@@ -32,23 +32,32 @@ function refuse(message: string): never {
  */
 export async function giveUpHome(client: AnyClient, service: string, store: string): Promise<GivenUpHome> {
   for (let conflicts = 0; ; conflicts++) {
-    const { table = refuse(`there is no service '${service}' with data`), version } = await readTable(
-      client,
-      service,
-      {}
-    )
-    const record = findRecord(table, service, store)
-    const { storeId, address, strays } = record
-    const outcome = decide(record, client[INTERNALS]().runner.router.view!)
-    const changed = outcome === 'dropping' ? discardStrays(table, storeId) : giveUp(table, storeId)
+    const { table, version, home } = await prepare(client, service, store)
+    const changed = (home.outcome === 'dropping' ? discardStrays : giveUp)(table, home.storeId)
     try {
       if (changed !== table) await writeTable(client, service, changed, version, {})
-      const partitions = outcome === 'dropping' ? strays.length : partitionsAt(table, storeId).length
-      return { storeId, address, partitions, outcome }
+      return home
     } catch (error) {
       if (!isConflict(error) || conflicts === CONFLICTS_MAX) throw error
     }
   }
+}
+
+/** Returns what `giveUpHome` would do now, and changes nothing. */
+export const previewGiveUp = async (client: AnyClient, service: string, store: string): Promise<GivenUpHome> =>
+  (await prepare(client, service, store)).home
+
+async function prepare(
+  client: AnyClient,
+  service: string,
+  store: string
+): Promise<{ readonly table: HomeTable; readonly version: number; readonly home: GivenUpHome }> {
+  const { table = refuse(`there is no service '${service}' with data`), version } = await readTable(client, service, {})
+  const record = findRecord(table, service, store)
+  const { storeId, address, strays } = record
+  const outcome = decide(record, client[INTERNALS]().runner.router.view!)
+  const partitions = outcome === 'dropping' ? strays.length : partitionsAt(table, storeId).length
+  return { table, version, home: { storeId, address, partitions, outcome } }
 }
 
 function findRecord(table: HomeTable, service: string, store: string): HomeRecord {
