@@ -30,7 +30,7 @@ import { burstOf, describeBurst } from './burst.ts'
 import { type Layout, layoutWarning } from './fault-tolerance.ts'
 import { hasStalled, movementOf } from './movement.ts'
 import { DAMAGE_ADVICE } from './scrub-status.ts'
-import { servicesAwaited } from './service-drain.ts'
+import { serviceBlockage, servicesAwaited } from './service-drain.ts'
 import type { NodeStatus } from './status.ts'
 import { partitionShortage } from './partition-advice.ts'
 
@@ -540,14 +540,15 @@ export function announcedChange(statuses: readonly NodeStatus[]): Finding[] {
 
 /** Nodes that are draining, drained or leaving. */
 export function departingNodes(statuses: readonly StatusReport[]): Finding[] {
-  return statuses.flatMap(({ node, status: { drain, leaving, weightless } }): Finding[] => {
+  return statuses.flatMap(({ node, status: { drain, leaving, weightless, services = [] } }): Finding[] => {
     if (leaving !== undefined && leaving.state !== 'failed')
       return [note('leaving', [node], `${node} is leaving the cluster`)]
     if (drain === undefined || drain.state === 'none') return []
     const next = weightless
       ? `its weight is 0; to let it hold data, run coterie update --weight 1 --node ${node}`
       : `to cancel the drain, run coterie drain --undo --node ${node}`
-    if (drain.blocked !== undefined)
+    // A service is never a problem of the store. Its own note says why it blocks the drain.
+    if (drain.blocked !== undefined && drain.blocked !== serviceBlockage(services))
       return [problem('leaving', [node], `${node} cannot be drained: ${drain.blocked}`, next)]
     const message =
       drain.state === 'drained'

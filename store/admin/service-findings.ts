@@ -26,7 +26,7 @@ const share = (some: number, { partitions }: ServiceHealth): string =>
   `${number(some)} of ${count(partitions, 'partition')}`
 
 const quote = ({ nodes, message }: ServiceFailure): string =>
-  `on ${list(nodes)}: "${message}"${nodes.length === 1 ? '' : ` (on ${nodes[0]!})`}`
+  `on ${nodes.length === 1 ? '' : `${count(nodes.length, 'node')}, such as `}${nodes[0]!}: "${message}"`
 
 const partitionsAt = (homes: readonly ServiceHome[]): number => homes.reduce((sum, home) => sum + home.partitions, 0)
 

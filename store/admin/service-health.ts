@@ -121,7 +121,7 @@ export const countServiceMoves = (services: readonly ServiceHealth[] = []): numb
 /** Nodes respond at different times, so two of them may count the same partition. The result counts it once. */
 function countPartitions(
   partitions: number,
-  instances: readonly ServiceStatus[],
+  instances: readonly Instance<ServiceStatus>[],
   data: ServiceDataHealth | undefined,
   isComplete: boolean
 ): Pick<ServiceHealth, 'owned' | 'loading' | 'failing' | 'unserved' | 'unknown'> {
@@ -136,7 +136,9 @@ function countPartitions(
   const owned = take(sum(instances, instance => instance.owned))
   // The next home does not count a partition until the switch is recorded.
   const switching = sum(data?.sending ?? [], ({ state }) => Number(state === 'switching'))
-  const loading = take(sum(instances, instance => instance.loading) + switching)
+  // Nor does a next owner that had yet to see the latest view or record when it responded.
+  const isChanging = new Set(instances.map(({ epoch, data }) => `${epoch} ${data?.revision}`)).size > 1
+  const loading = take(isChanging && isComplete ? left : sum(instances, instance => instance.loading) + switching)
   return { owned, loading, failing, unserved: away + (isComplete ? left : 0), unknown: isComplete ? 0 : left }
 }
 

@@ -225,6 +225,7 @@ test.runIf(POSIX)('gives up a home of a service, and drops its old data when it 
     const service = await createService(node, {
       name: 'users',
       partitions: 4,
+      leaseMs: 1000,
       data: {
         export: partition => [rows.has(partition)],
         import: async (partition, chunks) => {

@@ -49,7 +49,7 @@ export function serviceRebalance({ name, data }: ServiceHealth): TemplateResult 
     .slice(0, MOVES_SHOWN_MAX)
     .map(
       ({ partition, from, to, state, bytes }) =>
-        html`<li>Partition ${partition}, ${from} → ${to}: ${state}, ${binarySize(bytes)}</li>`
+        html`<li>Partition ${partition}, ${from} → ${to}: <span>${state}, ${binarySize(bytes)}</span></li>`
     )
   const more = sending.length - lines.length
   return html`

@@ -38,6 +38,7 @@ describe('the counts', () => {
     ['only instances on release 0.6', ['none', 'old'], [0, 0, 0, 0, 16], []],
     ['failures beside release 0.6', [{ failing: 8 }, 'old'], [0, 0, 8, 0, 8], ['service-failing']],
     ['a home that is away', [withData({ away: [home('x', 6)] }, 10)], [10, 0, 0, 6, 0], ['service-away']],
+    ['a switch that one home has yet to read', [withData({ revision: 2 }, 7), withData({}, 8)], [15, 1, 0, 0, 0], []],
     [
       'a switch',
       [withData({ sending: [{ partition: 1, to: 'b:7000', state: 'switching', bytes: 0 }] }, 15)],
@@ -119,6 +120,19 @@ test('a service that is down is in the health, and delays no wait', async () => 
     ])
     await Promise.all(services.map(service => service.close()))
     expect(await nodes[0]!.waitFor('balanced')).not.toHaveProperty('services')
+  })
+})
+
+test('a service that blocks a drain leaves the cluster healthy', async () => {
+  const world = createTestWorld(1)
+  await world.run(async () => {
+    const [node] = await world.startCluster(['a', 'b', 'c', 'd'], { partitions: 8 })
+    const data = { export: () => [], import: () => {}, drop: () => {} }
+    await createService(node!, { name: 'users', partitions: 4, data, call: () => 0 })
+    await node!.waitFor('balanced')
+    await node!.update({ weight: 0 })
+    const { findings } = await node!.waitFor('balanced')
+    expect(findings.find(({ kind }) => kind === 'service-stuck')?.message).toContain('cannot move its partitions off')
   })
 })
 

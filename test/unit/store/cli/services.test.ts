@@ -47,6 +47,19 @@ test('status shows each service and the cause of its failures, and exits with 0'
   })
 })
 
+test.each([
+  [['x:7000'], 2, '--service is required'],
+  [['x:7000', '--service', 'a}b'], 2, 'is not the name of a service'],
+  [
+    ['x:7000', '--service', 'tenants', '--accept-loss'],
+    1,
+    "STORE_CHANGE_REFUSED: there is no service 'tenants' with data"
+  ]
+])('forget refuses %j', async (args, code, message) => {
+  const result = await coterie('forget', ...args)
+  expect([result.code, result.errors[0]]).toEqual([code, expect.stringContaining(message)])
+})
+
 test('the metrics have a series for each service', async () => {
   const text = await (await fetch(`http://${node.address}/metrics`)).text()
   expect(text.match(/(?<=^coterie_service_).*/gm)).toEqual(
