@@ -2,6 +2,7 @@
 const EXAMPLES: Readonly<Record<string, () => Promise<unknown>>> = {
   accounts: () => import('./accounts/main.ts'),
   'alternate-storage': () => import('./alternate-storage.ts'),
+  counters: () => import('./counters/main.ts'),
   embedded: () => import('./embedded/main.ts'),
   'http-service': () => import('./http-service.ts'),
   'hundred-nodes': () => import('./hundred-nodes/main.ts'),
@@ -9,7 +10,6 @@ const EXAMPLES: Readonly<Record<string, () => Promise<unknown>>> = {
   'membership-only': () => import('./membership-only.ts'),
   nginx: () => import('./nginx/main.ts'),
   'observe-rebalance': () => import('./observe-rebalance.ts'),
-  'own-data-store': () => import('./own-data-store.ts'),
   shop: () => import('./shop/main.ts'),
   'storage-engines': () => import('./storage-engines.ts')
 }

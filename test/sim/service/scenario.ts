@@ -3,7 +3,7 @@
  *
  * The user code acts continuously. A checker with access to the true time throws as soon as a partition has two owners,
  * or an owner acts after its successor has started. Each partition has a counter that is kept in the store, as in the
- * example `own-data-store`. At the end, the counter must include every acknowledged increment and no increment that was
+ * example `counters`. At the end, the counter must include every acknowledged increment and no increment that was
  * never requested.
  */
 import type { Client } from '../../../store/client/client.ts'

@@ -5,7 +5,7 @@
  * thrown in a world is swallowed; virtual time does not advance.
  */
 import { describe, expect, test } from 'vitest'
-import { startCounters } from '../../../../examples/own-data-store/counters.ts'
+import { startCounters } from '../../../../examples/counters/counters.ts'
 import { choosingPlacement } from '../../../../ring/index.ts'
 import { seedsToRun } from '../../../effort.ts'
 import { createTestWorld, startTestCluster, type TestWorld } from '../../../../store/testing/index.ts'

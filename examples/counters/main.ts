@@ -1,18 +1,18 @@
 /**
- * Builds a custom data store on Coterie: in-memory counters, each owned by one process at a time.
+ * A service with state in memory: counters, each owned by one process at a time.
  *
- * The service to copy is own-data-store/counters.ts. This program runs it in several processes and keeps incrementing
- * while one process joins, one hangs, one leaves and one is killed. At the end, no acknowledged increment is missing.
+ * The service to copy is counters.ts. This program runs it in several processes and keeps incrementing while one
+ * process joins, one hangs, one leaves and one is killed. At the end, no acknowledged increment is missing.
  *
- * Run it: npm run example -- own-data-store
+ * Run it: npm run example -- counters
  */
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import type { Reply, Request } from './own-data-store/node-process.ts'
-import { Workspace } from './workspace.ts'
+import type { Reply, Request } from './node-process.ts'
+import { Workspace } from '../workspace.ts'
 
 const PARTITIONS = 64
 const KEYS = 20
@@ -23,7 +23,7 @@ const DEADLINE_MS = 60_000
 
 const workspace = new Workspace('counters')
 // Use this file's own extension: .js in the build, .ts when run from source.
-const program = fileURLToPath(new URL(`./own-data-store/node-process${import.meta.url.slice(-3)}`, import.meta.url))
+const program = fileURLToPath(new URL(`./node-process${import.meta.url.slice(-3)}`, import.meta.url))
 
 class NodeProcess {
   readonly name: string
