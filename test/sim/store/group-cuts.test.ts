@@ -161,6 +161,33 @@ test('a full outage with writes in flight strands no leader', async () => {
   }
 })
 
+test('a node that has had an outage still finds a relay around a link that breaks later', async () => {
+  for (const seed of seedsToRun(1)) {
+    const world = createTestWorld(seed)
+    await world.run(async () => {
+      const { db } = await start(world, false, 3, ['a0', 'b0', 'c0'])
+      await useAll(world, db, 1)
+      // Every partition takes part in transactions with all others, so the calls of a0 to both peers fail.
+      world.partition(['a0'], ['b0', 'c0'])
+      const batches = KEYS.flatMap((one, index) =>
+        KEYS.slice(0, index).map(other =>
+          db.batch(
+            [one, other].map(key => ({ type: 'put', key, value: '' }) as const),
+            { atomic: true, deadlineMs: 60_000 }
+          )
+        )
+      )
+      await world.sleep(2500)
+      world.heal()
+      await Promise.all(batches)
+      await world.sleep(SETTLE_MS)
+      world.partition(['a0'], ['c0'])
+      await world.sleep(SETTLE_MS)
+      for (const step of [1, 3, 5]) expect(await useAll(world, db, step)).toBeLessThan(1000)
+    }, 300_000)
+  }
+})
+
 test('a crash is not reported as a broken link', async () => {
   const world = createTestWorld(1)
   await world.run(async () => {
