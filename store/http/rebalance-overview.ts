@@ -179,7 +179,7 @@ export function movesDoneAt(
 /** Returns `now`, with no count below the count that `before` had for the same rebalance. */
 export function keepProgress(before: RebalanceOverview | undefined, now: RebalanceOverview): RebalanceOverview {
   if (before?.epoch !== now.epoch) return now
-  const most = (field: 'planned' | 'done' | 'superseded' | 'duplicates' | 'bytes' | 'movedOn'): number =>
+  const most = (field: 'planned' | 'done' | 'superseded' | 'duplicates' | 'bytes' | 'movedOn' | 'tookMs'): number =>
     Math.max(before[field] ?? 0, now[field] ?? 0)
   // The plan of a burst is a sum over the nodes too, and only some of them may know how early it began.
   const { since, lowerBound } = (before.since ?? Infinity) < (now.since ?? Infinity) ? before : now
@@ -187,5 +187,8 @@ export function keepProgress(before: RebalanceOverview | undefined, now: Rebalan
   const planned = burst.planned ?? now.planned
   const done = Math.min(planned, most('done'))
   const superseded = Math.min(planned - done, most('superseded'))
-  return { ...now, ...burst, done, superseded, duplicates: most('duplicates'), bytes: most('bytes') }
+  // Before the end, the duration was only that of the moves so far.
+  const isFinal = before.tookMs !== undefined && before.done + before.superseded >= before.planned
+  const took = isFinal && { tookMs: most('tookMs') }
+  return { ...now, ...burst, ...took, done, superseded, duplicates: most('duplicates'), bytes: most('bytes') }
 }

@@ -257,9 +257,11 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
         const members = overview.holders[partition]!
         return [...members.slice(1), [0, 1, 2, 3].find(node => !members.includes(node))]
       })
-      return { ...overview, activity: 'moving', moving: [0, 1], targets }
+      const rebalance = { ...overview.rebalance, bytesPerSecondMax: 2 ** 18 }
+      return { ...overview, activity: 'moving', moving: [0, 1], targets, rebalance }
     })
     for (const panel of ['#summary', '#rebalance', '#ring-text']) await shows(panel).toContain('2 partitions moving')
+    expect(await text('#rebalance')).toMatch(/rate limit\s*256 KiB\/s/)
     expect(await text('#rebalance')).not.toContain('complete')
     expect(await page.locator('#ring .flow').count()).toBeGreaterThan(0)
     await restore()
@@ -272,6 +274,7 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
       health: {
         ...overview.health,
         findings: Array.from({ length: 20 }, (_, index) => ({
+          kind: 'draining',
           severity: 'note',
           nodes: [],
           message: `node ${index} is draining`
