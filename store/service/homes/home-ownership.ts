@@ -232,18 +232,25 @@ export class HomeOwnership implements Ownership {
     return {
       ...user,
       acquire: (partition, context) =>
-        this.#acquire(partition, isLost => user.acquire(partition, { ...context, isLost })),
+        this.#acquire(partition, context.signal, isLost => user.acquire(partition, { ...context, isLost })),
       release: async (partition, context) => void (await user.release?.(partition, context))
     }
   }
 
-  /** Rule T15: `acquire` is told of a lost partition until it has succeeded, and never after a call has run. */
-  async #acquire<Held>(partition: number, acquire: (isLost: boolean) => Held | Promise<Held>): Promise<Held> {
+  /**
+   * Rule T15: `acquire` is told of a lost partition until it has succeeded, and never after a call has run. If it returns
+   * with its signal aborted, it may have stopped halfway.
+   */
+  async #acquire<Held>(
+    partition: number,
+    signal: AbortSignal,
+    acquire: (isLost: boolean) => Held | Promise<Held>
+  ): Promise<Held> {
     const isLost = this.#store.latest!.lost.includes(partition)
     const claim = { storeId: this.self, instance: this.#driver.instanceId }
     const held = await acquire(isLost)
     const record = (table: HomeTable): HomeTable =>
-      this.owns(partition) && isClaimed(table, claim) ? rebuilt(table, partition) : table
+      !signal.aborted && isClaimed(table, claim) ? rebuilt(table, partition) : table
     // It fails only once the service has stopped, and `release` is still due then.
     if (isLost) await this.#store.update(record).catch(() => {})
     if (this.#store.latest!.lost.includes(partition)) this.#stop(partition)

@@ -25,6 +25,8 @@ class Fleet {
   hasMarks = true
   /** Runs before each chunk is imported. */
   beforeChunk = async (_partition: number): Promise<void> => {}
+  /** Runs in `acquire` with `isLost`. */
+  rebuild = async (_signal: AbortSignal): Promise<void> => {}
   #changes = 0
 
   constructor(world: TestWorld) {
@@ -67,7 +69,11 @@ class Fleet {
       name: 'rows',
       partitions: PARTITIONS,
       data,
-      acquire: (partition, { isLost }) => isLost === true && this.lost.push(partition),
+      acquire: async (partition, { isLost, signal }) => {
+        if (isLost !== true) return
+        this.lost.push(partition)
+        await this.rebuild(signal)
+      },
       call: ({ put }, { key, partition }) => {
         if (put !== undefined) disk.set(key, { partition, value: put, change: ++this.#changes })
         return disk.get(key)?.value ?? null
@@ -214,6 +220,24 @@ test('a home that is given up loses its partitions, and keeps its data until it 
     await fleet.rest()
     expect([fleet.homes, fleet.lost.length]).toEqual([[4, 4, 4, 4], 4])
     expect(await fleet.read()).toEqual(KEYS.map(key => (keys.includes(key) ? null : 'x')))
+  }))
+
+test('a partition stays lost if acquire returns because its signal was aborted', () =>
+  run(9, async (fleet, world) => {
+    await fleet.form(['a', 'b', 'c', 'd'])
+    const keys = fleet.keysAt('d')
+    fleet.rebuild = signal => new Promise(resolve => signal.addEventListener('abort', () => resolve()))
+    world.crash('d')
+    fleet.services.delete('d')
+    await world.sleep(5000)
+    await fleet.any.giveUp(fleet.nodes.get('d')!.address)
+    await world.sleep(5000)
+    const lost = new Set(fleet.lost.splice(0))
+    await Promise.all(Array.from(fleet.services.values(), service => service.close()))
+    fleet.rebuild = async () => {}
+    await Promise.all(['a', 'b', 'c'].map(name => fleet.open(name)))
+    await fleet.read(keys)
+    expect([lost.size, new Set(fleet.lost)]).toEqual([4, lost])
   }))
 
 test('a failing import is reported and retried, and leaves nothing behind', () =>
