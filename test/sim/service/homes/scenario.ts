@@ -6,13 +6,11 @@
  * hit the steps of further moves. Finally they heal, and the service must come to rest with every row in one place.
  */
 import { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
-import type { ClusterChange } from '../../../../store/protocol/cluster-change.ts'
-import { StoreCluster } from '../../store/cluster.ts'
 import { HomesFaults } from './faults.ts'
-import { HomesModel, type Pass } from './model.ts'
-import { Processes } from './processes.ts'
+import type { Pass } from './model.ts'
+import { FOUNDERS, HomesScene } from './scene.ts'
 import type { ServiceShape } from './user-code.ts'
-import { type FinishedCall, SMALL_ROWS, Workload } from './workload.ts'
+import { type FinishedCall, SMALL_ROWS } from './workload.ts'
 
 export interface HomesScenarioResult {
   readonly operations: number
@@ -26,12 +24,10 @@ export interface HomesScenarioResult {
 }
 
 const JOINS = ['one', 'four', 'paused', 'announced', 'one'] as const
-const FOUNDERS = 3
 /** What a call may take without faults, apart from the last pass of its partition. */
 const CALL_MS_MAX = 700
 /** A full pass of the first join takes longer than that. */
 const SLOW_ROW_MS = (2 * CALL_MS_MAX) / SMALL_ROWS
-const REST_MS_MAX = 180_000
 
 function shapeOf(seed: number): ServiceShape {
   const random = new SeededRandom(seed).fork('shape')
@@ -58,45 +54,25 @@ function waitOutside({ startMs, endMs }: FinishedCall, pass: Pass | undefined): 
 }
 
 class HomesScenario {
-  readonly #cluster: StoreCluster
-  readonly #model: HomesModel
-  readonly #processes: Processes
-  readonly #workload: Workload
+  readonly #scene: HomesScene
   readonly #faults: HomesFaults
   readonly #random: SeededRandom
 
   constructor(seed: number) {
-    const shape = shapeOf(seed)
+    this.#scene = new HomesScene(seed, shapeOf(seed))
+    this.#faults = new HomesFaults(this.#scene.processes)
     this.#random = new SeededRandom(seed).fork('homes')
-    this.#cluster = new StoreCluster({
-      seed,
-      size: FOUNDERS,
-      partitions: 2,
-      replay: `npm run soak -- --scenario homes --seed ${seed}`
-    })
-    this.#model = new HomesModel(this.#cluster.simulation, shape.partitions, shape.hasAcquire)
-    this.#processes = new Processes(this.#cluster, this.#model, shape)
-    this.#workload = new Workload(this.#processes)
-    this.#faults = new HomesFaults(this.#processes)
   }
 
   async run(durationMs: number): Promise<HomesScenarioResult> {
-    const [model, workload] = [this.#model, this.#workload]
-    const { simulation } = this.#cluster
-    await this.#cluster.form()
-    await this.#rest()
-    await this.#visitAll('put')
-    workload.start()
+    const { model, workload, cluster } = this.#scene
+    const { simulation } = cluster
+    await this.#scene.begin()
     await this.#join(JOINS[simulation.seed % JOINS.length]!)
     await this.#restart()
     await this.#disturb(durationMs)
     await this.#heal()
-    const passes = model.passes.length
-    await workload.stop()
-    await this.#visitAll('get')
-    await this.#visitAll('put')
-    this.#check(model.passes.length === passes, 'a partition has moved after the service was at rest')
-    await this.#await(() => model.stray())
+    await this.#scene.finish()
     const errors = workload.calls.flatMap(({ error }) => error ?? [])
     return {
       operations: workload.calls.length - errors.length,
@@ -110,95 +86,50 @@ class HomesScenario {
     }
   }
 
-  #check(holds: boolean, otherwise: string): void {
-    if (!holds) throw new Error(`${otherwise}\n${this.#cluster.simulation.failureReport()}`)
-  }
-
-  #checkSuccess(calls: readonly FinishedCall[]): void {
-    for (const { partition, error } of calls)
-      this.#check(error === undefined, `a call of partition ${partition} failed without a fault: ${String(error)}`)
-  }
-
-  async #visitAll(kind: 'put' | 'get'): Promise<void> {
-    const { calls } = this.#workload
-    const first = calls.length
-    await this.#workload.visitAll(kind)
-    this.#checkSuccess(calls.slice(first))
-  }
-
-  /** Runs until `obstacle` finds none. */
-  async #await(obstacle: () => string | undefined): Promise<void> {
-    const { simulation } = this.#cluster
-    const until = (): boolean => obstacle() === undefined
-    if ((await simulation.run({ untilMs: simulation.nowMs + REST_MS_MAX, until, everyMs: 200 })) === 'condition') return
-    const statuses = this.#processes.all.map(({ host, status }) => `${host.name} ${JSON.stringify(status)}`)
-    this.#check(false, [`not at rest: ${obstacle()}`, ...statuses].join('\n'))
-  }
-
-  #rest(): Promise<void> {
-    return this.#await(() => this.#unrest())
-  }
-
-  #unrest(): string | undefined {
-    const { all, shape } = this.#processes
-    const share = shape.partitions / all.length
-    let served = 0
-    for (const { host, service, status } of all) {
-      if (service === undefined) return `${host.name} does not run the service`
-      const { size } = service.owned
-      if (Math.abs(size - share) >= 1) return `${host.name} serves ${size} partitions, and its share is ${share}`
-      const { isPlanDue, rebalance, dropping } = status!.data!
-      if (isPlanDue || (rebalance?.remaining ?? 0) + dropping > 0) return `${host.name} reports more to do`
-      served += size
-    }
-    return served === shape.partitions ? this.#cluster.unrest() : `${served} partitions are served`
-  }
-
-  #configure(change: ClusterChange): Promise<void> {
-    return this.#cluster.simulation.settle(this.#processes.all[0]!.node.configure(change))
-  }
-
   /** Nodes join without faults. The fewest partitions move, once each, and calls wait only for their own. */
   async #join(how: (typeof JOINS)[number]): Promise<void> {
-    const [processes, { passes }, { calls }] = [this.#processes, this.#model, this.#workload]
-    const { simulation } = this.#cluster
+    const { processes, model, workload } = this.#scene
+    const [{ passes }, { calls }] = [model, workload]
+    const { simulation } = this.#scene.cluster
     const { leaseMs, hasMark } = processes.shape
     const counts = processes.all.map(({ service }) => service!.owned.size)
     const [firstPass, firstCall] = [passes.length, calls.length]
     processes.conditions.rowMs = SLOW_ROW_MS
     processes.startDelayMs = () => this.#random.between(0, 3 * leaseMs)
-    if (how === 'paused') await this.#configure({ kind: 'pauseRebalance' })
-    if (how === 'announced') await this.#configure({ kind: 'announce', nodes: FOUNDERS + 2, timeoutMs: 600_000 })
+    if (how === 'paused') await this.#scene.configure({ kind: 'pauseRebalance' })
+    if (how === 'announced') await this.#scene.configure({ kind: 'announce', nodes: FOUNDERS + 2, timeoutMs: 600_000 })
     for (let joiners = how === 'four' ? 4 : 1; joiners > 0; joiners--) this.#faults.victims.join()
     if (how === 'paused' || how === 'announced') {
       await simulation.runFor(7 * leaseMs)
-      this.#check(passes.length === firstPass, `a partition has moved although the rebalance was ${how}`)
-      if (how === 'paused') await this.#configure({ kind: 'resumeRebalance' })
+      this.#scene.check(passes.length === firstPass, `a partition has moved although the rebalance was ${how}`)
+      if (how === 'paused') await this.#scene.configure({ kind: 'resumeRebalance' })
       else this.#faults.victims.join()
     }
-    await simulation.runFor(100)
-    await this.#rest()
+    await this.#scene.rest()
     const made = passes.slice(firstPass)
     const moves = made.filter(({ isIncremental }) => !isIncremental).length
     const fewest = fewestMoves(counts, processes.all.length)
-    this.#check(moves === fewest, `a join has moved ${moves} partitions, and the minimum is ${fewest}`)
-    this.#checkSuccess(calls.slice(firstCall))
+    this.#scene.check(moves === fewest, `a join has moved ${moves} partitions, and the minimum is ${fewest}`)
+    this.#scene.checkSuccess(calls.slice(firstCall))
     for (const call of calls.slice(firstCall)) {
       const last = made.findLast(
         ({ partition, isIncremental }) => partition === call.partition && isIncremental === hasMark
       )
       const waitMs = Math.round(waitOutside(call, last))
-      this.#check(waitMs <= CALL_MS_MAX, `a call has waited ${waitMs} ms, and not for partition ${call.partition}`)
+      this.#scene.check(
+        waitMs <= CALL_MS_MAX,
+        `a call has waited ${waitMs} ms, and not for partition ${call.partition}`
+      )
     }
   }
 
   /** A node or its service stops, for up to longer than any wait of the planner. Nothing moves. */
   async #restart(): Promise<void> {
-    const [processes, random, { victims }] = [this.#processes, this.#random, this.#faults]
-    const { simulation } = this.#cluster
+    const [processes, random, { victims }] = [this.#scene.processes, this.#random, this.#faults]
+    const { simulation } = this.#scene.cluster
     const homes = (): string =>
       String(processes.all.map(one => `${one.index}: ${[...one.service!.owned].sort()}`).sort())
-    const [before, passes] = [homes(), this.#model.passes.length]
+    const [before, passes] = [homes(), this.#scene.model.passes.length]
     const process = random.pick(processes.all)
     const forMs = random.between(0, 8 * processes.shape.leaseMs)
     const choice = random.below(3)
@@ -209,14 +140,16 @@ class HomesScenario {
       await simulation.runFor(forMs)
       victims.restart(process.index)
     }
-    await simulation.runFor(100)
-    await this.#rest()
-    this.#check(this.#model.passes.length === passes && homes() === before, 'a restart has moved a partition')
+    await this.#scene.rest()
+    this.#scene.check(
+      this.#scene.model.passes.length === passes && homes() === before,
+      'a restart has moved a partition'
+    )
   }
 
   async #disturb(durationMs: number): Promise<void> {
-    const [processes, faults, random] = [this.#processes, this.#faults, this.#random]
-    const { simulation } = this.#cluster
+    const [processes, faults, random] = [this.#scene.processes, this.#faults, this.#random]
+    const { simulation } = this.#scene.cluster
     Object.assign(processes.conditions, { rowMs: random.pick([0, 5, 30]), mischief: random.pick([0, 0.01, 0.04]) })
     processes.startDelayMs = () => random.pick([0, random.between(0, 3000)])
     const endMs = simulation.nowMs + durationMs
@@ -231,26 +164,26 @@ class HomesScenario {
   }
 
   async #heal(): Promise<void> {
-    const [processes, faults] = [this.#processes, this.#faults]
-    const { simulation } = this.#cluster
+    const [processes, faults] = [this.#scene.processes, this.#faults]
+    const { simulation } = this.#scene.cluster
     const { victims } = faults
     faults.heal()
     processes.conditions.mischief = 0
     // A node that is leaving needs the rebalance.
-    await this.#await(() => (processes.serving.length > 0 ? undefined : 'no process runs the service'))
+    await this.#scene.waitOut(() => (processes.serving.length > 0 ? undefined : 'no process runs the service'))
     const resume = async (): Promise<void> => {
       await Promise.allSettled(processes.serving.map(({ node }) => node.configure({ kind: 'resumeRebalance' })))
     }
     await simulation.settle(resume())
-    await this.#await(() => {
+    await this.#scene.waitOut(() => {
       faults.discardReturned()
-      return victims.busy.size > 0 ? `node ${[...victims.busy][0]} is still busy` : this.#cluster.unrest()
+      return victims.busy.size > 0 ? `node ${[...victims.busy][0]} is still busy` : this.#scene.cluster.unrest()
     })
     if (victims.unexpected !== undefined) throw victims.unexpected
     await simulation.settle(Promise.all(processes.all.map(({ node }) => node.update({ weight: 1 }))))
-    await this.#await(() => {
+    await this.#scene.waitOut(() => {
       faults.discardReturned()
-      return this.#unrest()
+      return this.#scene.unrest()
     })
   }
 }

@@ -26,6 +26,8 @@ export interface Conditions {
   mischief: number
   /** The time that `export` takes for each row of a full pass. */
   rowMs: number
+  /** The next callback that reaches this step hangs for three deadlines, whatever its signal says. */
+  stuckAt?: string
 }
 
 interface Components {
@@ -94,6 +96,10 @@ export class UserCode {
     const heeded = conditions.mischief > 0 && random.chance(0.4) ? undefined : signal
     return async step => {
       reached(step)
+      if (step === conditions.stuckAt) {
+        delete conditions.stuckAt
+        return await delay(clock, 3 * this.#shape.deadlineMs)
+      }
       await delay(clock, random.between(0, 3))
       if (random.chance(conditions.mischief)) {
         if (random.chance(0.5)) throw new Error(`a fault at '${step}'`)
