@@ -431,7 +431,10 @@ export class Activation<Held> {
       })
       // The next owner may have started without the effects of this call.
       if (this.#releasedAtMs !== undefined || !mayAct())
-        return failure('the process lost the partition while it carried out the call', false)
+        return failure(
+          'the owner lost the partition during the call; if it pauses or is overloaded, raise leaseMs',
+          false
+        )
       // Encode the result now, because the next call may modify the objects that it refers to.
       return { kind: 'done', answer: encodeUserValue(answer ?? null, 'the answer', SERVICE_LIMITS.callBytesMax, warn) }
     } catch (error) {
