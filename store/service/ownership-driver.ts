@@ -82,6 +82,9 @@ const LOSS_REASONS: Readonly<Record<StateLoss | 'unsaved' | 'superseded' | 'ende
     'too-large': 'they exceed the frame size of the transport'
   })
 
+export const describeInterruption = (service: string): string =>
+  `the service '${service}' was interrupted: this process hung, or could not renew its lease`
+
 export class OwnershipDriver implements Ownership {
   readonly #components: OwnershipDriverComponents
   readonly #options: ResolvedServiceOptions<unknown>
@@ -338,10 +341,7 @@ export class OwnershipDriver implements Ownership {
     if (!this.#isRunning) return
     const effects = this.#protocol.apply(this.#moment, input)
     const partitions = effects.flatMap(effect => (effect.kind === 'stop' ? [effect.partition] : []))
-    if (partitions.length > 0) {
-      const message = `the service '${this.#options.name}' was interrupted: this process hung, or could not renew its lease`
-      this.#components.port.log.warn({ partitions }, message)
-    }
+    if (partitions.length > 0) this.#components.port.log.warn({ partitions }, describeInterruption(this.#options.name))
     for (const effect of effects) this.#runEffect(effect)
     this.#setTimer()
     this.#components.stepped?.()

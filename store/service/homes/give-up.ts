@@ -53,17 +53,20 @@ async function prepare(
   store: string
 ): Promise<{ readonly table: HomeTable; readonly version: number; readonly home: GivenUpHome }> {
   const { table = refuse(`there is no service '${service}' with data`), version } = await readTable(client, service, {})
-  const record = findRecord(table, service, store)
+  const view = client[INTERNALS]().runner.router.view!
+  const record = findRecord(table, service, store, view)
   const { storeId, address, strays } = record
-  const outcome = decide(record, client[INTERNALS]().runner.router.view!)
+  const outcome = decide(record, view)
   const partitions = outcome === 'dropping' ? strays.length : partitionsAt(table, storeId).length
   return { table, version, home: { storeId, address, partitions, outcome } }
 }
 
-function findRecord(table: HomeTable, service: string, store: string): HomeRecord {
+function findRecord(table: HomeTable, service: string, store: string, view: ClusterView): HomeRecord {
   const matches = table.stores.filter(({ storeId, address }) => storeId === store || address === store)
+  const describe = ({ storeId }: HomeRecord): string =>
+    `${storeId} (${view.addresses[storeId] === undefined ? 'missing' : 'a member'})`
   if (matches.length > 1)
-    refuse(`several stores have had the address ${store}: give one of ${matches.map(one => one.storeId).join(', ')}`)
+    refuse(`several stores have had the address ${store}: give one of ${matches.map(describe).join(', ')}`)
   return matches[0] ?? refuse(`${store} has no data of the service '${service}'`)
 }
 

@@ -29,7 +29,7 @@ import type { ServiceDataStatus } from '../../protocol/service-status.ts'
 import { instancesOf } from '../assignment.ts'
 import type { ResolvedServiceOptions } from '../options.ts'
 import type { Ownership } from '../ownership.ts'
-import { OwnershipDriver, type OwnershipDriverComponents } from '../ownership-driver.ts'
+import { describeInterruption, OwnershipDriver, type OwnershipDriverComponents } from '../ownership-driver.ts'
 import { tokenOf } from '../ownership-protocol.ts'
 import type { HomesContext } from './context.ts'
 import { Departures } from './departures.ts'
@@ -348,8 +348,11 @@ export class HomeOwnership implements Ownership {
   }
 
   #serve(): void {
-    const { runUserCode } = this.#components
+    const { runUserCode, port } = this.#components
+    const hadLease = this.#hadLease
     this.#hadLease = this.#driver.leaseLeftMs > 0
+    if (hadLease && !this.#hadLease && this.#phase === 'open' && this.#active.size > 0)
+      port.log.warn({ partitions: [...this.#active.keys()] }, describeInterruption(this.#options.name))
     const table = this.#hadLease ? this.#claimedTable : undefined
     const isWanted = (partition: number): boolean => this.#phase === 'open' && this.#departures.switching !== partition
     for (const [partition, activity] of this.#active) {

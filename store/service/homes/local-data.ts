@@ -59,7 +59,8 @@ export class LocalData {
       { clock: context.port.clock, data: context.data, reply, abortable: context.newSignal() },
       request.move
     )
-    if (move === undefined) return created.stop('the move was abandoned')
+    if (move === undefined)
+      return created.stop('the move was abandoned, because a process restarted or the plan changed')
     this.#receivers.set(move.id, created)
     context.spawn(() => this.#exclusively(move.partition, () => created.run(move.partition)))
     created.receive(request)

@@ -81,6 +81,8 @@ export class Sender {
     const { partition } = this.#move
     const chunks = (async function* (): AsyncGenerator {
       const exported = await data.export(partition, { signal, since })
+      if (!(Symbol.iterator in Object(exported) || Symbol.asyncIterator in Object(exported)))
+        throw new TypeError('export must return an iterable or an async iterable, such as an array of chunks')
       // A string or a Buffer is iterable too, but is hardly meant as one chunk per character or byte.
       yield* typeof exported === 'string' || exported instanceof Uint8Array ? [exported] : exported
     })()

@@ -256,6 +256,17 @@ test('a failing import is reported and retried, and leaves nothing behind', () =
     expect([fleet.homes, fleet.rows, fleet.any.status().data!.error]).toEqual([[4, 4, 4, 4], KEYS.length, undefined])
   }))
 
+test('an export that is not iterable is named as the cause', () =>
+  run(9, async (fleet, world) => {
+    const nodes = await world.startCluster(['a', 'b', 'c'], { partitions: 8 })
+    const options = { name: 'odd', data: { export: () => ({}) as never, import() {}, drop() {} }, call: () => null }
+    const first = await createService(nodes[0]!, options)
+    await first.call('key', null)
+    await createService(nodes[1]!, options)
+    await fleet.world.sleep(15_000)
+    expect(first.status().data).toMatchObject({ homes: 64, error: expect.stringMatching(/must return an iterable/) })
+  }))
+
 test('options that do not fit the data are refused', () =>
   run(8, async fleet => {
     await fleet.form(['a', 'b', 'c'])
