@@ -16,6 +16,8 @@ const ABSENT = 0
 export interface CallStats {
   calls: number
   failedCalls: number
+  /** The failed calls by error code. */
+  readonly failures: Record<string, number>
   longestCallMs: number
 }
 
@@ -56,7 +58,7 @@ export class Traffic {
 
   /** Makes random calls until `change` has ended. */
   async during(change: () => Promise<void>): Promise<CallStats> {
-    const stats = { calls: 0, failedCalls: 0, longestCallMs: 0 }
+    const stats: CallStats = { calls: 0, failedCalls: 0, failures: {}, longestCallMs: 0 }
     let isChanging = true
     const callers = this.#inParallel(async users => {
       for (; isChanging; await delay(DELAY_MS)) {
@@ -67,6 +69,7 @@ export class Traffic {
         } catch (error) {
           if (!isFailure(error)) throw error
           stats.failedCalls++
+          stats.failures[error.code] = (stats.failures[error.code] ?? 0) + 1
         }
         stats.calls++
         stats.longestCallMs = Math.max(stats.longestCallMs, Math.round(performance.now() - startMs))
