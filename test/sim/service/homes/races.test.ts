@@ -22,9 +22,10 @@ async function begun(shape: Partial<ServiceShape> = {}): Promise<HomesScene> {
 
 /** Starts a node, and runs until the source of its move is about to record the switch. `act` runs at that moment. */
 async function atSwitch(scene: HomesScene, act: (source: ServiceProcess) => void): Promise<void> {
-  let isReached = false
+  let [isImported, isReached] = [false, false]
   scene.processes.onStep = (process, step) => {
-    if (isReached || step !== WRITES_RECORD || process.status?.data?.sending[0]?.state !== 'switching') return
+    isImported ||= step === 'import of changes is durable'
+    if (isReached || !isImported || step !== WRITES_RECORD || process.index === FOUNDERS) return
     isReached = true
     act(process)
   }
