@@ -227,6 +227,13 @@ export class HomesFaults {
     return true
   }
 
+  /** What the operator does after the faults. A request for a pause may have been delayed until then. */
+  tidy(): void {
+    this.discardReturned()
+    const paused = this.#processes.serving.find(({ node }) => node.membership.state.controls.isRebalancePaused === true)
+    if (paused !== undefined) this.#request(paused.node.configure({ kind: 'resumeRebalance' }))
+  }
+
   heal(): void {
     this.#trap = undefined
     this.#processes.cluster.simulation.network.faults.heal()

@@ -35,6 +35,8 @@ async function atSwitch(scene: HomesScene, act: (source: ServiceProcess) => void
 
 const addressesIn = ({ processes }: HomesScene): string[] => processes.all.map(({ host }) => host.name)
 
+const fullExportsIn = ({ model }: HomesScene): number => model.passes.filter(pass => !pass.isIncremental).length
+
 async function heal(scene: HomesScene, afterMs: number): Promise<void> {
   const { simulation } = scene.cluster
   await simulation.runFor(afterMs)
@@ -43,12 +45,12 @@ async function heal(scene: HomesScene, afterMs: number): Promise<void> {
   await scene.finish()
 }
 
-test('T12: a home that does not learn the outcome of its switch does not serve', async () => {
+test('T12: a home that does not learn the outcome of its switch neither serves nor sends the partition again', async () => {
   const scene = await begun()
   const { faults } = scene.cluster.simulation.network
   await atSwitch(scene, ({ clientHost }) => faults.block(addressesIn(scene), [clientHost.name]))
   await heal(scene, 12_000)
-  expect(scene.model.moves).toBe(1)
+  expect([scene.model.moves, fullExportsIn(scene)]).toEqual([1, 1])
 })
 
 test('T12: a late switch fails if the target has abandoned the move and dropped its copy', async () => {
@@ -59,7 +61,7 @@ test('T12: a late switch fails if the target has abandoned the move and dropped 
   cluster.crash(FOUNDERS)
   cluster.start(FOUNDERS)
   await heal(scene, 8000)
-  expect(scene.model.passes.filter(({ isIncremental }) => !isIncremental)).toHaveLength(2)
+  expect(fullExportsIn(scene)).toBe(2)
 })
 
 test.each(['import continues', 'import of changes has stopped reading', 'drop starts', 'export continues', 'release'])(

@@ -169,20 +169,14 @@ class HomesScenario {
     const { victims } = faults
     faults.heal()
     processes.conditions.mischief = 0
-    // A node that is leaving needs the rebalance.
-    await this.#scene.waitOut(() => (processes.serving.length > 0 ? undefined : 'no process runs the service'))
-    const resume = async (): Promise<void> => {
-      await Promise.allSettled(processes.serving.map(({ node }) => node.configure({ kind: 'resumeRebalance' })))
-    }
-    await simulation.settle(resume())
     await this.#scene.waitOut(() => {
-      faults.discardReturned()
+      faults.tidy()
       return victims.busy.size > 0 ? `node ${[...victims.busy][0]} is still busy` : this.#scene.cluster.unrest()
     })
     if (victims.unexpected !== undefined) throw victims.unexpected
     await simulation.settle(Promise.all(processes.all.map(({ node }) => node.update({ weight: 1 }))))
     await this.#scene.waitOut(() => {
-      faults.discardReturned()
+      faults.tidy()
       return this.#scene.unrest()
     })
   }
