@@ -59,11 +59,11 @@ export class LeaseGranter {
 
   /**
    * Grants a lease for an epoch. Returns its length in milliseconds, or 0 if the confirmation has expired.
-   * @param isSelf an instance that is its own granter gets the whole confirmed time. Shorter leases would not speed up
-   * failover, because after its crash no granter is left to report that they have expired.
+   * @param isWhole grants the whole confirmed time, where shorter leases would not speed up failover. After the crash of
+   * an instance that is its own granter, no granter is left to report that they have expired. A home has no failover.
    */
-  grant(at: Moment, { id, leaseMs }: Pick<Instance, 'id' | 'leaseMs'>, epoch: number, isSelf = false): number {
-    const forMs = Math.floor(Math.min(isSelf ? leaseMs : grantMsMax(leaseMs), this.#timeLeft(at, leaseMs)))
+  grant(at: Moment, { id, leaseMs }: Pick<Instance, 'id' | 'leaseMs'>, epoch: number, isWhole = false): number {
+    const forMs = Math.floor(Math.min(isWhole ? leaseMs : grantMsMax(leaseMs), this.#timeLeft(at, leaseMs)))
     if (forMs <= 0) return 0
     const grants = this.#grants.get(id) ?? []
     const previousMs = grants.find(grant => grant.epoch === epoch)?.untilMs ?? 0

@@ -505,7 +505,8 @@ export class OwnershipProtocol {
       case 'leaseRequest': {
         // Rule T3: an instance that has not seen the latest configuration gets no lease.
         const instance = epoch < assignment.epoch ? undefined : assignment.instances.get(sender)
-        const forMs = instance === undefined ? 0 : this.#granter.grant(at, instance, epoch, sender === to)
+        const isWhole = sender === to || instance?.hasData === true
+        const forMs = instance === undefined ? 0 : this.#granter.grant(at, instance, epoch, isWhole)
         if (forMs > 0) reply({ kind: 'leaseGrant', epoch, forMs, now: message.now, wall: message.wall })
         return
       }

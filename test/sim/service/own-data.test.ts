@@ -267,6 +267,19 @@ test('an export that is not iterable is named as the cause', () =>
     expect(first.status().data).toMatchObject({ homes: 64, error: expect.stringMatching(/must return an iterable/) })
   }))
 
+test('a pause of a second does not interrupt a home', () =>
+  run(10, async (fleet, world) => {
+    await fleet.form(['a', 'b', 'c', 'd'])
+    const service = fleet.services.get('d')!
+    for (let pauses = 0; pauses < 5; pauses++) {
+      await world.sleep(5000 + 1000 * world.random())
+      world.pause('d')
+      await world.sleep(1000)
+      expect(service.owned.size).toBe(4)
+      world.resume('d')
+    }
+  }))
+
 test('options that do not fit the data are refused', () =>
   run(8, async fleet => {
     await fleet.form(['a', 'b', 'c'])
