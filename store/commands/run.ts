@@ -3,16 +3,17 @@
  *
  * Each key is read from the replica only once, so reads are repeatable. Writes are buffered until the command returns.
  * A range is read each time, and is checked at the commit up to the last key that was returned.
- * Values are copied, because the log's buffers must not be modified.
+ * Values are copied, because the log's buffers must not be modified. A key is validated once, and keeps its text for
+ * the leader's maps.
  */
-import { joinsMoreThan } from '../../membership/base/index.ts'
+import { asBuffer, joinsMoreThan } from '../../membership/base/index.ts'
 import { partitionOf, routingKey } from '../../ring/index.ts'
 import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import { StoreError } from '../base/errors.ts'
 import { type Ballot, compareBallots, NO_BALLOT } from '../log/entries.ts'
 import type { CommandReadResult } from '../replication/protocol/effects.ts'
 import { type Operation, operationBytes, WIRE_LIMITS } from '../protocol/client-messages.ts'
-import { checkNotInternalKey, isInternalKey } from '../protocol/internal-keys.ts'
+import { checkNotInternalKey, isInternalKeyText } from '../protocol/internal-keys.ts'
 import { clampRange } from '../protocol/key-limit.ts'
 import {
   after,
@@ -20,6 +21,7 @@ import {
   isEmpty,
   isWithin,
   type KeyRange,
+  keyOfText,
   keyText,
   rangeOf,
   rest,
@@ -74,6 +76,8 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
   readonly #ranged = { keys: 0, bytes: 0 }
   /** The total size of the writes. */
   #bytes = 0
+  /** The routing key of the last valid key, as text. */
+  #validTag: string | undefined
   #ballot: Ballot | undefined
   /** True if the reads came from two different leader terms, and so may be inconsistent. */
   #spansLeaders = false
@@ -126,11 +130,11 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
     const encoding = this.#encoding(options)
     if (!Array.isArray(keys)) throw new StoreError('STORE_INVALID_KEY', 'getMany takes an array of keys')
     const wanted = Array.from(keys as readonly unknown[], key => this.#key(key))
-    const missing = new Map(
-      wanted
-        .map(key => [keyText(key), key] as const)
-        .filter(([name]) => !this.#writes.has(name) && !this.#reads.has(name))
-    )
+    const missing = new Map<string, Uint8Array>()
+    for (const key of wanted) {
+      const name = keyText(key)
+      if (!this.#writes.has(name) && !this.#reads.has(name)) missing.set(name, key)
+    }
     if (missing.size > 0) await this.#read([...missing.values()])
     return wanted.map(key => {
       const name = keyText(key)
@@ -159,7 +163,7 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
   }
 
   ttlOf(key: string): number {
-    return this.#reads.get(keyText(Buffer.from(key)))!.ttlMs
+    return this.#reads.get(this.#nameOf(key))!.ttlMs
   }
 
   async getRange<V = string, K = string>(options: CommandRangeOptions): Promise<[K, V][]> {
@@ -267,21 +271,38 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
     throw new StoreError('STORE_INVALID_KEY', `a command reads and writes at most ${WIRE_LIMITS.commandKeysMax} keys`)
   }
 
-  /** Validates a key, and returns a copy of its bytes. */
+  /** Returns the run's own copy of a valid key. */
   #key(given: unknown): Uint8Array {
-    const key = bytesOf(given)
-    const { partition, partitions, keyBytesMax } = this.#scope
-    if (key.length > keyBytesMax)
-      throw new StoreError('STORE_INVALID_KEY', `a key has at most ${keyBytesMax} bytes, this one ${key.length}`)
+    const name = this.#nameOf(given)
+    return (this.#reads.get(name) ?? this.#writes.get(name))?.key ?? this.#newKey(name)
+  }
+
+  /** Checks the type and the length of a key, and returns its `keyText`. */
+  #nameOf(given: unknown): string {
+    checkKeyType(given)
+    const { keyBytesMax } = this.#scope
+    const length = Buffer.byteLength(given)
+    if (length > keyBytesMax)
+      throw new StoreError('STORE_INVALID_KEY', `a key has at most ${keyBytesMax} bytes, this one ${length}`)
+    if (typeof given !== 'string') return keyText(given)
+    // Only ASCII has one byte per character.
+    return length === given.length ? given : keyText(Buffer.from(given))
+  }
+
+  #newKey(name: string): Uint8Array {
+    const key = keyOfText(name)
     if (!this.#hasInternalKeys) checkNotInternalKey(key)
     // Such keys contain IDs from the input, and the caller's permission for a lock or a queue covers no user's key.
-    else if (!isInternalKey(key))
+    else if (!isInternalKeyText(name))
       throw new StoreError('STORE_INVALID_KEY', 'the command of a lock, a job or a queue may use only its own records')
-    if (partitionOf(key, partitions) === partition) return key
-    throw new StoreError(
-      'STORE_INVALID_KEY',
-      `the key ${JSON.stringify(Buffer.from(key).toString().slice(0, 100))} is in another partition than the command's tag: give both the same {tag}`
-    )
+    const tag = routingKey(name)
+    if (tag !== this.#validTag && partitionOf(key, this.#scope.partitions) !== this.#scope.partition)
+      throw new StoreError(
+        'STORE_INVALID_KEY',
+        `the key ${JSON.stringify(Buffer.from(key).toString().slice(0, 100))} is in another partition than the command's tag: give both the same {tag}`
+      )
+    this.#validTag = tag
+    return key
   }
 
   #encoding(options: CommandPutOptions | undefined): CommandEncoding {
@@ -293,20 +314,23 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
   }
 }
 
-/** Returns a copy of the bytes of a key or a bound. */
-function bytesOf(given: unknown): Uint8Array {
-  if (typeof given === 'string') return new Uint8Array(Buffer.from(given))
-  if (given instanceof Uint8Array) return new Uint8Array(given)
+function checkKeyType(given: unknown): asserts given is string | Uint8Array {
+  if (typeof given === 'string' || given instanceof Uint8Array) return
   throw new StoreError('STORE_INVALID_KEY', `a key is a string or bytes, not ${given === null ? 'null' : typeof given}`)
 }
 
+/** Returns a copy of the bytes of a bound. */
+function bytesOf(given: unknown): Uint8Array {
+  checkKeyType(given)
+  return new Uint8Array(typeof given === 'string' ? Buffer.from(given) : given)
+}
+
 function decode(value: Uint8Array, encoding: CommandEncoding): unknown {
-  const bytes = Buffer.from(value.buffer, value.byteOffset, value.byteLength)
   switch (encoding) {
     case 'utf8':
-      return bytes.toString()
+      return asBuffer(value).toString()
     case 'json':
-      return JSON.parse(bytes.toString()) as unknown
+      return JSON.parse(asBuffer(value).toString()) as unknown
     case 'view':
       return new Uint8Array(value)
     case 'buffer':
@@ -344,7 +368,7 @@ function encode(value: unknown, encoding: CommandEncoding, isRecord: boolean): U
         : undefined
   if (encoding === 'json' && text === undefined)
     throw new StoreError('STORE_INVALID_VALUE', `a ${typeof value} cannot be encoded as JSON`)
-  const bytes = text === undefined ? new Uint8Array(value as Uint8Array) : new Uint8Array(Buffer.from(text))
+  const bytes = text === undefined ? Buffer.from(value as Uint8Array) : Buffer.from(text)
   if (bytes.length <= WIRE_LIMITS.valueBytesMax) return bytes
   throw new StoreError(
     'STORE_INVALID_VALUE',

@@ -42,6 +42,9 @@ const OPEN_BRACE = 0x7b
 
 export const isInternalKey = (key: Uint8Array): boolean => isInternalKeyAt(key, 0, key.length)
 
+/** Like `isInternalKey`, for the `keyText` of a key. */
+export const isInternalKeyText = (text: string): boolean => INTERNAL_KEY.test(text)
+
 /** Like `isInternalKey`, for the key `bytes[start..end)`. */
 export function isInternalKeyAt(bytes: Uint8Array, start: number, end: number): boolean {
   // This runs for every key of a scan, and nearly always returns at the first byte.

@@ -130,8 +130,19 @@ export const sameKey = (a: Uint8Array | null, b: Uint8Array | null): boolean =>
 /** V8 stores typed arrays up to this size on the heap. Accessing their `buffer` moves them off it, which is slow. */
 const SHORT_KEY_BYTES = 64
 
+const TEXT = Symbol('text')
+type Key = Uint8Array & { [TEXT]?: string }
+
+/** The inverse of `keyText`. The key keeps its text, so its bytes must not change. */
+export function keyOfText(text: string): Uint8Array {
+  const key: Key = Buffer.from(text, 'latin1')
+  key[TEXT] = text
+  return key
+}
+
 /** Converts a key to a string with one character per byte, for use in a `Map`. */
-export const keyText = (key: Uint8Array): string =>
-  key.length <= SHORT_KEY_BYTES
+export const keyText = (key: Key): string =>
+  key[TEXT] ??
+  (key.length <= SHORT_KEY_BYTES
     ? String.fromCharCode.apply(undefined, key as unknown as number[])
-    : Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1')
+    : Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1'))

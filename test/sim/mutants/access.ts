@@ -118,7 +118,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     name: "the command of a lock or a queue may use users' keys",
     rule: 'A4',
     file: 'store/commands/run.ts',
-    find: 'else if (!isInternalKey(key))',
+    find: 'else if (!isInternalKeyText(name))',
     replace: 'else if (key.length === 0)',
     test: 'test/unit/store/access/records.test.ts'
   },
