@@ -88,9 +88,9 @@ export class Sender {
     })()
     const before = this.bytes
     try {
-      let filling = this.#fill(chunks)
+      let filling: Promise<Frame> | undefined
       for (;;) {
-        const frame = await this.#watch('export', async () => await filling)
+        const frame = await this.#watch('export', () => filling ?? this.#fill(chunks))
         if (!frame.isLast) {
           filling = this.#fill(chunks)
           // The next round reports an error, unless the delivery fails first.
@@ -127,28 +127,30 @@ export class Sender {
     const move = this.#move.id
     const number = this.#frames++
     const sendFrame = (): void => send({ kind: 'frame', move, attempt: ++this.#attempts, number, chunks, isLast })
-    const taken = new Promise<void>((resolve, reject) => {
-      this.#wake = () => {
-        const { taken, error } = this.#progress!
-        if (error !== null) reject(new Error(error))
-        else if (taken > number) resolve()
-      }
-    })
-    if (this.#progress !== undefined) this.#wake()
+    const delivery = (): Promise<void> =>
+      new Promise((resolve, reject) => {
+        this.#wake = () => {
+          const { taken, error } = this.#progress!
+          if (error !== null) reject(new Error(error))
+          else if (taken > number) resolve()
+        }
+        if (this.#progress !== undefined) this.#wake()
+        sendFrame()
+      })
     const probe = (): void => {
       // On a thin link, a frame may take longer than a stall. The transport closes a connection that does not move.
       if (isBusy()) this.#stalledMs = 0
       else if (this.#progress?.attempt === this.#attempts && this.#progress.received <= number) sendFrame()
       else send({ kind: 'probe', move, attempt: this.#attempts })
     }
-    const delivery = async (): Promise<void> => {
-      await Promise.all([taken, (async () => sendFrame())()])
-    }
     await this.#watch('the import', delivery, probe)
     this.bytes += bytes
   }
 
-  /** @throws {StallError} if the work makes no progress for too long; the reason of the signal */
+  /**
+   * @param work not called after an abort, so a promise that was created outside it could reject unhandled
+   * @throws {StallError} if the work makes no progress for too long; the reason of the signal
+   */
   async #watch<Result>(what: string, work: () => Promise<Result>, probe?: () => void): Promise<Result> {
     const { clock, signal } = this.#components
     signal.throwIfAborted()
