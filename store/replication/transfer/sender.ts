@@ -255,8 +255,8 @@ export class TransferSender implements ScheduledTransfer {
   /** What this transfer is waiting for. */
   state(now: number): SenderState {
     const { kind } = this.#admission
-    if (kind === 'complete') return 'ending'
     if (this.#isSilent(now)) return 'silent'
+    if (kind === 'complete') return 'ending'
     if (this.#damage !== undefined) return this.#damage.state
     if (this.#isPaused) return 'paused'
     if (kind === 'deferred') return 'deferred'

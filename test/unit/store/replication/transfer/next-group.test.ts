@@ -101,6 +101,26 @@ test.each([
   expect(groupAt(net, 'A')).toBe(expected)
 })
 
+test('a member that falls silent while it catches up from its old replica does not hold back a store that joins', () => {
+  const net = raised('ABC', 2, 'ABC')
+  net.crash('B')
+  net.write('A', 'key', 'missed')
+  net.view(3, 'ACD', 'ACB')
+  net.pass(1000)
+  net.lost = of('catchUp', undefined, 'B')
+  net.restart('B')
+  net.view(4, 'ABCD', 'ACB')
+  net.pass(1000)
+  net.lost = of('*', 'B')
+  net.pass(10_000)
+  const { handover } = net.replica('A').leader!
+  net.view(5, 'ABCD', 'ADB')
+  net.pass(OPTIONS.patienceMs / 2)
+  expect(handover.waitsFor(net.now)).toEqual({ state: 'silent', stores: ['B'] })
+  net.pass(OPTIONS.patienceMs)
+  expect([groupAt(net, 'A'), net.data('D'), net.faults]).toEqual(['ADB', { key: 'missed' }, []])
+})
+
 test('a transfer takes no permit until its receiver has responded', () => {
   const net = raised('A', 2, 'A')
   const acquire = vi.spyOn(net.replica('A').state.transfers, 'acquire')
