@@ -7,7 +7,7 @@ import { read32 } from './big-endian.ts'
 import type { Block, BytePool } from './byte-pool.ts'
 import { checkWrite, EncodedWrite, entryChecks, ORDINARY } from './encoded-write.ts'
 import { type Ballot, type Entry, type EntryBody, NUMBER_MAX, writeBytes, entryBytes } from './entries.ts'
-import { BlockCursor, bodyChecksum } from './entry-block.ts'
+import { BlockCursor, BlockTotals, bodyChecksum } from './entry-block.ts'
 import { validateStoreId } from './entry-validation.ts'
 import { decodeBody } from './entry-codec.ts'
 import { entryOf } from './entry-summary.ts'
@@ -23,6 +23,8 @@ export class ReceivedBlock {
   readonly cursor: BlockCursor
   /** The total size of the entries, as `entryBytes` counts it. */
   entriesBytes = 0
+  /** Of the runs that have been appended. */
+  readonly totals = new BlockTotals()
   readonly #memory: Block
   readonly #start: number
   readonly #end: number
@@ -79,9 +81,10 @@ export class ReceivedBlock {
   }
 
   /** Appends the current run to a log that ends just before it. `ballot` equals the run's. */
-  appendRun(log: PartitionLog, ballot: Ballot): void {
+  appendRun(log: Pick<PartitionLog, 'append' | 'appendWrite'>, ballot: Ballot): void {
     const { cursor } = this
     while (cursor.nextEntry()) {
+      this.totals.add(this.#memory.bytes, cursor.bodyStart, cursor.bodyEnd)
       const body = this.#decoded?.get(cursor.bodyStart)
       if (body === undefined) log.appendWrite(ballot, this.#memory, cursor.bodyStart, cursor.bodyEnd)
       else log.append({ seq: cursor.seq, ballot, body })

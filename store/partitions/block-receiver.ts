@@ -6,7 +6,7 @@
  * and other generations are handled in one place, and affect only their own partition.
  */
 import type { StoreId } from '../../membership/model/index.ts'
-import { NOT_LOGGED } from '../log/entry-block.ts'
+import { type BlockTotals, NOT_LOGGED } from '../log/entry-block.ts'
 import { appendOfRun, type BlockMessage } from '../peers/block-messages.ts'
 import type { PeerChannel } from '../peers/channel.ts'
 import type { PartitionMessage } from '../peers/packets.ts'
@@ -20,7 +20,7 @@ export interface BlockReceiverComponents {
   readonly peers: Pick<PeerChannel, 'sendBlock'>
   readonly ticks: Pick<TickSchedule, 'written'>
   /** Hands a block to the disk, and calls `done` once it is durable. */
-  readonly persist: (block: Uint8Array, done: () => void) => void
+  readonly persist: (block: Uint8Array, totals: BlockTotals, done: () => void) => void
   readonly now: () => number
   readonly replica: (partition: number) => Replica | undefined
   /** True if this node may log a block with this many bytes of entries now. */
@@ -68,7 +68,7 @@ export class BlockReceiver {
     if (outcome.logged === 0) peers.sendBlock(from, ack)
     else {
       this.#count.handed++
-      persist(block.bytes, () => {
+      persist(block.bytes, block.totals, () => {
         this.#count.durable++
         peers.sendBlock(from, ack)
       })

@@ -6,7 +6,7 @@
  * partition holds back nothing else.
  */
 import type { StoreId } from '../../membership/model/index.ts'
-import { BLOCK_BYTES, BlockWriter } from '../log/entry-block.ts'
+import { BLOCK_BYTES, type BlockTotals, BlockWriter } from '../log/entry-block.ts'
 import type { PartitionLog } from '../log/log.ts'
 import { appendedOf, type BlockAck } from '../peers/block-messages.ts'
 import type { PeerChannel } from '../peers/channel.ts'
@@ -26,7 +26,7 @@ export interface BlockSenderComponents {
   readonly peers: Pick<PeerChannel, 'sendBlock' | 'hasLargeInFlight'>
   readonly ticks: Pick<TickSchedule, 'written' | 'touch'>
   /** Hands a block to the disk, and calls `done` once it is durable. */
-  readonly persist: (block: Uint8Array, done: () => void) => void
+  readonly persist: (block: Uint8Array, totals: BlockTotals, done: () => void) => void
   readonly now: () => number
   readonly apply: (partition: number, input: ReplicaInput) => void
 }
@@ -90,6 +90,7 @@ export class BlockSender implements OpenBlock {
     if (runs.length === 0) return
     const { peers, persist, nonce, apply } = this.#components
     const writer = this.#writer
+    const { totals } = writer
     const whole = writer.whole()
     for (const share of this.#shares.values()) {
       const { to, incarnation, positions } = share
@@ -102,7 +103,7 @@ export class BlockSender implements OpenBlock {
     this.#runs = []
     writer.reset()
     this.count.handed++
-    persist(whole, () => {
+    persist(whole, totals, () => {
       this.count.durable++
       for (const run of runs) if (run.logged()) apply(run.partition, ADVANCE)
     })

@@ -10,7 +10,7 @@
 import { asBuffer } from '../../../membership/base/index.ts'
 import type { BodyBytes } from '../../log/body-bytes.ts'
 import type { EntryBody } from '../../log/entries.ts'
-import { BlockCursor, NOT_LOGGED } from '../../log/entry-block.ts'
+import { BlockCursor, type BlockTotals, NOT_LOGGED } from '../../log/entry-block.ts'
 import type { DurableState, StoreWrite } from '../../log/store-writes.ts'
 import { storedForm } from '../../log/entry-summary.ts'
 import { isExpiring } from '../../protocol/ephemeral-records.ts'
@@ -124,13 +124,14 @@ export class Journal {
   }
 
   /** Adds a block of entries to the next frame. It must not change afterwards. */
-  addBlock(block: Uint8Array): void {
+  addBlock(block: Uint8Array, { records, bodyBytesMax }: BlockTotals): void {
     const start = this.#frame.block(block)
     const { valueBytesMin } = this.#components
+    this.#records.addLogged(records)
+    if (bodyBytesMax < valueBytesMin) return
     for (const cursor = new BlockCursor(asBuffer(block), 0, block.length); cursor.nextRun(); ) {
       while (cursor.dataId !== NOT_LOGGED && cursor.nextEntry()) {
         const { partition, dataId, seq, bodyStart, bodyEnd } = cursor
-        this.#records.addEncoded(block, bodyStart)
         if (bodyEnd - bodyStart >= valueBytesMin)
           this.#remember(partition, dataId, seq, start + bodyStart, block.subarray(bodyStart, bodyEnd))
       }

@@ -6,7 +6,7 @@
  *
  * Pure.
  */
-import { changeCount, EncodedWrite, ORDINARY } from '../../log/encoded-write.ts'
+import { changeCount, EncodedWrite } from '../../log/encoded-write.ts'
 import type { EntryBody } from '../../log/entries.ts'
 import { summarizeItems } from '../../log/item-block.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
@@ -38,9 +38,9 @@ export class UnwrittenRecords {
     else if (write.kind === 'item') this.#applied++
   }
 
-  /** Adds an entry of a block. One that would need decoding counts as a single record until it is applied. */
-  addEncoded(block: Uint8Array, bodyStart: number): void {
-    this.#logged += block[bodyStart] === ORDINARY ? changeCount(block, bodyStart) : 1
+  /** Adds the records of a block's entries. */
+  addLogged(records: number): void {
+    this.#logged += records
   }
 
   /** Called when everything added so far becomes a frame. */

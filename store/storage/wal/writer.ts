@@ -9,6 +9,7 @@
  * Owns: the commit in progress.
  */
 import type { BodyBytes } from '../../log/body-bytes.ts'
+import type { BlockTotals } from '../../log/entry-block.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
 import { type DurationTotals, Histogram } from '../../base/histogram.ts'
 import type { Journal } from './journal.ts'
@@ -76,9 +77,9 @@ export class StoreWriter {
   }
 
   /** Like `persist`, for a block of entries (../../log/entry-block.ts). */
-  persistBlock(block: Uint8Array, done: () => void, synced: boolean): void {
+  persistBlock(block: Uint8Array, totals: BlockTotals, done: () => void, synced: boolean): void {
     if (synced) this.#mustSync = true
-    this.#components.journal.addBlock(block)
+    this.#components.journal.addBlock(block, totals)
     this.#callbacks.push(done)
     this.#isDue = true
   }

@@ -184,8 +184,8 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a block is acknowledged before it is durable',
     rule: 'S17',
     file: 'store/partitions/block-receiver.ts',
-    find: 'persist(block.bytes, () => { this.#count.durable++',
-    replace: 'persist(block.bytes, () => this.#count.durable++); Array.of(0).forEach(() => {',
+    find: 'persist(block.bytes, block.totals, () => { this.#count.durable++',
+    replace: 'persist(block.bytes, block.totals, () => this.#count.durable++); Array.of(0).forEach(() => {',
     test: RUNS
   },
   {

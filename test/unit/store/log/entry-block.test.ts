@@ -2,6 +2,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { StoreError } from '../../../../store/base/errors.ts'
+import { ORDINARY } from '../../../../store/log/encoded-write.ts'
 import { type EntryBody, NUMBER_MAX, totalBytes } from '../../../../store/log/entries.ts'
 import { BLOCK_BYTES, NOT_LOGGED } from '../../../../store/log/entry-block.ts'
 import { decodeBody, encodeBody } from '../../../../store/log/entry-codec.ts'
@@ -213,4 +214,27 @@ test('the largest write that a leader puts into a block is accepted', () => {
   // `entryBytes` counts 17 bytes for each of these changes.
   const operations = Array.from({ length: BLOCK_BYTES / 17 }, () => expiring)
   expect(runsOf(blockOf(runOf({ bodies: [{ kind: 'write', id, operations }] })))).toHaveLength(1)
+})
+
+test('the writer and the receiver of a block count its records and its largest body', () => {
+  fc.assert(
+    fc.property(runs, all => {
+      const bodies = all.flatMap(({ bodies }) => bodies.map(body => ({ body, bytes: encodeBody(body) })))
+      const records = bodies.map(({ body, bytes }) =>
+        body.kind === 'write' && bytes[0] === ORDINARY ? body.operations!.length : 1
+      )
+      const totals = {
+        records: records.reduce((sum, count) => sum + count),
+        bodyBytesMax: Math.max(...bodies.map(({ bytes }) => bytes.length))
+      }
+      const writer = writerOf(all)
+      expect(writer.totals).toEqual(totals)
+      const block = received(writer.whole())
+      expect(block.totals, 'nothing is appended yet').toEqual({ records: 0, bodyBytesMax: 0 })
+      while (block.cursor.nextRun()) block.appendRun({ append() {}, appendWrite() {} }, block.cursor.ballot)
+      expect(block.totals).toEqual(totals)
+      writer.reset()
+      expect(writer.totals).toEqual({ records: 0, bodyBytesMax: 0 })
+    })
+  )
 })

@@ -68,7 +68,7 @@ describe('BlockSender', () => {
           written: partition => this.written.push(partition),
           touch: partition => this.record(`touch ${partition}`)
         },
-        persist: (block, done) => this.persist(partitionsOf(block), done),
+        persist: (block, _, done) => this.persist(partitionsOf(block), done),
         now: () => 1000,
         apply: (partition, input) => this.inputs.push([partition, input])
       })
@@ -254,7 +254,7 @@ describe('BlockReceiver', () => {
       },
       ticks: { written: partition => this.written.push(partition) },
       ackFor: () => ({ incarnation: 4, lease: this.lease, unsynced: true }),
-      persist: (block, done) => {
+      persist: (block, _, done) => {
         const runs = runsOf(block).map(({ partition, dataId }) =>
           dataId === NOT_LOGGED ? '-' : `${partition}/${dataId}`
         )

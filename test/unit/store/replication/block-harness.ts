@@ -97,7 +97,7 @@ export class BlockNet extends ReplicaNet {
         hasLargeInFlight: () => false
       },
       ticks: { written: () => {}, touch: () => {} },
-      persist: (block: Uint8Array, done: () => void) => this.#persist(name, block, done),
+      persist: (block: Uint8Array, _: unknown, done: () => void) => this.#persist(name, block, done),
       now: () => this.now
     }
     const sender = new BlockSender({

@@ -248,7 +248,7 @@ class Scenario {
       this.#written = commit
       if (isSynced) this.#synced = commit
     }
-    this.#writer.persistBlock(block.whole(), done, isSynced)
+    this.#writer.persistBlock(block.whole(), block.totals, done, isSynced)
     this.#writer.flush()
   }
 
