@@ -19,7 +19,7 @@ import { StoreError } from '../base/errors.ts'
 import { type OperationId, WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { read16, read32, read64, write16, write32, write64 } from './big-endian.ts'
 import type { Block, BytePool } from './byte-pool.ts'
-import { encodedClientHash, encodedOperationFingerprint } from './fingerprint.ts'
+import { encodedClientHash } from './fingerprint.ts'
 
 export type OrdinaryChange =
   | { readonly kind: 'put'; readonly key: Uint8Array; readonly value: Uint8Array }
@@ -104,11 +104,9 @@ export function payloadBytes(bytes: Uint8Array, start: number): number {
   return payload
 }
 
-/** The fingerprint of a write's operation id. */
-export function writeFingerprint(bytes: Uint8Array, start: number): number {
-  const clientEnd = start + HEAD_BYTES + read16(bytes, start + 1)
-  return encodedOperationFingerprint(bytes, start + HEAD_BYTES, clientEnd, read64(bytes, clientEnd))
-}
+/** The number in a write's operation id. */
+export const writeNumber = (bytes: Uint8Array, start: number): number =>
+  read64(bytes, start + HEAD_BYTES + read16(bytes, start + 1))
 
 /** The hash of a write's client id. */
 export const writeClientHash = (bytes: Uint8Array, start: number): number =>

@@ -11,7 +11,7 @@
 import type { StoreId } from '../../membership/model/index.ts'
 import type { OperationId } from '../protocol/client-messages.ts'
 import type { FailedCondition } from '../base/errors.ts'
-import { changeCount, EncodedWrite, payloadBytes, writeFingerprint } from './encoded-write.ts'
+import { changeCount, EncodedWrite, payloadBytes } from './encoded-write.ts'
 import { clientHash, operationFingerprint } from './fingerprint.ts'
 import { ERA_NUMBERS } from '../protocol/force-order.ts'
 
@@ -164,10 +164,7 @@ export const isKeyless = (body: EntryBody): boolean =>
   body.kind !== 'write' || (!(body instanceof EncodedWrite) && (body.operations ?? body.changed?.keys)?.length === 0)
 
 /** The fingerprint of an entry's operation id, or 0 if it has none. */
-export function fingerprintOf({ body }: Entry): number {
-  if (body instanceof EncodedWrite) return writeFingerprint(body.block.bytes, body.start)
-  return body.kind === 'write' ? operationFingerprint(body.id) : 0
-}
+export const fingerprintOf = ({ body }: Entry): number => (body.kind === 'write' ? operationFingerprint(body.id) : 0)
 
 /** The hash of the client that wrote an entry. A leader's own entries have the empty client id. */
 export const writerOf = (body: EntryBody): number => clientHash(body.kind === 'write' ? body.id.client : '')

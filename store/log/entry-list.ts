@@ -11,14 +11,13 @@
 import type { OperationId } from '../protocol/client-messages.ts'
 import type { ArchivedLog } from './archived-log.ts'
 import { Block } from './byte-pool.ts'
-import { EncodedWrite, forEachChange, writeClientHash, writeFingerprint } from './encoded-write.ts'
+import { EncodedWrite, forEachChange, writeClientHash, writeNumber } from './encoded-write.ts'
 import {
   type Ballot,
   changedKeysOf,
   type Entry,
   type EntryBody,
   entryBytes,
-  fingerprintOf,
   HEAP_ENCODED_BYTES,
   heapBytes,
   operationName,
@@ -26,7 +25,7 @@ import {
   writeBytes,
   writerOf
 } from './entries.ts'
-import { operationFingerprint } from './fingerprint.ts'
+import { fingerprintFrom, operationFingerprint } from './fingerprint.ts'
 
 /** The block that holds an ordinary write, or else the decoded body. */
 const SOURCE = 0
@@ -36,9 +35,11 @@ const END = 2
 const BALLOT = 3
 /** The fingerprint of the operation id. */
 const FINGERPRINT = 4
+/** The hash of the client id. */
+const WRITER = 5
 /** The total size of all entries that were ever added, including this one. */
-const TOTAL = 5
-const SLOTS = 6
+const TOTAL = 6
+const SLOTS = 7
 
 const ROWS_MIN = 4
 
@@ -57,6 +58,8 @@ export class EntryList {
   #total = 0
   /** No later entry has a partition time. Most logs have none, and would otherwise be searched to their start. */
   #lastTimed = 0
+  /** All later entries are kept as bytes, which `decodedBody` can tell without their rows. Invariant: `<= #last`. */
+  #lastDecoded = 0
 
   constructor(before: number) {
     // V8 may hold a whole number as a double. One such index would spread to all replicas, and deoptimize their code.
@@ -90,13 +93,18 @@ export class EntryList {
     if (body instanceof EncodedWrite) return this.addWrite(ballot, body.block, body.start, body.start + body.length)
     const bytes = entryBytes(entry)
     if (timeOf(entry) !== undefined) this.#lastTimed = this.#last + 1
-    return this.#addRow(body, 0, 0, ballot, fingerprintOf(entry), bytes)
+    this.#lastDecoded = this.#last + 1
+    const writer = writerOf(body)
+    const fingerprint = body.kind === 'write' ? fingerprintFrom(writer, body.id.number) : 0
+    return this.#addRow(body, 0, 0, ballot, fingerprint, writer, bytes)
   }
 
   /** Like `add`, for the ordinary write in `block[start..end)`. */
   addWrite(ballot: Ballot, block: Block, start: number, end: number): number {
-    const bytes = writeBytes(block.bytes, start)
-    return this.#addRow(block, start, end, ballot, writeFingerprint(block.bytes, start), bytes)
+    const { bytes } = block
+    const writer = writeClientHash(bytes, start)
+    const fingerprint = fingerprintFrom(writer, writeNumber(bytes, start))
+    return this.#addRow(block, start, end, ballot, fingerprint, writer, writeBytes(bytes, start))
   }
 
   #addRow(
@@ -105,6 +113,7 @@ export class EntryList {
     end: number,
     ballot: Ballot,
     fingerprint: number,
+    writer: number,
     bytes: number
   ): number {
     if (this.#row(this.#last + 1) === this.#slots.length) this.#makeRoom()
@@ -115,6 +124,7 @@ export class EntryList {
     slots[row + END] = end
     slots[row + BALLOT] = ballot
     slots[row + FINGERPRINT] = fingerprint
+    slots[row + WRITER] = writer
     slots[row + TOTAL] = this.#total += bytes
     return bytes
   }
@@ -150,8 +160,9 @@ export class EntryList {
 
   /** Undefined for a write that is kept as bytes, and for an entry that is not in the list. */
   decodedBody(seq: number): EntryBody | undefined {
-    const isDecoded = this.#has(seq) && this.#number(seq, END) === 0
-    return isDecoded ? (this.#slots[this.#row(seq) + SOURCE] as EntryBody) : undefined
+    if (seq <= this.#before || seq > this.#lastDecoded) return undefined
+    const row = this.#row(seq)
+    return this.#slots[row + END] === 0 ? (this.#slots[row + SOURCE] as EntryBody) : undefined
   }
 
   /** Visits the keys that an entry changes, without decoding it. Returns false if the list does not have them. */
@@ -173,8 +184,7 @@ export class EntryList {
 
   /** The client hash of an entry, which must be in the list. */
   writerAt(seq: number): number {
-    const source = this.#slots[this.#row(seq) + SOURCE] as Block | EntryBody
-    return source instanceof Block ? writeClientHash(source.bytes, this.#number(seq, START)) : writerOf(source)
+    return this.#number(seq, WRITER)
   }
 
   /** The latest partition time in the entries up to `seq`, if any of them has one. */
@@ -194,7 +204,7 @@ export class EntryList {
 
   /** The total size of the list's entries in `(from, to]`, in bytes. */
   bytesBetween(from: number, to: number): number {
-    return this.#totalAt(to) - this.#totalAt(from)
+    return from === to ? 0 : this.#totalAt(to) - this.#totalAt(from)
   }
 
   /** The approximate heap size of the entries in `(from, to]`, all of which must be in the list. */
@@ -259,5 +269,6 @@ export class EntryList {
     this.#total = this.#totalAt(from - 1)
     this.#free(from - 1, this.#last)
     this.#last = from - 1
+    this.#lastDecoded = Math.min(this.#lastDecoded, this.#last)
   }
 }

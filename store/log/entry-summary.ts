@@ -36,7 +36,7 @@ import {
   withoutOutcome
 } from './entries.ts'
 import { decodeBody, encodeBody } from './entry-codec.ts'
-import { encodedClientHash, encodedOperationFingerprint } from './fingerprint.ts'
+import { encodedClientHash, fingerprintFrom } from './fingerprint.ts'
 import { validateBallot } from './entry-validation.ts'
 
 export interface EntrySummary {
@@ -269,8 +269,8 @@ export function archiveSummary(archive: ArchivedLog, summary: EntrySummary, isCo
   }
   checkOrdinary(body)
   const clientEnd = idEnd(body, 0) - 16
-  const fingerprint = encodedOperationFingerprint(body, 3, clientEnd, read64(body, clientEnd))
   const writer = encodedClientHash(body, 3, clientEnd)
+  const fingerprint = fingerprintFrom(writer, read64(body, clientEnd))
   archive.addWrite(seq, ballot, fingerprint, writer, 64 + (isComplete ? length : body.length), !isComplete)
 }
 

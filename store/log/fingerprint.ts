@@ -15,35 +15,29 @@ const ASCII_END = 0x80
 const mix = (hash: number, input: number): number => Math.imul(hash ^ input, 0x0100_0193)
 /** Multiplication spreads differences only to higher bits. The shift folds them back into the lower bits. */
 const finish = (hash: number): number => (hash ^ (hash >>> 15)) & 0x3fff_ffff
-const withNumber = (hash: number, number: number): number =>
-  finish(mix(mix(hash, number >>> 0), Math.floor(number / 2 ** 32)))
 
-function mixClient(client: string): number {
+export function clientHash(client: string): number {
   let hash = EMPTY
   for (let index = 0; index < client.length; index++) {
     const code = client.charCodeAt(index)
     if (code < ASCII_END) hash = mix(hash, code)
   }
-  return hash
+  return finish(hash)
 }
-
-function mixEncodedClient(bytes: Uint8Array, start: number, end: number): number {
-  let hash = EMPTY
-  for (let index = start; index < end; index++) if (bytes[index]! < ASCII_END) hash = mix(hash, bytes[index]!)
-  return hash
-}
-
-export const operationFingerprint = ({ client, number }: OperationId): number => withNumber(mixClient(client), number)
-
-/** Like `operationFingerprint`, with the client id given as UTF-8 in `bytes[start..end)`. */
-export const encodedOperationFingerprint = (bytes: Uint8Array, start: number, end: number, number: number): number =>
-  withNumber(mixEncodedClient(bytes, start, end), number)
-
-export const clientHash = (client: string): number => finish(mixClient(client))
 
 /** Like `clientHash`, with the client id given as UTF-8 in `bytes[start..end)`. */
-export const encodedClientHash = (bytes: Uint8Array, start: number, end: number): number =>
-  finish(mixEncodedClient(bytes, start, end))
+export function encodedClientHash(bytes: Uint8Array, start: number, end: number): number {
+  let hash = EMPTY
+  for (let index = start; index < end; index++) if (bytes[index]! < ASCII_END) hash = mix(hash, bytes[index]!)
+  return finish(hash)
+}
+
+/** The fingerprint of an operation id, given the `clientHash` of its client. */
+export const fingerprintFrom = (client: number, number: number): number =>
+  finish(mix(mix(mix(EMPTY, client), number >>> 0), Math.floor(number / 2 ** 32)))
+
+export const operationFingerprint = ({ client, number }: OperationId): number =>
+  fingerprintFrom(clientHash(client), number)
 
 /** The fingerprint of the key in `bytes[start..end)`. */
 export function keyFingerprint(bytes: Uint8Array, start = 0, end = bytes.length): number {

@@ -11,6 +11,7 @@ import { SeededRandom } from '../../../../membership/environment/seeded-random.t
 import { ArchivedLog } from '../../../../store/log/archived-log.ts'
 import { ReplicaData } from '../../../../store/log/replica-data.ts'
 import { type Ballot, compareBallots, type Entry, entryBytes, heapBytes } from '../../../../store/log/entries.ts'
+import { clientHash } from '../../../../store/log/fingerprint.ts'
 import { LogMemory } from '../../../../store/log/log-memory.ts'
 import { memoryDefaults, withMemoryDefaults } from '../../../../store/node/machine-memory.ts'
 import { ballot, id, of, put, type ReplicaNet } from '../replication/replica-harness.ts'
@@ -214,8 +215,7 @@ describe('with every stored entry evicted', () => {
   test('a write whose fingerprint merely collides is applied, and a write without a collision does not wait for the disk', () => {
     const net = formed({ logEntriesMax: 50 })
     // The fingerprint hashes the client id and the number, so another client can collide with it.
-    const hash = (client: string): number =>
-      [...client].reduce((hash, letter) => Math.imul(hash ^ letter.charCodeAt(0), 0x01000193), 0x811c9dc5)
+    const hash = (client: string): number => Math.imul(0x811c9dc5 ^ clientHash(client), 0x01000193)
     net.write('A', 'x', 'first', { client: 'one', number: 5, base: 1 })
     net.settle()
     net.pass(300)
