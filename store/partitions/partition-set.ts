@@ -4,26 +4,23 @@
  *
  * Pure.
  */
+import { PARTITIONS_MAX } from '../../ring/index.ts'
+
 export class PartitionSet {
   #members: number[] = []
   /** Indexed by partition: 1 for a member. */
-  #flags = new Uint8Array(0)
+  readonly #flags = new Uint8Array(PARTITIONS_MAX)
 
   get size(): number {
     return this.#members.length
   }
 
   has(partition: number): boolean {
-    return partition < this.#flags.length && this.#flags[partition] === 1
+    return this.#flags[partition] === 1
   }
 
   add(partition: number): void {
-    if (this.has(partition)) return
-    if (partition >= this.#flags.length) {
-      const flags = new Uint8Array(2 * (partition + 1))
-      flags.set(this.#flags)
-      this.#flags = flags
-    }
+    if (this.#flags[partition] === 1) return
     this.#flags[partition] = 1
     this.#members.push(partition)
   }

@@ -127,7 +127,9 @@ export class Election {
 
   /** This store's position among the members that may take over from a slow leader, or -1. */
   get #reliefRank(): number {
-    return this.#state.hasBase && !this.#state.isDamaged ? this.#successors.indexOf(this.#state.self) : -1
+    const { slow, self } = this.#state
+    if (slow.stores.size === 0) return -1
+    return this.#state.hasBase && !this.#state.isDamaged ? this.#successors.indexOf(self) : -1
   }
 
   #relieveSlowLeader(now: number): void {
@@ -150,8 +152,8 @@ export class Election {
     const { view, highestBallot, self } = state
     if (state.closing.stores.has(self)) return
     if (state.fenced || this.#host.isLeading || !state.isMember) return
-    if (view === undefined || state.missingMajority() !== undefined || this.isStranded) return
     if (!force && this.expected() !== self) return
+    if (view === undefined || state.missingMajority() !== undefined || this.isStranded) return
     const epoch = Math.max(view.epoch, highestBallot.epoch)
     const attempt = highestBallot.epoch === epoch ? highestBallot.attempt + 1 : 1
     this.#host.startLeading(now, { epoch, attempt, store: self }, false)

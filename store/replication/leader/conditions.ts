@@ -142,7 +142,8 @@ export class Conditions implements LeaderModule {
 
   /** Returns the first condition that fails at the current end of the log. */
   failed(operations: readonly Conditional[]): FailedCondition | undefined {
-    for (const [operation, { key, ifVersion }] of operations.entries()) {
+    for (let operation = 0; operation < operations.length; operation++) {
+      const { key, ifVersion } = operations[operation]!
       if (ifVersion === undefined) continue
       if (this.#credit < CREDIT_MAX) this.#credit++
       const version = this.#version(key)!

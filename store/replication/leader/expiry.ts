@@ -158,7 +158,7 @@ export class Expiry implements LeaderModule {
    * are checked.
    */
   overdueFor(operations: readonly Conditional[]): readonly Operation[] {
-    if (this.overdueTime() === undefined || !operations.some(observesValue)) return NO_DELETIONS
+    if (!operations.some(observesValue) || this.overdueTime() === undefined) return NO_DELETIONS
     return this.overdue(operations.filter(observesValue).map(({ key }) => key))
   }
 

@@ -101,8 +101,8 @@ export class FollowerProgress {
 
   /** Records an append of the next `count` entries. Returns how many of them were sent before. */
   recordSent(now: number, count: number): number {
-    const { next } = this
-    if (this.mode === 'probing' || this.has(next - 1)) this.restartTimer(now)
+    const { next, mode } = this
+    if (mode === 'probing' || this.has(next - 1)) this.restartTimer(now)
     const sent = (this.sent ??= { at: now, from: next, to: next - 1 })
     sent.at = now
     if (count === 0) return 0
@@ -112,7 +112,7 @@ export class FollowerProgress {
     }
     const repeated = Math.max(0, Math.min(count, sent.to - next + 1))
     sent.to = Math.max(sent.to, next + count - 1)
-    if (this.mode === 'replicating') this.next += count
+    if (mode === 'replicating') this.next += count
     return repeated
   }
 
@@ -132,9 +132,11 @@ export class FollowerProgress {
       this.restartTimer(now)
     }
     if (isSynced) this.synced = Math.max(this.synced, seq)
-    // The ack of a probe follows the ack of any entries that were sent before it.
-    if (this.mode === 'probing' && seq === this.next - 1) this.losses++
-    if (seq >= this.next - 1) this.mode = 'replicating'
+    if (this.mode === 'probing' && seq >= this.next - 1) {
+      // The ack of a probe follows the ack of any entries that were sent before it.
+      if (seq === this.next - 1) this.losses++
+      this.mode = 'replicating'
+    }
     this.next = Math.max(this.next, seq + 1)
   }
 

@@ -77,6 +77,7 @@ export class ReadLease {
 
   /** True while an earlier leader may still serve reads. Nothing may commit until then. */
   waits(now: number): boolean {
+    if (this.#waits.size === 0) return false
     for (const [holder, until] of this.#waits) if (until <= now) this.#waits.delete(holder)
     return this.#waits.size > 0
   }

@@ -72,7 +72,7 @@ export class Writes implements LeaderModule {
   /** Requests waiting for the disk: for versions, for values, or for an entry that may be the same write. */
   readonly #reading = new Set<OperationRequest>()
   /** For requests whose fingerprint matched an evicted entry: no entry up to this index is the same write. */
-  readonly #checkedUpTo = new WeakMap<OperationRequest, number>()
+  #checkedUpTo: WeakMap<OperationRequest, number> | undefined
   /** The requests waiting for their entries to commit, as a list in the order of the entries. */
   #firstWaiter: CommitWaiter | undefined
   #lastWaiter: CommitWaiter | undefined
@@ -117,7 +117,7 @@ export class Writes implements LeaderModule {
       this.respondOnCommit(logged, request)
       return
     }
-    const candidate = id.base < 0 ? undefined : data.log.findArchivedCandidate(id, this.#checkedUpTo.get(request))
+    const candidate = id.base < 0 ? undefined : data.log.findArchivedCandidate(id, this.#checkedUpTo?.get(request))
     if (candidate !== undefined) {
       this.#readLog(request, candidate)
       return
@@ -191,6 +191,7 @@ export class Writes implements LeaderModule {
       if (entry?.body.kind === 'write' && operationName(entry.body.id) === operationName(id))
         this.#respond(seq, entry.body, request)
       else {
+        this.#checkedUpTo ??= new WeakMap()
         this.#checkedUpTo.set(request, seq)
         this.request(request)
       }
@@ -227,8 +228,14 @@ export class Writes implements LeaderModule {
     }
     const failed = this.#conditions.failed(operations)
     if (!this.#admit(ticket, failed === undefined ? operations : [])) return
-    const changes = failed === undefined ? this.#expiry.changes(operations) : { operations: [], failed }
-    this.respondOnCommit(this.#conditions.append({ kind: 'write', id, ...changes }).seq, request)
+    const body = failed === undefined ? this.#bodyOf(request) : { kind: 'write' as const, id, operations: [], failed }
+    this.respondOnCommit(this.#conditions.append(body).seq, request)
+  }
+
+  /** The entry of a write whose conditions hold. Spread syntax would be slow here. */
+  #bodyOf({ id, operations: requested }: ReplicaWriteRequest): EntryBody & { kind: 'write' } {
+    const { operations, time } = this.#expiry.changes(requested)
+    return time === undefined ? { kind: 'write', id, operations } : { kind: 'write', id, operations, time }
   }
 
   /** Logs a command's changes and result, unless a key or a range that it read has changed. */
