@@ -106,6 +106,7 @@ export class RebalanceStats {
    * removed.
    */
   takeChanged(): [epoch: number, page: RebalanceCounts | undefined][] {
+    if (this.#changed.size === 0) return []
     const changed = [...this.#changed].map((epoch): [number, RebalanceCounts | undefined] => {
       const page = epoch === DROPPED ? this.#dropped : this.#byEpoch.get(epoch)
       return [epoch, page === undefined ? undefined : { ...page }]

@@ -62,10 +62,10 @@ export interface HashedValue {
 export function checksumAround(bytes: Uint8Array, from: number, values: readonly HashedValue[], seed = 0): number {
   let [at, sum] = [from, seed]
   for (const { start, end, checksum } of values) {
-    sum = (checksumOf(bytes.subarray(at, start), sum) ^ checksum) >>> 0
+    sum = (checksumOfRange(bytes, at, start, sum) ^ checksum) >>> 0
     at = end
   }
-  return checksumOf(at === 0 ? bytes : bytes.subarray(at), sum)
+  return checksumOfRange(bytes, at, bytes.length, sum)
 }
 
 function seedOf(bytes: Uint8Array, keyStart: number, keyEnd: number): number {

@@ -33,6 +33,7 @@ import { ByteWriter, copyBytes } from '../../log/byte-writer.ts'
 import { type Ballot, compareBallots, type Entry } from '../../log/entries.ts'
 import { BlockCursor, NOT_LOGGED } from '../../log/entry-block.ts'
 import { type Item, ITEM_HEADER_BYTES, writeItemHead } from '../../log/item-block.ts'
+import { checksumOfRange } from '../../log/item-hashes.ts'
 import { ballotBytes, ballotEnd, readBallot, type StoredForm, writeBallot } from '../../log/entry-summary.ts'
 import { checksumAround, checksumOf, damaged, type HashedValue } from '../checksum.ts'
 import { type AppliedEntries, NO_VALUES } from './logged-entries.ts'
@@ -59,7 +60,7 @@ export interface FramePlace {
 export const saltOf = (storeId: string): number => checksumOf(Buffer.from(storeId))
 
 const headerChecksum = (bytes: Buffer, at: number, { salt, segment, offset }: FramePlace): number =>
-  checksumOf(bytes.subarray(at, at + HEADER_BYTES - 4), (salt ^ Math.imul(segment, 0x9e37_79b1) ^ offset) >>> 0)
+  checksumOfRange(bytes, at, at + HEADER_BYTES - 4, (salt ^ Math.imul(segment, 0x9e37_79b1) ^ offset) >>> 0)
 
 /** The checksum that precedes an entry's complete body. */
 export const entryChecksum = (body: Uint8Array, seq: number, values = NO_VALUES): number =>
@@ -90,7 +91,8 @@ export class FrameBuilder {
     this.#out.length = HEADER_BYTES
     this.#ballot = undefined
     this.#values = NO_VALUES
-    this.appliedEntries.length = 0
+    // Setting the length is slow, even for an empty array.
+    if (this.appliedEntries.length > 0) this.appliedEntries.length = 0
   }
 
   #begin(type: number, bytes: number): number {

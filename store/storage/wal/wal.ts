@@ -142,7 +142,7 @@ export class Wal {
     const { segments, clock, largeWrites, salt, written } = this.#components
     const [position, appender] = [this.#end, this.#appender]
     const next = isLast ? await retryTransient(clock, () => segments.append(position.segment + 1, 0)) : undefined
-    const frame = builder.finish({ salt, ...position }, this.#synced, isLast)
+    const frame = builder.finish({ salt, segment: position.segment, offset: position.offset }, this.#synced, isLast)
     const [isSynced, hadUnsynced] = [sync || isLast, this.hasUnsynced]
     try {
       await largeWrites.run(frame.length, progress =>
