@@ -26,9 +26,9 @@ export class ServiceProcess implements Server {
   readonly node: StoreNode
   readonly machine: Machine
   readonly host: SimulatedHost
-  readonly clientHost: SimulatedHost
+  clientHost!: SimulatedHost
   readonly #processes: Processes
-  readonly #client: Client
+  #client!: Client
   readonly #code: UserCode
   /** Called when the process ends, because its calls then never settle. */
   readonly onEnd = new Set<() => void>()
@@ -46,8 +46,7 @@ export class ServiceProcess implements Server {
     this.node = node
     this.machine = model.machine(node.address)
     this.host = simulation.host(node.address)
-    this.#client = cluster.client()
-    this.clientHost = simulation.host(cluster.clientHosts.at(-1)!)
+    this.#createClient()
     const { clock } = this.host.environment
     const random = simulation.random.fork(this.clientHost.name)
     const reached = (step: string): void => {
@@ -55,7 +54,6 @@ export class ServiceProcess implements Server {
     }
     this.#code = new UserCode({ model, server: this, clock, random, conditions, reached }, shape)
     this.#tapMessages()
-    this.#tapWrites()
   }
 
   get isRunning(): boolean {
@@ -94,7 +92,10 @@ export class ServiceProcess implements Server {
     }
   }
 
-  #tapWrites(): void {
+  #createClient(): void {
+    const { cluster } = this.#processes
+    this.#client = cluster.client()
+    this.clientHost = cluster.simulation.host(cluster.clientHosts.at(-1)!)
     const put = this.#client.putEntry.bind(this.#client)
     const putEntry = async (...parameters: Parameters<typeof put>): Promise<number> => {
       this.#reached(WRITES_RECORD)
@@ -115,6 +116,8 @@ export class ServiceProcess implements Server {
         return
       } catch (error) {
         this.#processes.cluster.simulation.trace(this.host.name, `no service: ${String(error)}`)
+        // A client that has failed to open stays closed.
+        if (this.#client.status === 'closed' && !this.#hasEnded) this.#createClient()
       }
     }
   }
