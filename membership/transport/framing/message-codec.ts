@@ -11,6 +11,7 @@
 import { Packr } from 'msgpackr/pack'
 import type { TransportErrorCode } from '../../base/errors.ts'
 import { objectWith } from '../../base/sparse.ts'
+import { encodeSmall } from './small-messages.ts'
 
 /** Maximum nesting depth of arrays and objects. */
 const DEPTH_MAX = 64
@@ -194,6 +195,8 @@ export function encodeMessage(message: unknown): Uint8Array {
   let bytes: Uint8Array | undefined
   let cause: unknown
   try {
+    const small = encodeSmall(message, DEPTH_MAX)
+    if (small !== undefined) return small
     bytes = packr.pack(message)
   } catch (error) {
     cause = error
