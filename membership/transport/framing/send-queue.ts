@@ -133,10 +133,11 @@ export class SendQueue {
    * it, so that none of them starves. Membership messages ignore it.
    */
   take(socketBytes: number, segmentBytesMax = Infinity, roomBytes = Infinity): FrameContents | undefined {
+    if (this.#bytes === 0) return undefined
     const draft: FrameDraft = { parts: [], bytes: 0, segmentBytes: 0, pacedBytes: 0, completed: 0, isClosed: false }
     const isFull = this.#takeSmall(draft, socketBytes, roomBytes)
     this.#bytes -= draft.bytes
-    if (segmentBytesMax > 0) {
+    if (segmentBytesMax > 0 && this.#bytes > 0) {
       for (const channel of SEGMENT_ORDERS[this.#turn]!) {
         if (!this.#segmenters[channel]!.hasMessages || draft.isClosed) continue
         const bytesMax = channel === CHANNELS.membership ? segmentBytesMax : Math.min(segmentBytesMax, roomBytes)
@@ -153,6 +154,8 @@ export class SendQueue {
    */
   #takeSmall(draft: FrameDraft, socketBytes: number, roomBytes: number): boolean {
     for (const { channel, queue } of this.#order) {
+      // No message is left in the later queues.
+      if (draft.bytes === this.#bytes) break
       const segmenter = this.#segmenters[channel]!
       const deferred = this.#deferred[channel]!
       const pacedBytesMax = draft.pacedBytes + roomBytes
