@@ -48,11 +48,9 @@ export interface Reservation {
 
 /** The approximate size of the keys and values in a response; 0 for a response that has none and is always sent. */
 export function responseBytes(response: ReplicaResponse): number {
-  const sum = (items: readonly (Uint8Array | null)[]): number =>
-    items.reduce((bytes, item) => bytes + (item?.length ?? 0) + ITEM_BYTES, 0)
   switch (response.kind) {
     case 'values':
-      return sum(response.values)
+      return response.values.reduce((bytes, value) => bytes + (value?.length ?? 0) + ITEM_BYTES, 0)
     case 'page':
       return response.page.bytes.length + 2 * response.page.lengths.length
     case 'backupPage':

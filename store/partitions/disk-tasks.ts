@@ -36,7 +36,7 @@ export interface DiskTasksHost {
 
 interface KeyRead extends KeyReadRequest {
   readonly token: number
-  readonly ticket?: Ticket
+  readonly ticket: Ticket | undefined
 }
 
 /** Maximum milliseconds per turn for reads on the event loop. */
@@ -70,8 +70,9 @@ export class DiskTasks {
   }
 
   perform(partition: number, effect: DiskEffect): void {
-    if (effect.kind === 'readKeys') this.#keyReads.push({ partition, ...effect })
-    else this.run(() => this.#work(partition, effect))
+    if (effect.kind !== 'readKeys') return this.run(() => this.#work(partition, effect))
+    const { token, ticket, dataId, keys, bytesMax = Infinity } = effect
+    this.#keyReads.push({ partition, token, ticket, dataId, keys, bytesMax })
   }
 
   /** Reads log entries for a caller other than the replica. */

@@ -28,16 +28,9 @@ export class FollowerReads {
 
   /** Returns false if this replica cannot serve the read. */
   request(request: ReadRequest): boolean {
+    if (request.after === undefined) return false
     const { data, isMember, hasBase, fenced, isDamaged } = this.#state
-    if (
-      fenced ||
-      isDamaged ||
-      request.after === undefined ||
-      data?.readable !== true ||
-      !isMember ||
-      !hasBase ||
-      data.commit < request.after
-    )
+    if (fenced || isDamaged || data?.readable !== true || !isMember || !hasBase || data.commit < request.after)
       return false
     const { self, slow } = this.#state
     if (slow.hasSlowDisk === true && whoMayLead(this.#state, { kind: 'relief', of: self }).length > 0) return false
@@ -49,19 +42,15 @@ export class FollowerReads {
   }
 
   /**
-   * Handles the result of a disk read. Returns false if the token belongs to another module.
+   * Handles the result of a disk read. Ignores a token that belongs to another module.
    * @param again called with the request if the replica's data was replaced during the read
    */
-  keysRead(token: number, found: StoredValues, again: (request: ReadRequest) => void): boolean {
+  keysRead(token: number, found: StoredValues, again: (request: ReadRequest) => void): void {
     const lookup = this.#keyReads.get(token)
-    if (lookup === undefined) return false
+    if (lookup === undefined) return
     this.#keyReads.delete(token)
-    if (lookup.data !== this.#state.data) {
-      again(lookup.request)
-      return true
-    }
+    if (lookup.data !== this.#state.data) return again(lookup.request)
     lookup.keysRead(found)
     this.#out.respond(lookup.request.ticket, lookup.response())
-    return true
   }
 }

@@ -95,12 +95,13 @@ export class ReadLease {
     if (!this.#term.serving) return false
     const { leases, self } = this.#state
     const { group } = this.#term
-    let count = 1
+    let missing = majorityOf(group.members.length) - 1
     for (const member of group.members) {
       const leaseNumber = member === self ? undefined : this.#leaseNumbers.get(member)
-      if (leaseNumber !== undefined && leases.holds(now, member) === leaseNumber) count++
+      if (leaseNumber !== undefined && leases.holds(now, member) === leaseNumber) missing--
+      if (missing <= 0) return true
     }
-    return count >= majorityOf(group.members.length)
+    return false
   }
 
   /**
@@ -131,7 +132,6 @@ export class ReadLease {
   /** Counts a read, so that leases are requested and renewed while they pay off. */
   use(now: number): void {
     const { leases, self } = this.#state
-    const { group, view } = this.#term
     const sinceMs = now - this.#usedAt
     this.#reads++
     if (sinceMs < leases.options.leaseMs * USE_FRACTION) return
@@ -139,6 +139,7 @@ export class ReadLease {
     const reads = sinceMs < leases.options.leaseMs * RENEW_FRACTION ? this.#reads : 1
     this.#usedAt = now
     this.#reads = 0
+    const { group, view } = this.#term
     for (const member of group.members) if (member !== self && view.live.has(member)) leases.use(now, member, reads)
   }
 }

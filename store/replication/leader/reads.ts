@@ -11,7 +11,7 @@
  */
 import type { ReplicaData } from '../../log/replica-data.ts'
 import type { EffectQueue, ReplicaErrorResponse, ReplicaResponse } from '../protocol/effects.ts'
-import type { Item, StoredValues } from '../../log/item-block.ts'
+import type { StoredValues } from '../../log/item-block.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import type { ReadRequest } from '../state/host.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
@@ -21,6 +21,8 @@ import type { ReadLease } from './read-lease.ts'
 import { Access, type LockTable, plainClaim } from './transactions/locks.ts'
 
 const NO_KEYS: readonly Uint8Array[] = Object.freeze([])
+
+const isMissing = (value: unknown): boolean => value === undefined
 
 /**
  * Collects the values for one read: unapplied changes from memory, and the rest from disk. If the values are large, the
@@ -34,7 +36,7 @@ export class KeyLookup {
   /** The keys that `fetch` has requested from the disk. */
   fetched: readonly Uint8Array[] = NO_KEYS
   /** One per key: null if it has no value, or undefined until it has been read from disk. */
-  readonly #values: (Item | null | undefined)[]
+  readonly #values: (StoredValues[number] | undefined)[]
 
   constructor(request: ReadRequest, data: ReplicaData) {
     this.request = request
@@ -44,13 +46,14 @@ export class KeyLookup {
       const pending = data.unappliedChange(key)
       if (pending === undefined) return undefined
       const { value, seq, expires } = pending
-      return value === null ? null : expires === undefined ? { key, value, seq } : { key, value, seq, expires }
+      return value === null ? null : expires === undefined ? { value, seq } : { value, seq, expires }
     })
   }
 
   /** Reads the missing values from disk. Returns the effect's token, or undefined if no value is missing. */
   fetch(out: EffectQueue): number | undefined {
-    const keys = this.request.keys.filter((_, index) => this.#values[index] === undefined)
+    const all = this.request.keys
+    const keys = this.#values.every(isMissing) ? all : all.filter((_, index) => isMissing(this.#values[index]))
     if (keys.length === 0) return undefined
     this.fetched = keys
     const token = out.token()
@@ -69,17 +72,17 @@ export class KeyLookup {
   keysRead(found: StoredValues): void {
     let next = 0
     for (let index = 0; index < this.#values.length && next < found.length; index++) {
-      if (this.#values[index] !== undefined) continue
-      const item = found[next++]
-      this.#values[index] = item == null ? null : { key: this.request.keys[index]!, ...item }
+      if (isMissing(this.#values[index])) this.#values[index] = found[next++] ?? null
     }
   }
 
   /** Returns the keys whose values expire by this partition time. */
   overdue(time: number): readonly Uint8Array[] {
     let keys: Uint8Array[] | undefined
-    for (const item of this.#values)
-      if (item?.expires !== undefined && item.expires <= time) (keys ??= []).push(item.key)
+    for (let index = 0; index < this.#values.length; index++) {
+      const expires = this.#values[index]?.expires
+      if (expires !== undefined && expires <= time) (keys ??= []).push(this.request.keys[index]!)
+    }
     return keys ?? NO_KEYS
   }
 
@@ -90,20 +93,20 @@ export class KeyLookup {
    * a follower knows.
    */
   response(ttlOf = (expires: number): number => remainingMs(expires, this.data.log.time)): ReplicaResponse {
-    const [values, versions]: [(Uint8Array | null)[], number[]] = [[], []]
+    let count = 0
     let bytes = 0
     let expire = false
     for (const item of this.#values) {
       if (item === undefined || bytes >= WIRE_LIMITS.readBytesMax) break
-      values.push(item?.value ?? null)
-      versions.push(item?.seq ?? 0)
+      count++
       bytes += item?.value.length ?? 0
       expire ||= item?.expires !== undefined
     }
+    const items = count === this.#values.length ? this.#values : this.#values.slice(0, count)
+    const values = items.map(item => item?.value ?? null)
+    const versions = items.map(item => item?.seq ?? 0)
     if (!expire) return { kind: 'values', values, versions, seq: this.data.commit }
-    const ttlsMs = this.#values
-      .slice(0, values.length)
-      .map(item => (item?.expires === undefined ? 0 : ttlOf(item.expires)))
+    const ttlsMs = items.map(item => (item?.expires === undefined ? 0 : ttlOf(item.expires)))
     return { kind: 'values', values, versions, ttlsMs, seq: this.data.commit }
   }
 }
@@ -199,9 +202,10 @@ export class Reads implements LeaderModule {
     return true
   }
 
-  keysRead(now: number, token: number, found: StoredValues): void {
+  /** Returns false if the token belongs to another module. */
+  keysRead(now: number, token: number, found: StoredValues): boolean {
     const fetch = this.#keyReads.get(token)
-    if (fetch === undefined) return
+    if (fetch === undefined) return false
     this.#keyReads.delete(token)
     const { lookup, leased } = fetch
     lookup.keysRead(found)
@@ -211,6 +215,7 @@ export class Reads implements LeaderModule {
       this.#confirm(lookup.request, () => {
         this.#respond({ ...fetch, leased: false })
       })
+    return true
   }
 
   #respond({ lookup, leased, time = this.#expiry.timeAt() }: PendingRead): void {

@@ -378,7 +378,8 @@ export function decodeValue(key: Uint8Array, record: Uint8Array): DataRecord {
   const damage = damageOfValue(key, record)
   if (damage !== undefined) throw damage
   const value = pointerIn(record) ?? record.subarray(valueStartIn(record), record.length - CHECKSUM_BYTES)
-  const [seq, expires] = [seqIn(record), expiresIn(record)]
+  const seq = seqIn(record)
+  const expires = expiresIn(record)
   return expires === undefined ? { value, seq } : { value, seq, expires }
 }
 

@@ -75,7 +75,8 @@ export class KeyReader {
 
   /** Reads the values of a list synchronously, until they reach `bytesMax`. Requires `readsSynchronously`. */
   readSync({ partition, dataId, keys, bytesMax = Infinity }: KeyReadRequest): StoredValues {
-    const values: StoredValues[number][] = []
+    const values = new Array<StoredValues[number]>(keys.length)
+    let count = 0
     let bytes = 0
     for (const key of keys) {
       const wanted = dataKey(partition, dataId, key)
@@ -83,9 +84,9 @@ export class KeyReader {
       const record =
         buffered === undefined ? this.#database.getSync<Uint8Array, Uint8Array>(wanted, BINARY) : buffered[1]
       const item = record == null ? null : this.#segments.loadSync(decodeValue(wanted, record))
-      values.push(item)
+      values[count++] = item
       bytes += item?.value.length ?? 0
-      if (bytes >= bytesMax) break
+      if (bytes >= bytesMax) return values.slice(0, count)
     }
     return values
   }

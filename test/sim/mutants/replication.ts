@@ -445,8 +445,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'reads need no lease',
     rule: 'S7',
     file: 'store/replication/leader/read-lease.ts',
-    find: 'return count >= majorityOf(group.members.length)',
-    replace: 'return count >= 1'
+    find: 'let missing = majorityOf(group.members.length) - 1',
+    replace: 'let missing = 0'
   },
   {
     name: 'a new leader does not wait for leases',
