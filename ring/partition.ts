@@ -21,6 +21,10 @@ export const PARTITIONS_MAX = 65_536
 const OPEN = 0x7b
 const CLOSE = 0x7d
 
+/** A Buffer's own `indexOf` calls into C++, which takes longer than searching a key. */
+const indexOfByte = (bytes: Uint8Array, byte: number, from: number): number =>
+  Uint8Array.prototype.indexOf.call(bytes, byte, from)
+
 /** Whether a number is a valid partition count: a power of two from 1 to 65,536. */
 export function isPartitionCount(partitions: number): boolean {
   return (
@@ -47,9 +51,9 @@ export function routingKey(key: Uint8Array | string): Uint8Array | string {
   const isText = typeof key === 'string'
   if (!isText && !((key as unknown) instanceof Uint8Array))
     return optionChecks.fail(`key must be a string or bytes, not ${describeValue(key)}`)
-  const open = isText ? key.indexOf('{') : key.indexOf(OPEN)
+  const open = isText ? key.indexOf('{') : indexOfByte(key, OPEN, 0)
   if (open === -1) return key
-  const close = isText ? key.indexOf('}', open + 1) : key.indexOf(CLOSE, open + 1)
+  const close = isText ? key.indexOf('}', open + 1) : indexOfByte(key, CLOSE, open + 1)
   if (close <= open + 1) return key
   return isText ? key.slice(open + 1, close) : key.subarray(open + 1, close)
 }

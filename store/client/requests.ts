@@ -162,13 +162,10 @@ export async function readOne(runner: Runner, key: Bytes, options?: ByteReadOpti
   const read = readOf([key], options)
   checkKey(key)
   if (isHidden(key, options)) return undefined
-  const {
-    values: [value],
-    versions: [version],
-    ttlsMs
-  } = await runner.perform(read, runner.router.partitionOf(key), key.length, options)
-  options?.[VERSIONS]?.push(version!)
+  const { values, versions, ttlsMs } = await runner.perform(read, runner.router.partitionOf(key), key.length, options)
+  options?.[VERSIONS]?.push(versions[0]!)
   options?.[TTLS]?.push(ttlsMs?.[0] ?? 0)
+  const value = values[0]
   return value == null ? undefined : asBuffer(value)
 }
 

@@ -393,10 +393,8 @@ export class Attempts {
     }
     const request = this.#components.nextRequest()
     const mayTakeEffect = hasOperationId ? call.base >= 0 : payload.kind === 'admin' && isChange(payload.body)
-    const unreachable =
-      call.address !== undefined
-        ? []
-        : this.#relays.unreachable(call.partition, call.hints).filter(address => address !== to)
+    const around = call.address === undefined ? this.#relays.unreachable(call.partition, call.hints) : []
+    const unreachable = around.length === 0 ? around : around.filter(address => address !== to)
     const load = this.#loadOf(now, call)
     const attempt: Attempt = {
       call,

@@ -193,6 +193,7 @@ export class Call {
   /** Called by the runner, never by the session. */
   readonly reject: (error: StoreError) => void
   readonly purpose: Purpose
+  readonly traits: (typeof PURPOSES)[Purpose]
   /** See `WHILE_ARRIVING`. */
   readonly waitsWhileArriving: boolean
 
@@ -262,11 +263,8 @@ export class Call {
     this.resolve = resolve
     this.reject = reject
     this.purpose = options?.[PURPOSE] ?? 'application'
+    this.traits = PURPOSES[this.purpose]
     this.waitsWhileArriving = options?.[WHILE_ARRIVING] === true
-  }
-
-  get traits(): (typeof PURPOSES)[Purpose] {
-    return PURPOSES[this.purpose]
   }
 
   get isRenewal(): boolean {
@@ -326,6 +324,8 @@ export class Call {
     switch (payload.kind) {
       case 'read': {
         const { keys, keysOnly, bytesMax } = payload
+        if ((this.after ?? keysOnly ?? bytesMax ?? this.expects ?? relay) === undefined)
+          return { kind: 'read', request, cluster, partition, keys }
         const after = this.after === undefined ? {} : { after: this.after }
         return {
           kind: 'read',
@@ -346,7 +346,9 @@ export class Call {
         const { restore } = payload
         if (restore !== undefined)
           return { kind: 'write', request, cluster, partition, id, operations, restore, ...relaying }
-        return { kind: 'write', request, cluster, partition, id, operations, ...relaying }
+        return relay === undefined
+          ? { kind: 'write', request, cluster, partition, id, operations }
+          : { kind: 'write', request, cluster, partition, id, operations, relay }
       }
       case 'transaction': {
         const id = { client: clientId, number: this.number!, base: this.base }
