@@ -1,12 +1,15 @@
 /**
- * Encodes ordinary writes: entries that only put or delete keys, with no TTL, failed condition or command result. They
- * have the same bytes on the wire, on disk and in memory:
+ * Encodes ordinary writes: entries that put or delete keys, with no TTL or failed condition. They have the same bytes
+ * on the wire, on disk and in memory:
  *
  *     1 <client length:2> <client> <number:8> <base:8> <change count:4>
  *       { <kind:1> <key length:2> <key> [<value length:4> <value>] }
  *
  * The leading 1 is `ORDINARY`. Client, number and base are the `OperationId`. Kind 1 is a put. Kind 2 is a deletion and
  * has no value. Sizes are in bytes, and integers are big-endian.
+ *
+ * From level 5, the write of a command is ordinary too. It starts with 3 (`WITH_OUTCOME`), and its changes are followed
+ * by `<outcome length:4> <outcome>`.
  *
  * Nearly all entries are ordinary writes, and the log keeps only their bytes (entry-list.ts). `EncodedWrite` is a
  * short-lived view of them, whose getters decode on every access. Spread syntax and MessagePack do not see getters, so
@@ -29,14 +32,23 @@ export interface OrdinaryWrite {
   readonly kind: 'write'
   readonly id: OperationId
   readonly operations: readonly OrdinaryChange[]
+  readonly outcome?: Uint8Array | undefined
 }
 
-/** The first byte of an ordinary write. */
-export const ORDINARY = 1
+/** The first byte of an ordinary write. 2 and 4 are the first bytes of their summaries (entry-summary.ts). */
+const ORDINARY = 1
+const WITH_OUTCOME = 3
+
+/** True if a body with this first byte is an ordinary write. */
+export const isOrdinaryKind = (kind: number | undefined): boolean => kind === ORDINARY || kind === WITH_OUTCOME
+
 const PUT = 1
 const DELETION = 2
 
-/** Header sizes: before the client id, between the client id and the changes, before a key, and before a value. */
+/**
+ * Header sizes: before the client id, between the client id and the changes, before a key, and before a value or
+ * an outcome.
+ */
 const HEAD_BYTES = 3
 const ID_AND_COUNT_BYTES = 20
 const CHANGE_BYTES = 3
@@ -56,7 +68,7 @@ const within = (offset: number, end: number): number => (offset <= end ? offset 
  */
 export function checkWrite(bytes: Buffer, start: number, end: number): void {
   const clientStart = within(start + HEAD_BYTES, end)
-  if (bytes[start] !== ORDINARY) fail('its kind')
+  if (!isOrdinaryKind(bytes[start])) fail('its kind')
   const clientEnd = clientStart + read16(bytes, start + 1)
   let position = within(clientEnd + ID_AND_COUNT_BYTES, end)
   const { textMax } = WIRE_LIMITS
@@ -79,6 +91,12 @@ export function checkWrite(bytes: Buffer, start: number, end: number): void {
     if (valueBytes > WIRE_LIMITS.valueBytesMax) fail('a value')
     position = within(valueStart + valueBytes, end)
   }
+  if (bytes[start] === WITH_OUTCOME) {
+    const lengthEnd = within(position + VALUE_BYTES, end)
+    const outcomeBytes = read32(bytes, position)
+    if (outcomeBytes > WIRE_LIMITS.commandOutcomeBytesMax) fail('an outcome')
+    position = within(lengthEnd + outcomeBytes, end)
+  }
   if (position !== end) fail('trailing bytes')
 }
 
@@ -89,7 +107,7 @@ const changesStart = (bytes: Uint8Array, start: number): number =>
 /** The number of a write's changes. */
 export const changeCount = (bytes: Uint8Array, start: number): number => read32(bytes, changesStart(bytes, start) - 4)
 
-/** The total size of a write's keys and values. */
+/** The total size of a write's keys, values and outcome. */
 export function payloadBytes(bytes: Uint8Array, start: number): number {
   let position = changesStart(bytes, start)
   let payload = 0
@@ -101,12 +119,16 @@ export function payloadBytes(bytes: Uint8Array, start: number): number {
     if (isPut) position += VALUE_BYTES + valueBytes
     payload += keyBytes + valueBytes
   }
-  return payload
+  return bytes[start] === WITH_OUTCOME ? payload + read32(bytes, position) : payload
 }
 
 /** The number in a write's operation id. */
 export const writeNumber = (bytes: Uint8Array, start: number): number =>
   read64(bytes, start + HEAD_BYTES + read16(bytes, start + 1))
+
+/** The offset of a write's outcome, which extends to the end of the write. Undefined if it has none. */
+export const outcomeStart = (bytes: Uint8Array, start: number): number | undefined =>
+  bytes[start] === WITH_OUTCOME ? forEachChange(bytes, start, () => {}) + VALUE_BYTES : undefined
 
 /** The hash of a write's client id. */
 export const writeClientHash = (bytes: Uint8Array, start: number): number =>
@@ -186,21 +208,29 @@ export class EncodedWrite implements OrdinaryWrite {
     return operations
   }
 
+  /** A view of the encoded bytes. */
+  get outcome(): Uint8Array | undefined {
+    const start = outcomeStart(this.#block.bytes, this.#start)
+    return start === undefined ? undefined : this.#block.view(start, this.#end)
+  }
+
   /** Returns the write as a plain object. */
   decoded(): OrdinaryWrite {
-    return { kind: 'write', id: this.id, operations: this.operations }
+    const { kind, id, operations, outcome } = this
+    return outcome === undefined ? { kind, id, operations } : { kind, id, operations, outcome }
   }
 }
 
 /**
  * Calls `visit` with the offsets of each key and value in a valid encoded write. The value of a deletion is empty, and
  * starts where the key ends.
+ * @returns the offset after the last change
  */
 export function forEachChange(
   bytes: Uint8Array,
   start: number,
   visit: (keyStart: number, keyEnd: number, valueStart: number, valueEnd: number) => void
-): void {
+): number {
   let position = changesStart(bytes, start)
   for (let left = read32(bytes, position - 4); left > 0; left--) {
     const keyStart = position + CHANGE_BYTES
@@ -209,22 +239,23 @@ export function forEachChange(
     position = isPut ? keyEnd + VALUE_BYTES + read32(bytes, keyEnd) : keyEnd
     visit(keyStart, keyEnd, isPut ? keyEnd + VALUE_BYTES : keyEnd, position)
   }
+  return position
 }
 
-export function encodedLength({ id, operations }: OrdinaryWrite): number {
+export function encodedLength({ id, operations, outcome }: OrdinaryWrite): number {
   let length = HEAD_BYTES + Buffer.byteLength(id.client) + ID_AND_COUNT_BYTES
   for (const change of operations)
     length += CHANGE_BYTES + change.key.length + (change.kind === 'put' ? VALUE_BYTES + change.value.length : 0)
-  return length
+  return outcome === undefined ? length : length + VALUE_BYTES + outcome.length
 }
 
 /** Encodes a write at `start`, and returns the offset after it. `encodedLength` tells how much room it needs. */
 export function encodeInto(
   bytes: Buffer,
   start: number,
-  { id: { client, number, base }, operations }: OrdinaryWrite
+  { id: { client, number, base }, operations, outcome }: OrdinaryWrite
 ): number {
-  bytes[start] = ORDINARY
+  bytes[start] = outcome === undefined ? ORDINARY : WITH_OUTCOME
   const clientBytes = bytes.write(client, start + HEAD_BYTES)
   let position = write16(bytes, start + 1, clientBytes) + clientBytes
   position = write64(bytes, position, number)
@@ -240,5 +271,8 @@ export function encodeInto(
     bytes.set(change.value, position)
     position += change.value.length
   }
-  return position
+  if (outcome === undefined) return position
+  position = write32(bytes, position, outcome.length)
+  bytes.set(outcome, position)
+  return position + outcome.length
 }

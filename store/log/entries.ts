@@ -118,7 +118,7 @@ export type EntryBody =
        * A command's result (../protocol/command-outcome.ts), logged so that a retry gets the same response. Large
        * results are dropped with the values.
        */
-      readonly outcome?: Uint8Array
+      readonly outcome?: Uint8Array | undefined
       readonly time?: number
       /**
        * Set on entries that remove expired values. After this entry, every earlier value that expires by this time is
@@ -243,8 +243,8 @@ export function changedKeysOf(entry: Entry): ChangedKeys | undefined {
 export const CHANGED_KEYS_BYTES_MAX = 512
 
 /**
- * Returns the keys-only form of an entry. The keys are copied, because the originals may be views that keep a whole
- * message alive.
+ * Returns the keys-only form of an entry. The keys and the outcome are copied, because the originals may be views that
+ * keep a whole message alive.
  */
 export function withoutValues(original: Entry): Entry {
   const entry = plainEntry(original)
@@ -257,6 +257,7 @@ export function withoutValues(original: Entry): Entry {
     body: {
       ...body,
       operations: null,
+      ...(body.outcome !== undefined && { outcome: new Uint8Array(body.outcome) }),
       ...(keepsKeys ? { changed: { keys: keys.map(key => new Uint8Array(key)), bytes } } : {})
     }
   }

@@ -14,7 +14,8 @@
  *     2 <client length:2> <client> <number:8> <base:8> <payload bytes:4> <keys:4> { <key length:2> <key> }
  *
  * This form can be built from an encoded write, and read at startup, without decoding. A key count of 0 means that the
- * keys were too large to keep.
+ * keys were too large to keep. A summary that keeps the outcome of its write starts with 4, and ends with
+ * `<outcome length:2> <outcome>`. Like those writes, it exists only from level 5.
  *
  * Pure.
  */
@@ -23,7 +24,7 @@ import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { ArchivedLog } from './archived-log.ts'
 import { read16, read32, read64, write16, write32, write64 } from './big-endian.ts'
 import { ByteWriter, copyBytes } from './byte-writer.ts'
-import { entryChecks, forEachChange, ORDINARY } from './encoded-write.ts'
+import { entryChecks, forEachChange, isOrdinaryKind, outcomeStart } from './encoded-write.ts'
 import {
   type Ballot,
   CHANGED_KEYS_BYTES_MAX,
@@ -32,6 +33,7 @@ import {
   type Entry,
   entryBytes,
   isKeysOnly,
+  OUTCOME_KEPT_BYTES_MAX,
   withoutKeys,
   withoutOutcome
 } from './entries.ts'
@@ -54,6 +56,7 @@ const HAS_BALLOT = 1
 const LACKS_OUTCOME = 2
 /** The first byte of an ordinary write's summary. */
 const ORDINARY_SUMMARY = 2
+const SUMMARY_WITH_OUTCOME = 4
 const BALLOT_BYTES = 18
 const FIELDS_BYTES = 12
 
@@ -86,6 +89,8 @@ export function readBallot(bytes: Buffer, at: number): Ballot {
 /** The offset after the operation id of the ordinary write, or its summary, that starts at `start`. */
 const idEnd = (bytes: Uint8Array, start: number): number => start + 3 + read16(bytes, start + 1) + 16
 
+const isOrdinarySummary = (body: Buffer): boolean => body[0] === ORDINARY_SUMMARY || body[0] === SUMMARY_WITH_OUTCOME
+
 /** Builds a block of summaries. */
 export class SummaryWriter {
   readonly #out = new ByteWriter(512)
@@ -117,18 +122,22 @@ export class SummaryWriter {
     })
     const hasKeys = keysBytes <= CHANGED_KEYS_BYTES_MAX && count <= CHANGED_KEYS_BYTES_MAX
     const head = idEnd(write, start)
-    let at = this.#begin(ballot, false, offset, end - start, head - start + 8 + (hasKeys ? 2 * count + keysBytes : 0))
+    const outcome = outcomeStart(write, start)
+    const hasOutcome = outcome !== undefined && end - outcome <= OUTCOME_KEPT_BYTES_MAX
+    const length = head - start + 8 + (hasKeys ? 2 * count + keysBytes : 0) + (hasOutcome ? 2 + end - outcome : 0)
+    let at = this.#begin(ballot, outcome !== undefined && !hasOutcome, offset, end - start, length)
     const { bytes } = this.#out
-    bytes[at] = ORDINARY_SUMMARY
+    bytes[at] = hasOutcome ? SUMMARY_WITH_OUTCOME : ORDINARY_SUMMARY
     at = write32(
       bytes,
       write32(bytes, copyBytes(bytes, at + 1, write, start + 1, head), payloadBytes),
       hasKeys ? count : 0
     )
-    if (!hasKeys) return
-    forEachChange(write, start, (keyStart, keyEnd) => {
-      at = copyBytes(bytes, write16(bytes, at, keyEnd - keyStart), write, keyStart, keyEnd)
-    })
+    if (hasKeys)
+      forEachChange(write, start, (keyStart, keyEnd) => {
+        at = copyBytes(bytes, write16(bytes, at, keyEnd - keyStart), write, keyStart, keyEnd)
+      })
+    if (hasOutcome) copyBytes(bytes, write16(bytes, at, end - outcome), write, outcome, end)
   }
 
   /** Writes a summary's header, and returns the offset for its body. */
@@ -194,7 +203,7 @@ export interface StoredForm {
 
 /** @param encoded the body of the entry, as `encodeBody` returns it */
 export function storedForm(entry: Entry, encoded: Uint8Array): StoredForm {
-  if (encoded[0] === ORDINARY) return { complete: encoded, summary: undefined, lacksOutcome: false }
+  if (isOrdinaryKind(encoded[0])) return { complete: encoded, summary: undefined, lacksOutcome: false }
   const { body } = entry
   if (body.kind !== 'write' || body.operations === null)
     return { complete: undefined, summary: encoded, lacksOutcome: false }
@@ -206,8 +215,8 @@ export function storedForm(entry: Entry, encoded: Uint8Array): StoredForm {
   }
 }
 
-/** Validates the summary of an ordinary write, and passes its keys to `visit`. */
-function checkOrdinary(body: Buffer, visit?: (key: Uint8Array) => void): void {
+/** Validates the summary of an ordinary write, passes its keys to `visit`, and returns a view of its outcome. */
+function checkOrdinary(body: Buffer, visit?: (key: Uint8Array) => void): Uint8Array | undefined {
   const head = body.length < 3 ? Infinity : idEnd(body, 0)
   if (head + 8 > body.length) fail('a summary is truncated')
   const { textMax, keyBytesMax } = WIRE_LIMITS
@@ -223,7 +232,10 @@ function checkOrdinary(body: Buffer, visit?: (key: Uint8Array) => void): void {
     visit?.(new Uint8Array(body.subarray(at + 2, end)))
     at = end
   }
-  if (at !== body.length) fail('trailing bytes')
+  if (body[0] === ORDINARY_SUMMARY) return at === body.length ? undefined : fail('trailing bytes')
+  const length = body.length - at - 2
+  if (length < 0 || length > OUTCOME_KEPT_BYTES_MAX || length !== read16(body, at)) fail('an outcome')
+  return body.subarray(at + 2)
 }
 
 /**
@@ -231,12 +243,12 @@ function checkOrdinary(body: Buffer, visit?: (key: Uint8Array) => void): void {
  * @throws {StoreError} STORE_INVALID_MESSAGE
  */
 export function entryOf({ seq, ballot, body }: EntrySummary): Entry {
-  if (body[0] !== ORDINARY_SUMMARY) {
+  if (!isOrdinarySummary(body)) {
     const entry = { seq, ballot, body: decodeBody(body) }
     return entry.body.kind !== 'write' || isKeysOnly(entry) ? entry : fail('a summary has values')
   }
   const keys: Uint8Array[] = []
-  checkOrdinary(body, key => keys.push(key))
+  const outcome = checkOrdinary(body, key => keys.push(key))
   const head = idEnd(body, 0)
   const id = {
     client: body.toString('utf8', 3, head - 16),
@@ -250,7 +262,8 @@ export function entryOf({ seq, ballot, body }: EntrySummary): Entry {
       kind: 'write',
       id,
       operations: null,
-      ...(keys.length === 0 ? {} : { changed: { keys, bytes: read32(body, head) } })
+      ...(keys.length === 0 ? {} : { changed: { keys, bytes: read32(body, head) } }),
+      ...(outcome !== undefined && { outcome: new Uint8Array(outcome) })
     }
   }
 }
@@ -262,7 +275,7 @@ export function entryOf({ seq, ballot, body }: EntrySummary): Entry {
  */
 export function archiveSummary(archive: ArchivedLog, summary: EntrySummary, isComplete: boolean): void {
   const { seq, ballot, length, body } = summary
-  if (body[0] !== ORDINARY_SUMMARY) {
+  if (!isOrdinarySummary(body)) {
     const entry = entryOf(summary)
     archive.add(entry, entryBytes(entry) + (isComplete ? length : 0), isKeysOnly(entry) && !isComplete)
     return

@@ -5,7 +5,7 @@
  */
 import { read32 } from './big-endian.ts'
 import type { Block, BytePool } from './byte-pool.ts'
-import { checkWrite, EncodedWrite, entryChecks, ORDINARY } from './encoded-write.ts'
+import { checkWrite, EncodedWrite, entryChecks, isOrdinaryKind } from './encoded-write.ts'
 import { type Ballot, type Entry, type EntryBody, NUMBER_MAX, writeBytes, entryBytes } from './entries.ts'
 import { BlockCursor, BlockTotals, bodyChecksum } from './entry-block.ts'
 import { validateStoreId } from './entry-validation.ts'
@@ -60,7 +60,7 @@ export class ReceivedBlock {
     const encoded = this.#memory.view(bodyStart, bodyEnd)
     if (encoded.length > BODY_BYTES_MAX) fail('its size')
     if (bodyChecksum(encoded, seq) !== read32(bytes, bodyStart - 4)) fail('its checksum')
-    if (encoded[0] === ORDINARY) {
+    if (isOrdinaryKind(encoded[0])) {
       if (summaryEnd > summaryStart || lacksOutcome) fail('its summary')
       checkWrite(bytes, bodyStart, bodyEnd)
       this.entriesBytes += writeBytes(bytes, bodyStart)

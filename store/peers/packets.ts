@@ -31,7 +31,7 @@ import { StoreError } from '../base/errors.ts'
 import { read32, write32 } from '../log/big-endian.ts'
 import type { BodyBytes } from '../log/body-bytes.ts'
 import { Block, POOLED_BYTES_MAX } from '../log/byte-pool.ts'
-import { EncodedWrite, ORDINARY } from '../log/encoded-write.ts'
+import { EncodedWrite, isOrdinaryKind } from '../log/encoded-write.ts'
 import { decodeBody } from '../log/entry-codec.ts'
 import { type Ballot, compareBallots, type Entry, type EntryBody } from '../log/entries.ts'
 import { validateStoreId } from '../log/entry-validation.ts'
@@ -152,7 +152,7 @@ export class PacketBuilder {
   #entry({ ballot, body }: Entry): void {
     this.#ballot(ballot)
     const bytes = this.#bodies.of(body)
-    if (bytes[0] === ORDINARY && bytes.length <= POOLED_BYTES_MAX) {
+    if (isOrdinaryKind(bytes[0]) && bytes.length <= POOLED_BYTES_MAX) {
       this.#numbers.push(bytes.length)
       this.#writes.push(bytes)
       this.#writesBytes += bytes.length
@@ -283,7 +283,7 @@ class PacketReader {
     if (length > 0) return EncodedWrite.checked(this.#writes, start, start + length)
     const bytes = this.#attachment()
     if (!(bytes instanceof Uint8Array)) return fail('an entry is not bytes')
-    if (bytes[0] === ORDINARY) return EncodedWrite.checked(new Block(bytes), 0, bytes.length)
+    if (isOrdinaryKind(bytes[0])) return EncodedWrite.checked(new Block(bytes), 0, bytes.length)
     const body = decodeBody(bytes)
     this.#bodies.received(body, bytes)
     return body

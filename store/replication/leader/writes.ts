@@ -269,7 +269,7 @@ export class Writes implements LeaderModule {
   respondOnCommit(seq: number, request: OperationRequest): void {
     const { data } = this.#term
     if (seq <= data.commit) {
-      this.#respond(seq, data.log.decodedBody(seq), request)
+      this.#respondFromMemory(seq, request)
       return
     }
     let before = this.#lastWaiter
@@ -285,7 +285,13 @@ export class Writes implements LeaderModule {
     this.#waiting++
   }
 
-  /** @param body undefined for an ordinary write */
+  /** Only a command needs anything from an entry that is kept as bytes: its outcome. */
+  #respondFromMemory(seq: number, request: OperationRequest): void {
+    const { log } = this.#term.data
+    this.#respond(seq, isPlain(request) ? log.decodedBody(seq) : log.entry(seq)?.body, request)
+  }
+
+  /** @param body may be undefined for an ordinary write without an outcome */
   #respond(seq: number, body: EntryBody | undefined, request: OperationRequest): void {
     const write = body?.kind === 'write' ? body : undefined
     const outcome = write?.outcome
@@ -297,13 +303,13 @@ export class Writes implements LeaderModule {
 
   /** Responds to the writes that were waiting for the entries after `before`, which have just been committed. */
   committed(before: number): void {
-    const { commit, log } = this.#term.data
+    const { commit } = this.#term.data
     this.#conditions.committed(before)
     for (let waiter; (waiter = this.#firstWaiter) !== undefined && waiter.seq <= commit; ) {
       this.#firstWaiter = waiter.next
       if (waiter.next === undefined) this.#lastWaiter = undefined
       this.#waiting--
-      this.#respond(waiter.seq, log.decodedBody(waiter.seq), waiter.request)
+      this.#respondFromMemory(waiter.seq, waiter.request)
     }
   }
 

@@ -14,7 +14,7 @@
  */
 import { asBuffer } from '../../../membership/base/index.ts'
 import type { Clock, Database } from '../../../membership/environment/index.ts'
-import { EncodedWrite, forEachChange, ORDINARY } from '../../log/encoded-write.ts'
+import { EncodedWrite, forEachChange, isOrdinaryKind } from '../../log/encoded-write.ts'
 import { ItemCursor } from '../../log/item-block.ts'
 import { readSummaries } from '../../log/entry-summary.ts'
 import { type KeyRange, keyText } from '../../protocol/key-range.ts'
@@ -265,7 +265,8 @@ export class StoreIndex {
   }
 
   #applyEntry(partition: number, dataId: number, seq: number, entry: AppliedEntries[number]): void {
-    if (entry.kind === 'logged' && entry.bytes[0] === ORDINARY) return this.#applyLogged(partition, dataId, seq, entry)
+    if (entry.kind === 'logged' && isOrdinaryKind(entry.bytes[0]))
+      return this.#applyLogged(partition, dataId, seq, entry)
     for (const change of entry.kind === 'logged' ? changesIn(entry.bytes) : changesOf(entry)) {
       const name = keyText(change.key)
       if (change.kind === 'del') this.#changes.setItem(partition, dataId, name, seq, null)

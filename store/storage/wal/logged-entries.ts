@@ -6,7 +6,7 @@
  */
 import { Unpackr } from 'msgpackr'
 import { Block } from '../../log/byte-pool.ts'
-import { EncodedWrite, ORDINARY } from '../../log/encoded-write.ts'
+import { EncodedWrite, isOrdinaryKind } from '../../log/encoded-write.ts'
 import type { EntryBody, EntryChange } from '../../log/entries.ts'
 import { checksumOf, type HashedValue } from '../checksum.ts'
 import type { Pointer } from '../database/layout.ts'
@@ -41,7 +41,7 @@ export const changesOf = (body: EntryBody): readonly EntryChange[] =>
 /** Returns the changes in a valid complete body (../../log/entry-codec.ts). Keys and values are views of `bytes`. */
 export function changesIn(bytes: Uint8Array): readonly EntryChange[] {
   if (bytes.length === 0) return NO_CHANGES
-  if (bytes[0] === ORDINARY) return new EncodedWrite(new Block(bytes), 0, bytes.length).operations
+  if (isOrdinaryKind(bytes[0])) return new EncodedWrite(new Block(bytes), 0, bytes.length).operations
   return changesOf(unpackr.unpack(bytes.subarray(1)) as EntryBody)
 }
 

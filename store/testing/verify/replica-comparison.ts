@@ -12,7 +12,7 @@
  */
 import { StoreError } from '../../base/errors.ts'
 import { encodeBody } from '../../log/entry-codec.ts'
-import { changedKeysOf, type Entry, type Group, operationName } from '../../log/entries.ts'
+import { changedKeysOf, type Entry, type Group, operationName, plainEntry } from '../../log/entries.ts'
 import { isExpiring } from '../../protocol/ephemeral-records.ts'
 import type { StoredPartition } from '../../storage/directory/partition-loader.ts'
 import { hex, expiryRecord, type StoppedDirectory, type StoredValue } from './stopped-directory.ts'
@@ -226,7 +226,9 @@ function diffData(a: ReplayedReplica, b: ReplayedReplica): string | undefined {
  * The content of an entry that must match across replicas. It excludes values that compaction dropped, and the ballot,
  * which changes when a later leader proposes the entry again.
  */
-function contentOf({ body }: Entry, withValues: boolean): string {
+function contentOf(entry: Entry, withValues: boolean): string {
+  // Replicas may hold a command's entry in different layouts.
+  const { body } = plainEntry(entry)
   if (withValues || body.kind !== 'write') return hex(encodeBody(body))
   return `write ${operationName(body.id)}${body.failed === undefined ? '' : ` failed ${body.failed.operation}@${body.failed.version}`}`
 }

@@ -36,8 +36,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'the leader responds before the commit',
     rule: 'S2',
     file: 'store/replication/leader/writes.ts',
-    find: 'if (seq <= data.commit) { this.#respond(',
-    replace: 'if (seq > 0) { this.#respond('
+    find: 'if (seq <= data.commit) { this.#respondFromMemory(',
+    replace: 'if (seq > 0) { this.#respondFromMemory('
   },
   {
     name: 'a full transfer goes live before it is complete',

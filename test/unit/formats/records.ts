@@ -15,8 +15,9 @@ import { MemberStorage } from '../../../membership/view-change/storage.ts'
 import { foldPlacement, type PlacementStrategy, type PlacementTable, tokenRing } from '../../../ring/index.ts'
 import { claim } from '../../../store/commands/claim.ts'
 import type { Entry, EntryBody, Group } from '../../../store/log/entries.ts'
+import { BytePool } from '../../../store/log/byte-pool.ts'
 import { NOT_LOGGED } from '../../../store/log/entry-block.ts'
-import { decodeBody, encodeBody } from '../../../store/log/entry-codec.ts'
+import { decodeBody, encodeBody, retainedBody } from '../../../store/log/entry-codec.ts'
 import { entryOf, readSummaries, storedForm, SummaryWriter } from '../../../store/log/entry-summary.ts'
 import { packItems, unpackItems } from '../../../store/log/item-block.ts'
 import type { DurableState } from '../../../store/log/store-writes.ts'
@@ -178,6 +179,15 @@ const BODIES: { readonly [Kind in EntryBody['kind']]: Required<Omit<BodyOf<Kind>
   }
 }
 const keysOnly: EntryBody = { kind: 'write', id, operations: null, changed: { keys: [key, key], bytes: 3 } }
+
+const command: EntryBody = { ...ordinary, outcome: value }
+const encodeAt = (level: number) => (body: EntryBody) => encodeBody(retainedBody(body, new BytePool(), level))
+
+function commandSummary(): Uint8Array {
+  const [writer, encoded] = [new SummaryWriter(), Buffer.from(encodeAt(5)(command))]
+  writer.addOrdinary(ballot, 1, encoded, 0, encoded.length)
+  return writer.block
+}
 
 const item = { key, value, seq: 5, expires: 6 }
 const entry: Entry = { seq: 7, ballot, body: BODIES.write }
@@ -375,6 +385,13 @@ export const RECORDS: Readonly<Record<string, Sample>> = {
     RUNS.flatMap(run => [run.partition, run.dataId, ...entriesOf(run)])
   ]),
   ...named<EntryBody>('entry', { ...BODIES, ordinary, keysOnly }, body => sample(body, encodeBody, decodeBody)),
+  'entry of a command below level 5': sample(command, encodeAt(4), decodeBody),
+  'entry of a command': sample(command, encodeAt(5), decodeBody),
+  'summary of a command': sample<EntryBody>(
+    { ...keysOnly, outcome: value },
+    commandSummary,
+    bytes => entryOf(readSummaries(bytes, 1)[0]!).body
+  ),
   'block of items': sample([item], packItems, unpackItems),
   'block of summaries': sample([keysOnly, keysOnly], summaries, bytes =>
     readSummaries(bytes, 1).map(summary => entryOf(summary).body)

@@ -2,7 +2,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { StoreError } from '../../../../store/base/errors.ts'
-import { ORDINARY } from '../../../../store/log/encoded-write.ts'
+import { isOrdinaryKind } from '../../../../store/log/encoded-write.ts'
 import { type EntryBody, NUMBER_MAX, totalBytes } from '../../../../store/log/entries.ts'
 import { BLOCK_BYTES, NOT_LOGGED } from '../../../../store/log/entry-block.ts'
 import { decodeBody, encodeBody } from '../../../../store/log/entry-codec.ts'
@@ -221,7 +221,7 @@ test('the writer and the receiver of a block count its records and its largest b
     fc.property(runs, all => {
       const bodies = all.flatMap(({ bodies }) => bodies.map(body => ({ body, bytes: encodeBody(body) })))
       const records = bodies.map(({ body, bytes }) =>
-        body.kind === 'write' && bytes[0] === ORDINARY ? body.operations!.length : 1
+        body.kind === 'write' && isOrdinaryKind(bytes[0]) ? body.operations!.length : 1
       )
       const totals = {
         records: records.reduce((sum, count) => sum + count),

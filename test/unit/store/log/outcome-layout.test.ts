@@ -1,0 +1,164 @@
+/**
+ * The binary layout of a command's entry. Its model is the same entry as MessagePack, which lower levels use.
+ */
+import fc from 'fast-check'
+import { describe, expect, test } from 'vitest'
+import type { StoreId } from '../../../../membership/model/index.ts'
+import { ArchivedLog } from '../../../../store/log/archived-log.ts'
+import { BytePool } from '../../../../store/log/byte-pool.ts'
+import { EncodedWrite } from '../../../../store/log/encoded-write.ts'
+import {
+  compacted,
+  type Entry,
+  type EntryBody,
+  entryBytes,
+  fingerprintOf,
+  keysOnlyBytes,
+  OUTCOME_KEPT_BYTES_MAX,
+  withoutValues
+} from '../../../../store/log/entries.ts'
+import { decodeBody, encodeBody, retainedBody } from '../../../../store/log/entry-codec.ts'
+import { archiveSummary, entryOf, readSummaries, SummaryWriter } from '../../../../store/log/entry-summary.ts'
+import { WIRE_LIMITS } from '../../../../store/protocol/client-messages.ts'
+import { commit, memoryDatabase, opened } from '../storage/store-harness.ts'
+import { blockOf, received, runOf, runsOf, writeOf } from './blocks.ts'
+
+type Write = EntryBody & { readonly kind: 'write' }
+
+const ballot = { epoch: 1, attempt: 0, store: 'A' as StoreId }
+const entryWith = (body: EntryBody, seq = 2): Entry => ({ seq, ballot, body })
+const atLevel = (level: number, body: EntryBody): EntryBody => retainedBody(body, new BytePool(), level)
+const bytesAt = (level: number, body: EntryBody): Buffer => Buffer.from(encodeBody(atLevel(level, body)))
+const withOutcome = (length: number): Write => ({ ...(writeOf('k', 'v') as Write), outcome: new Uint8Array(length) })
+const refused = expect.objectContaining({ code: 'STORE_INVALID_MESSAGE' }) as Error
+
+/** Makes bytes comparable, whichever class holds them. */
+function inHex(value: unknown): unknown {
+  if (value instanceof Uint8Array) return Buffer.from(value).toString('hex')
+  if (typeof value !== 'object' || value === null) return value
+  return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, inHex(field)]))
+}
+
+function summaryOf(encoded: Buffer) {
+  const writer = new SummaryWriter()
+  writer.addOrdinary(ballot, 0, encoded, 0, encoded.length)
+  return readSummaries(writer.block, 2)[0]!
+}
+
+const bytesOf = (...lengths: number[]) =>
+  fc
+    .tuple(fc.constantFrom(...lengths), fc.nat())
+    .map(([length, first]) => Uint8Array.from({ length }, (_, at) => first + at))
+const key = bytesOf(0, 1, 70, 256, 257)
+const command: fc.Arbitrary<Write> = fc.record(
+  {
+    kind: fc.constant('write' as const),
+    id: fc.record({ client: fc.string(), number: fc.nat(), base: fc.nat() }),
+    operations: fc.array(
+      fc.oneof(
+        fc.record({ kind: fc.constant('put' as const), key, value: bytesOf(0, 1, 5000, 33_000) }),
+        fc.record({ kind: fc.constant('del' as const), key })
+      ),
+      { minLength: 1, maxLength: 3 }
+    ),
+    outcome: bytesOf(0, 1, 100, OUTCOME_KEPT_BYTES_MAX, OUTCOME_KEPT_BYTES_MAX + 1, WIRE_LIMITS.commandOutcomeBytesMax)
+  },
+  { noNullPrototype: true }
+)
+const RUNS = { numRuns: 60, seed: 1 }
+
+describe("a command's entry", () => {
+  test.each([1, 2, 3, 4])('U2: is MessagePack at level %i', level => {
+    expect(bytesAt(level, withOutcome(3))[0]).toBe(0)
+  })
+
+  test.each<[string, Partial<Write>]>([
+    ['changes no key', { operations: [] }],
+    ['has a time', { time: 7 }],
+    ['has an expiry', { operations: [{ kind: 'put', key: Buffer.of(1), value: Buffer.of(2), expires: 9 }] }]
+  ])('is MessagePack at level 5 if it %s', (_, fields) => {
+    const body = { ...withOutcome(3), ...fields }
+    expect(inHex(decodeBody(bytesAt(5, body)))).toEqual(inHex(body))
+    expect(bytesAt(5, body)[0]).toBe(0)
+  })
+
+  test('has the same content, size and summary in both layouts', () => {
+    fc.assert(
+      fc.property(command, body => {
+        const [model, entry] = [entryWith(body), entryWith(atLevel(5, body))]
+        expect(entry.body).toBeInstanceOf(EncodedWrite)
+        expect(inHex(decodeBody(bytesAt(5, body)))).toEqual(inHex(body))
+        // A leader that has not seen the level yet may propose it again.
+        expect(inHex(decodeBody(bytesAt(4, entry.body)))).toEqual(inHex(body))
+        for (const view of [entryBytes, keysOnlyBytes, fingerprintOf, withoutValues, compacted])
+          expect(inHex(view(entry))).toEqual(inHex(view(model)))
+        const summary = summaryOf(bytesAt(5, body))
+        expect(inHex(entryOf(summary))).toEqual(inHex(compacted(model)))
+        expect(summary.lacksOutcome).toBe(body.outcome!.length > OUTCOME_KEPT_BYTES_MAX)
+        const archive = new ArchivedLog(1, 0)
+        archiveSummary(archive, summary, true)
+        expect(archive.findCandidate(body.id, 0)).toBe(2)
+        const block = blockOf(runOf({ bodies: [entry.body] }))
+        expect(inHex(runsOf(block)[0]!.bodies)).toEqual(inHex([body]))
+        expect(received(block).entriesBytes).toBe(entryBytes(model))
+      }),
+      RUNS
+    )
+  })
+
+  test('S9: is read back from a log that mixes both layouts, and gives a transfer its outcome', async () => {
+    const { engine } = await opened(memoryDatabase())
+    const bodies = fc.sample(command, { ...RUNS, numRuns: 16 })
+    const model = bodies.map((body, index) => entryWith(body, index + 1))
+    await commit(
+      engine,
+      0,
+      model.map(({ seq, body }) => ({ kind: 'entry', dataId: 1, entry: entryWith(atLevel(4 + (seq % 2), body), seq) }))
+    )
+    const range = { from: 1, to: model.length }
+    const read = (keysOnly: boolean) => engine.reader.entries(0, 1, { ...range, bytesMax: Infinity, keysOnly })
+    expect(inHex(await read(false))).toEqual(inHex(model))
+    expect(inHex(await read(true))).toEqual(inHex(model.map(withoutValues)))
+    const { retries } = await engine.reader.chunk(0, 1, { after: null, bytesMax: 1, retries: range })
+    expect(inHex(readSummaries(retries.block, 1).map(entryOf))).toEqual(inHex(model.map(withoutValues)))
+  })
+
+  test('keeps no view of its bytes once its values are dropped', () => {
+    const { body } = withoutValues(entryWith(atLevel(5, withOutcome(100))))
+    expect((body as Write).outcome!.buffer.byteLength).toBe(100)
+  })
+})
+
+describe.each<[string, Buffer, (bytes: Buffer) => unknown]>([
+  ['entry', bytesAt(5, withOutcome(3)), decodeBody],
+  [
+    'summary',
+    summaryOf(bytesAt(5, withOutcome(3))).body,
+    body => entryOf({ ...summaryOf(bytesAt(5, withOutcome(3))), body })
+  ]
+])('a damaged %s is refused', (_, valid, decode) => {
+  const changed = (at: number, byte: number): Buffer => Buffer.from(valid).fill(byte, at, at + 1)
+
+  test('if it is cut off anywhere, or has trailing bytes', () => {
+    expect(() => decode(valid)).not.toThrow()
+    for (let length = 0; length < valid.length; length++)
+      expect(() => decode(valid.subarray(0, length))).toThrow(refused)
+    expect(() => decode(Buffer.concat([valid, Buffer.of(0)]))).toThrow(refused)
+  })
+
+  test('if it has any other kind, or any other length of its outcome', () => {
+    for (const at of [0, valid.length - 5, valid.length - 4])
+      for (let byte = 0; byte < 256; byte++)
+        if (byte !== valid[at]) expect(() => decode(changed(at, byte))).toThrow(refused)
+  })
+})
+
+test('an outcome beyond the limit of an entry or of a summary is refused', () => {
+  const entry = Buffer.concat([bytesAt(5, withOutcome(WIRE_LIMITS.commandOutcomeBytesMax)), Buffer.of(0)])
+  entry.writeUInt32BE(WIRE_LIMITS.commandOutcomeBytesMax + 1, entry.length - WIRE_LIMITS.commandOutcomeBytesMax - 5)
+  expect(() => decodeBody(entry)).toThrow('an outcome')
+  const summary = summaryOf(bytesAt(5, withOutcome(OUTCOME_KEPT_BYTES_MAX)))
+  const body = Buffer.concat([summary.body, Buffer.of(0)])
+  body.writeUInt16BE(OUTCOME_KEPT_BYTES_MAX + 1, body.length - OUTCOME_KEPT_BYTES_MAX - 3)
+  expect(() => entryOf({ ...summary, body })).toThrow('an outcome')
+})
