@@ -224,7 +224,8 @@ test('neither the log nor its summaries retain the values of evicted entries', (
       id: { client: 'c', number: seq, base: 0 },
       operations: [{ kind: 'put', key: Buffer.from(`k${seq}`), value: new Uint8Array(valueBytes) }]
     })
-    data.log.append({ seq, ballot, body: decodeBody(body) })
+    // Encoded bodies share the slabs of Node's pool, so their buffers would depend on earlier allocations.
+    data.log.append({ seq, ballot, body: decodeBody(new Uint8Array(body)) })
   }
   data.advanceCommit(50)
   data.takeUnappliedWrites()
