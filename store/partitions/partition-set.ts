@@ -4,25 +4,30 @@
  *
  * Pure.
  */
-import { PARTITIONS_MAX } from '../../ring/index.ts'
-
 export class PartitionSet {
   #members: number[] = []
   /** Indexed by partition: 1 for a member. */
-  readonly #flags = new Uint8Array(PARTITIONS_MAX)
+  #flags = new Uint8Array(0)
 
   get size(): number {
     return this.#members.length
   }
 
   has(partition: number): boolean {
-    return this.#flags[partition] === 1
+    return partition < this.#flags.length && this.#flags[partition] === 1
   }
 
   add(partition: number): void {
+    if (partition >= this.#flags.length) this.#grow(partition)
     if (this.#flags[partition] === 1) return
     this.#flags[partition] = 1
     this.#members.push(partition)
+  }
+
+  #grow(partition: number): void {
+    const flags = new Uint8Array(2 * (partition + 1))
+    flags.set(this.#flags)
+    this.#flags = flags
   }
 
   /** Empties the set, and returns its members. */

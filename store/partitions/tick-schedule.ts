@@ -48,8 +48,8 @@ export class TickSchedule {
   readonly #left = new Uint8Array(PARTITIONS_MAX)
   /** By partition: the tick count up to which the replica counts as taking writes. */
   readonly #writtenUntil = new Uint32Array(PARTITIONS_MAX)
-  /** The partitions whose replicas may have work that can wait. */
-  readonly #awake = new PartitionSet()
+  /** The partitions whose replicas may have work that can wait. Those in one set have their turn at the same tick. */
+  readonly #awake = Array.from({ length: REST_TICKS }, () => new PartitionSet())
 
   constructor(replicas: TickedReplicas) {
     this.#replicas = replicas
@@ -65,14 +65,19 @@ export class TickSchedule {
     this.#writtenUntil[partition] = this.#ticks + WRITTEN_TICKS
     // A replica that has used up its ticks may be waiting for a timeout, which writes must not postpone.
     if (this.#left[partition] === 0) this.touch(partition)
-    else this.#awake.add(partition)
+    else this.#awakeWith(partition).add(partition)
   }
 
   /** Called when a partition's replica has had an input. */
   touch(partition: number): void {
     this.#active.add(partition)
     this.#left[partition] = BUSY_TICKS
-    this.#awake.add(partition)
+    this.#awakeWith(partition).add(partition)
+  }
+
+  /** The awake partitions that share this partition's turn. */
+  #awakeWith(partition: number): PartitionSet {
+    return this.#awake[partition % REST_TICKS]!
   }
 
   /**
@@ -92,14 +97,15 @@ export class TickSchedule {
 
   /** Ticks the replicas whose turn it is. */
   #takeTurns(tick: number, partitions: number): void {
-    for (const partition of this.#awake.take()) {
-      const hasTurn =
-        (tick + partition) % REST_TICKS === 0 && !this.#active.has(partition) && !this.#postpones(partition, tick)
-      if (!hasTurn || !this.#replicas.isIdle(partition)) this.#awake.add(partition)
+    // A partition has its turn when `tick + partition` is a multiple of `REST_TICKS`.
+    const awake = this.#awakeWith(REST_TICKS - (tick % REST_TICKS))
+    for (const partition of awake.take()) {
+      const hasTurn = !this.#active.has(partition) && !this.#postpones(partition, tick)
+      if (!hasTurn || !this.#replicas.isIdle(partition)) awake.add(partition)
       if (hasTurn) this.#replicas.tick(partition)
     }
     for (let partition = tick % SLEEP_TICKS; partition < partitions; partition += SLEEP_TICKS) {
-      if (!this.#awake.has(partition)) this.#replicas.tick(partition)
+      if (!this.#awakeWith(partition).has(partition)) this.#replicas.tick(partition)
     }
   }
 
