@@ -9,6 +9,7 @@
  *
  * Pure.
  */
+import { asBuffer } from '../../membership/base/index.ts'
 import { StoreError } from '../base/errors.ts'
 
 /**
@@ -50,7 +51,7 @@ export function isInternalKeyAt(bytes: Uint8Array, start: number, end: number): 
   // This runs for every key of a scan, and nearly always returns at the first byte.
   const from = bytes[start] === OPEN_BRACE ? start + 1 : start
   for (let index = 0; index < PREFIX.length; index++) if (bytes[from + index] !== PREFIX[index]) return false
-  return INTERNAL_KEY.test(Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start).toString('latin1'))
+  return INTERNAL_KEY.test(asBuffer(bytes).toString('latin1', start, end))
 }
 
 /**

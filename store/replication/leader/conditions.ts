@@ -62,7 +62,7 @@ const itemOf = (value: Uint8Array, seq: number, expires: number | undefined): St
 export class Conditions implements LeaderModule {
   readonly #term: Term
   readonly #out: EffectQueue
-  /** By key, the latest uncommitted change up to `#indexed`. Updated lazily, when it is read. */
+  /** By key, the latest uncommitted change up to `#indexed`, in log order. Updated lazily, when it is read. */
   readonly #uncommitted = new Map<string, { readonly seq: number; readonly change: EntryChange }>()
   #indexed = 0
   readonly #reading = new Map<string, Reading>()
@@ -113,8 +113,12 @@ export class Conditions implements LeaderModule {
     const { data } = this.#term
     for (let seq = Math.max(this.#indexed, data.commit) + 1; seq <= data.log.last; seq++) {
       const { body } = data.log.entry(seq)!
-      if (body.kind === 'write')
-        for (const change of body.operations!) this.#uncommitted.set(keyText(change.key), { seq, change })
+      if (body.kind !== 'write') continue
+      for (const change of body.operations!) {
+        const text = keyText(change.key)
+        this.#uncommitted.delete(text)
+        this.#uncommitted.set(text, { seq, change })
+      }
     }
     this.#indexed = data.log.last
   }
@@ -237,16 +241,11 @@ export class Conditions implements LeaderModule {
     return entry
   }
 
-  /** Called when the entries after `before` have been committed. From then on `ReplicaData` has their versions. */
-  committed(before: number): void {
-    const { commit, log } = this.#term.data
-    for (let seq = before + 1; seq <= Math.min(commit, this.#indexed); seq++) {
-      const { body } = log.entry(seq)!
-      if (body.kind !== 'write') continue
-      for (const { key } of body.operations!) {
-        const text = keyText(key)
-        if (this.#uncommitted.get(text)?.seq === seq) this.#uncommitted.delete(text)
-      }
+  /** Called when entries have been committed. From then on `ReplicaData` has their versions. */
+  committed(): void {
+    for (const [text, { seq }] of this.#uncommitted) {
+      if (seq > this.#term.data.commit) return
+      this.#uncommitted.delete(text)
     }
   }
 

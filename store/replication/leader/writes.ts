@@ -301,10 +301,10 @@ export class Writes implements LeaderModule {
     else this.#out.respond(ticket, outcome === undefined ? { kind: 'written', seq } : { kind: 'ran', outcome, seq })
   }
 
-  /** Responds to the writes that were waiting for the entries after `before`, which have just been committed. */
-  committed(before: number): void {
+  /** Responds to the writes that were waiting for the entries that have just been committed. */
+  committed(): void {
     const { commit } = this.#term.data
-    this.#conditions.committed(before)
+    this.#conditions.committed()
     for (let waiter; (waiter = this.#firstWaiter) !== undefined && waiter.seq <= commit; ) {
       this.#firstWaiter = waiter.next
       if (waiter.next === undefined) this.#lastWaiter = undefined

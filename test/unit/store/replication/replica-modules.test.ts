@@ -204,7 +204,7 @@ describe('the writes of a leader', () => {
     writes.request({ ...request, ticket: 2 })
     expect([term.data.log.last, writes.pending, out.take()]).toEqual([1, 2, []])
     term.data.advanceCommit(1)
-    writes.committed(0)
+    writes.committed()
     expect(out.take()).toEqual(
       [1, 2].map(ticket => ({ kind: 'respond', ticket, response: { kind: 'written', seq: 1 } }))
     )
