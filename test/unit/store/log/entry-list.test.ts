@@ -4,7 +4,8 @@ import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import fc from 'fast-check'
 import { expect, test, vi } from 'vitest'
-import { type Entry, plainEntry, timeOf, totalBytes } from '../../../../store/log/entries.ts'
+import { EncodedWrite } from '../../../../store/log/encoded-write.ts'
+import { type Entry, plainEntry, timeOf, totalBytes, writerOf } from '../../../../store/log/entries.ts'
 import { EntryList } from '../../../../store/log/entry-list.ts'
 import { ballot } from '../replication/replica-harness.ts'
 import { blockOf, received, runOf, writeOf } from './blocks.ts'
@@ -21,6 +22,8 @@ function entryAt(seq: number, name: number): Entry {
   block.cursor.nextRun()
   return block.entriesOfRun()[0]!
 }
+
+const decodedOnly = (body: Entry['body']): unknown => (body instanceof EncodedWrite ? undefined : body)
 
 test('adding, dropping and truncating give the same entries as in an array', () => {
   const step = fc.tuple(fc.constantFrom('add', 'add', 'drop', 'truncate'), fc.oneof(fc.nat(4), fc.nat(60)))
@@ -56,6 +59,9 @@ test('adding, dropping and truncating give the same entries as in an array', () 
         expect(twin.map(({ ballot }) => list.find({ client: `key ${ballot.epoch}`, number: 1, base: 0 }))).toEqual(
           twin.map(({ seq }) => seq)
         )
+        expect(twin.map(({ seq }) => list.writerAt(seq))).toEqual(twin.map(({ body }) => writerOf(body)))
+        expect([list.decodedBody(before), list.decodedBody(last + 1)]).toEqual([undefined, undefined])
+        expect(twin.filter(({ seq, body }) => list.decodedBody(seq) !== decodedOnly(body))).toEqual([])
         let time: number | undefined
         expect(twin.map(({ seq }) => list.timeAt(seq))).toEqual(twin.map(entry => (time = timeOf(entry) ?? time)))
         const half = twin.length >> 1
