@@ -40,6 +40,7 @@ const isUsedUp = ({ records, index }: Source): boolean => index === records.leng
 
 /** Merges until a source needs its next block. */
 function mergeBlocks(sources: readonly Source[]): BackupRecord[] {
+  if (sources.length === 1) return sources[0]!.records.splice(sources[0]!.index)
   const merged: BackupRecord[] = []
   while (!sources.some(isUsedUp)) {
     let first = sources[0]!

@@ -32,13 +32,12 @@ export class ReceivedBlock {
   #decoded: Map<number, EntryBody> | undefined
 
   /**
-   * Copies the block to memory from `pool`, so that its entries do not keep the whole message alive.
+   * Takes ownership of the bytes, which `pool` keeps.
    * @param partitions the number of partitions
    * @throws {StoreError} STORE_INVALID_MESSAGE
    */
   constructor(bytes: Uint8Array, pool: BytePool, partitions: number) {
-    const { block, start } = pool.take(bytes.length)
-    block.bytes.set(bytes, start)
+    const { block, start } = pool.keep(bytes)
     this.#memory = block
     this.#start = start
     this.#end = start + bytes.length

@@ -13,6 +13,7 @@
  * Pure.
  */
 import { hash64, type StoreId } from '../../membership/model/index.ts'
+import { joinMessage } from '../../membership/transport/index.ts'
 import { checks } from '../base/validation.ts'
 import { StoreError } from '../base/errors.ts'
 import { read48, write48 } from '../log/big-endian.ts'
@@ -92,15 +93,13 @@ export function encodeBlockMessage(
   message: BlockMessage<Uint8Array> | BlockAck
 ): Uint8Array {
   const isBlock = message.kind === 'block'
-  const restBytes = isBlock ? message.block.length : VARINT_BYTES_MAX * message.declined.length
-  const bytes = Buffer.allocUnsafe(FIXED_BYTES + NUMBERS_MAX * VARINT_BYTES_MAX + restBytes)
+  const bytes = Buffer.allocUnsafe(
+    FIXED_BYTES + VARINT_BYTES_MAX * (NUMBERS_MAX + (isBlock ? 0 : message.declined.length))
+  )
   bytes[0] = isBlock ? BLOCK : ACK
   let at = write48(bytes, 1, link)
   for (const number of [run, start, mark, message.number, message.incarnation]) at = writeVarint(bytes, at, number)
-  if (isBlock) {
-    bytes.set(message.block, at)
-    return bytes.subarray(0, at + restBytes)
-  }
+  if (isBlock) return joinMessage(bytes.subarray(0, at), message.block)
   at = writeVarint(bytes, writeVarint(bytes, at, message.lease), message.unsynced ? 1 : 0)
   for (const position of message.declined) at = writeVarint(bytes, at, position)
   return bytes.subarray(0, at)
@@ -111,7 +110,7 @@ export const linkIn = (bytes: Uint8Array): number => (bytes.length < FIXED_BYTES
 
 /**
  * Validates and decodes a message.
- * @param pool receives a copy of the block
+ * @param pool takes ownership of the block
  * @param partitions the number of partitions
  * @throws {StoreError} STORE_INVALID_MESSAGE
  */

@@ -30,7 +30,7 @@ import { checks } from '../base/validation.ts'
 import { StoreError } from '../base/errors.ts'
 import { read32, write32 } from '../log/big-endian.ts'
 import type { BodyBytes } from '../log/body-bytes.ts'
-import { Block, POOLED_BYTES_MAX } from '../log/byte-pool.ts'
+import { type Block, POOLED_BYTES_MAX } from '../log/byte-pool.ts'
 import { EncodedWrite, isOrdinaryKind } from '../log/encoded-write.ts'
 import { decodeBody } from '../log/entry-codec.ts'
 import { type Ballot, compareBallots, type Entry, type EntryBody } from '../log/entries.ts'
@@ -283,7 +283,10 @@ class PacketReader {
     if (length > 0) return EncodedWrite.checked(this.#writes, start, start + length)
     const bytes = this.#attachment()
     if (!(bytes instanceof Uint8Array)) return fail('an entry is not bytes')
-    if (isOrdinaryKind(bytes[0])) return EncodedWrite.checked(new Block(bytes), 0, bytes.length)
+    if (isOrdinaryKind(bytes[0])) {
+      const { block, start } = this.#bodies.pool.keep(bytes)
+      return EncodedWrite.checked(block, start, start + bytes.length)
+    }
     const body = decodeBody(bytes)
     this.#bodies.received(body, bytes)
     return body

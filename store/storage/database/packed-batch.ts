@@ -37,8 +37,9 @@ export class PackedBatch implements Iterable<DatabaseChange> {
   /** Adds a change, and returns the offset at which the caller must write its key and then its record. */
   reserve(keyLength: number, recordLength: number): number {
     const at = this.#out.reserve(HEAD_BYTES + keyLength + Math.max(0, recordLength))
+    const { bytes } = this.#out
     this.length++
-    return write32(this.bytes, write32(this.bytes, at, keyLength), recordLength + 1)
+    return write32(bytes, write32(bytes, at, keyLength), recordLength + 1)
   }
 
   /** Copies a change. A null record deletes the key. */
@@ -58,8 +59,8 @@ export class PackedBatch implements Iterable<DatabaseChange> {
       const keyAt = byteOffset + at + HEAD_BYTES
       at += HEAD_BYTES + keyLength + Math.max(0, recordLength)
       yield [
-        Buffer.from(buffer, keyAt, keyLength),
-        recordLength === DELETION ? null : Buffer.from(buffer, keyAt + keyLength, recordLength)
+        new Uint8Array(buffer, keyAt, keyLength),
+        recordLength === DELETION ? null : new Uint8Array(buffer, keyAt + keyLength, recordLength)
       ]
     }
   }

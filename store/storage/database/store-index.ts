@@ -12,8 +12,8 @@
  * Owns: all database writes while the node runs, except for the identity, membership's records and
  * database-segments.ts.
  */
-import { asBuffer } from '../../../membership/base/index.ts'
 import type { Clock, Database } from '../../../membership/environment/index.ts'
+import { Block } from '../../log/byte-pool.ts'
 import { EncodedWrite, forEachChange, isOrdinaryKind } from '../../log/encoded-write.ts'
 import { ItemCursor } from '../../log/item-block.ts'
 import { readSummaries } from '../../log/entry-summary.ts'
@@ -226,9 +226,10 @@ export class StoreIndex {
   }
 
   #applyItems(partition: number, dataId: number, block: Buffer, { segment, offset }: WalPosition): void {
+    const views = new Block(block)
     for (const cursor = new ItemCursor(block); cursor.next(); ) {
       const { keyStart, valueStart, end, seq, expires } = cursor
-      const bytes = block.subarray(valueStart, end)
+      const bytes = views.view(valueStart, end)
       const { length } = bytes
       const value =
         length < this.#components.valueBytesMin
@@ -256,9 +257,10 @@ export class StoreIndex {
 
   /** Like `#applyWrite`, for a write that may have large values. */
   #applyLogged(partition: number, dataId: number, seq: number, entry: LoggedBody): void {
-    const bytes = asBuffer(entry.bytes)
+    const block = new Block(entry.bytes)
+    const { bytes } = block
     forEachChange(bytes, 0, (keyStart, keyEnd, valueStart, valueEnd) => {
-      const view = valueStart === keyEnd ? null : bytes.subarray(valueStart, valueEnd)
+      const view = valueStart === keyEnd ? null : block.view(valueStart, valueEnd)
       const value = view !== null && view.length >= this.#components.valueBytesMin ? pointerInto(entry, view) : view
       this.#changes.setItem(partition, dataId, bytes.toString('latin1', keyStart, keyEnd), seq, value)
     })

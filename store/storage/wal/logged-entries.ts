@@ -6,8 +6,9 @@
  */
 import { Unpackr } from 'msgpackr'
 import { Block } from '../../log/byte-pool.ts'
-import { EncodedWrite, isOrdinaryKind } from '../../log/encoded-write.ts'
+import { EncodedWrite, forEachChange, isOrdinaryKind } from '../../log/encoded-write.ts'
 import type { EntryBody, EntryChange } from '../../log/entries.ts'
+import { checksumOfRange } from '../../log/item-hashes.ts'
 import { checksumOf, type HashedValue } from '../checksum.ts'
 import type { Pointer } from '../database/layout.ts'
 
@@ -48,11 +49,18 @@ export function changesIn(bytes: Uint8Array): readonly EntryChange[] {
 /** Hashes the values of a valid complete body that have at least `HASHED_BYTES_MIN`. */
 export function hashValuesIn(body: Uint8Array): readonly HashedValue[] {
   if (body.length < HASHED_BYTES_MIN) return NO_VALUES
-  return changesIn(body).flatMap(change => {
-    if (change.kind === 'del' || change.value.length < HASHED_BYTES_MIN) return []
-    const start = change.value.byteOffset - body.byteOffset
-    return { start, end: start + change.value.length, checksum: checksumOf(change.value) }
-  })
+  const values: HashedValue[] = []
+  const add = (start: number, end: number): void => {
+    if (end - start >= HASHED_BYTES_MIN) values.push({ start, end, checksum: checksumOfRange(body, start, end) })
+  }
+  if (isOrdinaryKind(body[0])) forEachChange(body, 0, (_keyStart, _keyEnd, start, end) => add(start, end))
+  else
+    for (const change of changesIn(body)) {
+      if (change.kind === 'del') continue
+      const start = change.value.byteOffset - body.byteOffset
+      add(start, start + change.value.length)
+    }
+  return values
 }
 
 /** False if all values of the entry are smaller than `valueBytesMin`. */
