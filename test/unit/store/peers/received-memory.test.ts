@@ -8,6 +8,7 @@ import { BodyBytes } from '../../../../store/log/body-bytes.ts'
 import { BytePool, POOLED_BYTES_MAX } from '../../../../store/log/byte-pool.ts'
 import type { EncodedWrite } from '../../../../store/log/encoded-write.ts'
 import type { Entry } from '../../../../store/log/entries.ts'
+import { encodeBody } from '../../../../store/log/entry-codec.ts'
 import type { ReceivedBlock } from '../../../../store/log/received-block.ts'
 import { decodeBlockMessage, encodeBlockMessage } from '../../../../store/peers/block-messages.ts'
 import { PacketBuilder, unpack } from '../../../../store/peers/packets.ts'
@@ -100,10 +101,10 @@ test('an entry of a packet that arrives as a view of any frame keeps little more
       const { message } = unpack(packet, new BodyBytes())[0]!
       const entry = message.kind === 'append' ? message.entries[0]! : expect.unreachable()
       const write = entry.body as EncodedWrite
-      expect(write.decoded()).toEqual(run.bodies[0])
+      expect(Buffer.compare(write.bytes, encodeBody(run.bodies[0]!))).toBe(0)
       expect(bufferOf(entry).byteLength).toBeLessThanOrEqual(Math.max(POOL_BYTES, (33 / 32) * write.length))
     }),
-    { ...SEEDED, numRuns: 20 }
+    SEEDED
   )
 })
 
