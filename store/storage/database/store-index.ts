@@ -385,7 +385,8 @@ export class StoreIndex {
     for (let { segment } = this.#checkpointed; segment <= this.#applied.segment; segment++) this.segments.touch(segment)
     this.#checkpointed = this.#applied
     const { changes, written } = this.logs.takeChanges(this.#applied.segment)
-    const builder = this.#builder(memtable.bytes + BATCH_BYTES_PER_KEY * memtable.size)
+    const logBytes = changes.reduce((sum, [key, record]) => sum + key.length + (record?.length ?? 0), 0)
+    const builder = this.#builder(logBytes + memtable.bytes + BATCH_BYTES_PER_KEY * (changes.length + memtable.size))
     for (const change of changes) builder.otherRecord(change)
     const earlierReads = Promise.allSettled([...this.#stableReads])
     await Promise.all([this.#addMemtable(builder, memtable), this.#components.syncLog()])

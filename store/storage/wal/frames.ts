@@ -46,8 +46,8 @@ const [BLOCK, APPLIED, VALUES] = [9, 10, 11]
 const [IS_LAST, HAS_VALUES] = [1, 2]
 const REPLICA_BYTES = 6
 
-/** A builder's initial buffer size. A grown buffer is reused for the next frame if it is at most `KEPT_BYTES_MAX`. */
 const INITIAL_BYTES = 16 * 1024
+/** A builder reuses its buffer. A larger one is replaced by one of this size, so a load need not grow it every time. */
 const KEPT_BYTES_MAX = 4 * 1024 * 1024
 
 /** The location of a frame. `salt` is derived from the store ID. */
@@ -87,7 +87,7 @@ export class FrameBuilder {
 
   /** Starts a new frame, invalidating the bytes of the previous frame. */
   reset(): void {
-    if (this.#out.bytes.length > KEPT_BYTES_MAX) this.#out = new ByteWriter(INITIAL_BYTES)
+    if (this.#out.bytes.length > KEPT_BYTES_MAX) this.#out = new ByteWriter(KEPT_BYTES_MAX)
     this.#out.length = HEADER_BYTES
     this.#ballot = undefined
     this.#values = NO_VALUES
