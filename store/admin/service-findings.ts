@@ -58,7 +58,8 @@ function unservedPartitions(service: ServiceHealth): Finding[] {
 function awayHomes(service: ServiceHealth, away: readonly ServiceHome[]): Finding[] {
   if (away.length === 0) return []
   const isOne = away.length === 1
-  const message = `Service ${service.name} cannot serve ${share(partitionsAt(away), service)}, because ${isOne ? 'the home' : 'the homes'} ${nameHomes(away)} ${isOne ? 'is' : 'are'} away`
+  const effect = partitionsAt(away) === 0 ? 'finish its moves' : `serve ${share(partitionsAt(away), service)}`
+  const message = `Service ${service.name} cannot ${effect}, because ${isOne ? 'the home' : 'the homes'} ${nameHomes(away)} ${isOne ? 'is' : 'are'} away`
   const next = `start ${isOne ? 'that node' : 'each node'} and its service with their data; only if the data is lost, give it up: ${forgetCommand(service.name, away)}`
   return [{ ...note('service-away', addressesOf(away), message), next }]
 }

@@ -217,7 +217,7 @@ export class RunningNode {
       self,
       replicas: host.replicas,
       isStorageEmpty: () => directory.engine.isEmpty,
-      services: () => components.services.statuses(),
+      services: () => components.services.statusesForDrain(),
       stopped: owner.hasStopped
     })
     this.forcing = new Forcing(
@@ -309,7 +309,7 @@ export class RunningNode {
       clock: this.#components.environment.clock,
       host,
       drain,
-      services: () => this.#components.services.statuses(),
+      services: () => this.#components.services.statusesForDrain(),
       leaving,
       setStopTag: () => MemberTags.of(membership).set(STOP_TAG, 'true'),
       queryTransfers: (store, then) => {

@@ -42,7 +42,7 @@ export interface ServiceDataStatus {
   readonly revision: number
   /** The number of partitions whose home is this node. */
   readonly homes: number
-  /** The homes that do not run the service. Their partitions are unavailable. */
+  /** The stores that do not run the service, but have partitions, which are unavailable, or are to receive some. */
   readonly away: readonly ServiceHome[]
   /** The stores that were given up and have returned. They get no partitions while they keep that old data. */
   readonly returned: readonly ServiceHome[]

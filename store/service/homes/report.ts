@@ -34,8 +34,11 @@ export function tableStatus(
   self: StoreId
 ): Pick<ServiceDataStatus, 'revision' | 'homes' | 'away' | 'returned' | 'rebalance' | 'dropping' | 'blocked'> {
   const { revision, stores, homes, targets, plan } = table
-  const describe = ({ storeId, address }: HomeRecord, partitions: number): ServiceHome[] =>
-    partitions === 0 ? [] : [{ storeId, address, partitions }]
+  const describe = ({ storeId, address }: HomeRecord, partitions: number): ServiceHome => ({
+    storeId,
+    address,
+    partitions
+  })
   const away = new Set<StoreId | undefined>(
     stores.filter(record => isAway(record, nodes)).map(({ storeId }) => storeId)
   )
@@ -47,12 +50,12 @@ export function tableStatus(
   return {
     revision,
     homes: own,
-    away: stores.flatMap(record =>
-      away.has(record.storeId) ? describe(record, partitionsAt(table, record.storeId).length) : []
-    ),
-    returned: stores.flatMap(record =>
-      nodes.instances.has(record.storeId) ? describe(record, record.strays.length) : []
-    ),
+    away: stores
+      .filter(({ storeId }) => away.has(storeId) && (homes.includes(storeId) || targets.includes(storeId)))
+      .map(record => describe(record, partitionsAt(table, record.storeId).length)),
+    returned: stores
+      .filter(({ storeId, strays }) => nodes.instances.has(storeId) && strays.length > 0)
+      .map(record => describe(record, record.strays.length)),
     ...(plan && { rebalance: { ...plan, remaining: remaining.length, stalled: stalled.length } }),
     dropping: recordOf(table, self)?.leftovers.length ?? 0,
     ...(isStuck && { blocked: 'no other node can take its partitions' })

@@ -280,6 +280,32 @@ test('a pause of a second does not interrupt a home', () =>
     }
   }))
 
+test('a node does not leave with the data of a service that it has closed', () =>
+  run(11, async fleet => {
+    await fleet.form(['a', 'b', 'c', 'd'])
+    await fleet.services.get('d')!.close()
+    await expect(fleet.nodes.get('d')!.leave()).rejects.toThrow(/'rows' cannot move its partitions: it is closed/)
+    await fleet.open('d')
+    await fleet.nodes.get('d')!.leave()
+    expect([fleet.disks.get('d')!.size, await fleet.read()]).toEqual([0, KEYS.map(() => 'x')])
+  }))
+
+test('a joiner that dies before its first partition is named, and can be given up', () =>
+  run(12, async (fleet, world) => {
+    await fleet.form(['a', 'b', 'c'])
+    fleet.beforeChunk = () => world.sleep(5000)
+    await fleet.start('d')
+    const { storeId, address } = fleet.nodes.get('d')!
+    await world.sleep(5000)
+    world.crash('d')
+    fleet.services.delete('d')
+    await world.sleep(10_000)
+    expect(fleet.any.status().data!.away).toEqual([{ storeId, address, partitions: 0 }])
+    await fleet.any.giveUp(address)
+    await fleet.rest()
+    expect([fleet.homes, fleet.lost, await fleet.read()]).toEqual([[5, 5, 6], [], KEYS.map(() => 'x')])
+  }))
+
 test('options that do not fit the data are refused', () =>
   run(8, async fleet => {
     await fleet.form(['a', 'b', 'c'])
