@@ -49,7 +49,7 @@ export class PackedBatch implements Iterable<DatabaseChange> {
     if (record !== null) copyBytes(this.bytes, recordStart, record)
   }
 
-  /** Yields views of the buffer. */
+  /** Yields views of the buffer. They are Buffers, because a custom engine may rely on their methods. */
   *[Symbol.iterator](): Generator<DatabaseChange> {
     const { bytes, length } = this.#out
     const { buffer, byteOffset } = bytes
@@ -59,8 +59,8 @@ export class PackedBatch implements Iterable<DatabaseChange> {
       const keyAt = byteOffset + at + HEAD_BYTES
       at += HEAD_BYTES + keyLength + Math.max(0, recordLength)
       yield [
-        new Uint8Array(buffer, keyAt, keyLength),
-        recordLength === DELETION ? null : new Uint8Array(buffer, keyAt + keyLength, recordLength)
+        Buffer.from(buffer, keyAt, keyLength),
+        recordLength === DELETION ? null : Buffer.from(buffer, keyAt + keyLength, recordLength)
       ]
     }
   }
