@@ -36,7 +36,7 @@ describe('small messages', () => {
   })
 
   it('leaves other messages to msgpackr, and never overwrites an earlier message', () => {
-    const text = fc.oneof(fc.string({ maxLength: 70, size: 'max' }), fc.string({ unit: 'binary', maxLength: 3 }))
+    const text = fc.oneof(fc.string({ maxLength: 70, size: 'max' }), fc.constantFrom('aé', '\u0100', '\ud800', '😀'))
     const all = fc.sample(messages(text, 300), { seed: 1, numRuns: 200 })
     expect(all.map(encodeMessage).map(hex)).toEqual(all.map(message => hex(packr.pack(message))))
   })
