@@ -26,6 +26,7 @@ import { NOWHERE, type Position } from '../model/position.ts'
 import type { ResolvedOptions } from '../model/options.ts'
 import type { Standing } from '../model/standing.ts'
 import { SuccessorGuard, type SuccessorGuardComponents } from '../restart/successor-guard.ts'
+import { epochNotice } from '../restart/announcer.ts'
 import { Successors } from '../restart/successors.ts'
 import type { View } from '../model/view.ts'
 import { RETURNED_MAX } from '../protocol/fields.ts'
@@ -165,7 +166,8 @@ export class JoinHandler {
     }
     // The joiner may have crashed before persisting this configuration, and the next decision may need its vote (rule
     // M4).
-    if (isolated && this.#successors.formerOf(ask.member) !== undefined) this.#out.reply(peer, this.#host.snapshot())
+    if (isolated && this.#successors.formerOf(ask.member) !== undefined && !this.#successors.has(ask.member))
+      this.#out.reply(peer, this.#host.snapshot())
   }
 
   /** Checks a relayed request like a direct one. This member reports the joiner if it can reach it (rule M22). */
@@ -193,16 +195,17 @@ export class JoinHandler {
 
   /** Handles the announcement of a restarted member. */
   returned(now: number, peer: Peer, message: Returned): void {
-    const ahead = message.position.epoch - this.#view.epoch
-    if (ahead < 0) this.#out.reply(peer, this.#host.snapshot())
-    else if (ahead === 0) this.guard.screen(now, peer, message, () => this.#succeed(peer, message))
+    const { epoch, sender, position } = this.#view
+    const ahead = message.position.epoch - epoch
+    if (ahead === 0) this.guard.screen(now, peer, message, () => this.#succeed(peer, message))
+    else if (ahead < 0) this.#out.reply(peer, message.brief ? epochNotice(sender, position) : this.#host.snapshot())
   }
 
   /**
    * Lets a restarted process vote for its former member from now on. If a recovery finds no votes, it decides the cut
    * that replaces the former member.
    */
-  #succeed(peer: Peer, { sender, member }: Returned): void {
+  #succeed(peer: Peer, { sender, member, brief }: Returned): void {
     const view = this.#view
     const added = this.#successors.add(member)
     if (added === 'refused') {
@@ -238,7 +241,7 @@ export class JoinHandler {
       const cut = keepsVotes ? this.#successors.replacement(back, () => false) : undefined
       if (cut !== undefined) this.#host.offer(cut)
     }
-    const others = [...this.#successors.returnedSince(-Infinity).values()]
+    const others = (brief ? [] : [...this.#successors.returnedSince(-Infinity).values()])
       .filter(({ id }) => id !== member.id)
       .slice(-RETURNED_MAX)
     this.#out.reply(peer, { kind: 'present', sender: view.sender, position: view.position, others })

@@ -233,10 +233,15 @@ export const MembershipMessage = union({
     ...fromMember,
     /** The sender as a new member. It has the store ID of a member of that configuration, and a higher incarnation. */
     member,
-    /** Other restarted processes that the sender knows of. */
+    /** Other restarted processes that the sender knows of, at least those at new addresses. */
     others: list(member, RETURNED_MAX),
     /** True in a response to another restarted process. */
     answer: boolean,
+    /**
+     * A hint that the response should be small: it lists no other processes, and from a later configuration it is an
+     * empty `decisions` instead of a snapshot.
+     */
+    brief: optional(boolean),
     mark
   }),
   /** A running member's response to `returned`, with the restarted processes that it has heard from. */

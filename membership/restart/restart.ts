@@ -9,7 +9,7 @@
  *    (`former-member.ts`). So no vote, promise or acceptance is forgotten, and no ballot is reused.
  * 2. It sends `returned` to the members' addresses and its seeds (`announcer.ts`). A live member of the same
  *    configuration responds with `present`, and another restarted process with `returned`. A process in a later
- *    configuration sends that configuration, and the latest wins. This is safe: the configuration was decided, because
+ *    configuration sends it on request, and the latest wins. This is safe: the configuration was decided, because
  *    decisions are durable before they are revealed, and this process cannot have voted in it, because it would have
  *    persisted it first. So the process persists it now and acts for its former member there.
  * 3. If the live voters form a majority only together with the restarted processes, the restarted processes wait for
@@ -59,7 +59,7 @@ import {
   type Returned
 } from '../protocol/messages.ts'
 import type { Position, Sender } from '../model/position.ts'
-import { RestartAnnouncer } from './announcer.ts'
+import { epochNotice, RestartAnnouncer } from './announcer.ts'
 import { runningTwinError } from './copy-guard.ts'
 import { FormerMember } from './former-member.ts'
 import { SuccessorGuard } from './successor-guard.ts'
@@ -151,18 +151,16 @@ export class Restart<State> {
       case 'returned':
         if (ahead === 0)
           this.guard.screen(now, peer, message, atMs => this.#returned(atMs, peer, message, quorum.successors))
-        else if (ahead < 0) this.#out.reply(peer, this.#snapshot(kept))
-        else this.#announcer.announceTo(message.sender.address)
+        else if (ahead < 0)
+          this.#out.reply(peer, message.brief ? epochNotice(this.#sender, quorum.position) : this.#snapshot(kept))
         break
       case 'present':
         if (ahead === 0) this.#present(now, message, current)
-        else if (ahead > 0) this.#announcer.announceTo(message.sender.address)
         break
       case 'consensus':
         if (ahead === 0) {
           if (this.guard.counts(message)) former.receive(now, message)
         } else if (ahead < 0) this.#out.reply(peer, this.#decisions(current, message.position))
-        else this.#announcer.announceTo(message.sender.address)
         break
       case 'fetch-decisions':
         if (ahead < 0) this.#answerFetch(current, peer, message)
@@ -171,11 +169,12 @@ export class Restart<State> {
         this.#fetched(now, kept, message)
         break
     }
+    if (ahead > 0 && !this.#isLeavingConfiguration) this.#announcer.requestConfiguration(now, message.sender.address)
   }
 
   /**
    * Responds to a join request. The sender gets the configuration if it is a member or an absent voter without
-   * knowing it, or is a restarted member too.
+   * knowing it, or is a restarted member that may lack it.
    */
   asked(peer: Peer, ask: JoinAsk): void {
     const { quorum, kept } = this.#current ?? {}
@@ -184,6 +183,8 @@ export class Restart<State> {
       // The cluster exists even though it cannot decide right now. This response keeps the sender from bootstrapping a
       // second cluster.
       this.#out.reply(peer, { kind: 'join-observers', position: quorum!.position, observers: [] })
+    } else if (isKnown && (quorum!.successors.has(ask.member) || this.guard.holds(ask.member))) {
+      // The sender has announced itself in this configuration, and retries until the restart is over.
     } else if (
       isKnown &&
       (membersAndAbsent(kept.configuration).some(({ id }) => id === ask.member.id) ||
@@ -264,6 +265,10 @@ export class Restart<State> {
     return this.#current?.quorum.progress(now)
   }
 
+  get #isLeavingConfiguration(): boolean {
+    return this.#isOver || this.#pending !== undefined
+  }
+
   get #cluster(): ClusterName {
     return this.#current === undefined
       ? clusterToJoin(this.#components.options.clusterName, undefined)
@@ -294,7 +299,12 @@ export class Restart<State> {
     return false
   }
 
-  #returned(now: number, peer: Peer, { sender, member, others, answer }: Returned, successors: Successors): void {
+  #returned(
+    now: number,
+    peer: Peer,
+    { sender, member, others, answer, brief }: Returned,
+    successors: Successors
+  ): void {
     const added = successors.add(member)
     if (added === 'refused') {
       this.#out.counters.joinsRefused.incarnation++
@@ -314,8 +324,9 @@ export class Restart<State> {
     const isReachable = answer && peer.address === member.address
     if (isReachable) successors.answered(now, member)
     else if (added === 'new') this.#announcer.announceTo(sender.address)
-    if (!answer) this.#out.reply(peer, this.#announcer.message(now, true))
+    if (!answer) this.#out.reply(peer, this.#announcer.response(now, brief === true))
     this.#meet(others, successors)
+    if (isReachable) this.#announcer.successorResponded(now, member.address)
   }
 
   /**
@@ -331,12 +342,13 @@ export class Restart<State> {
     }
     quorum.successors.alive(now, sender.id)
     this.#meet(others, quorum.successors)
+    this.#announcer.exchangeLists(now, sender.address)
   }
 
   /** Announces this process to newly discovered restarted processes. They count once they respond. */
   #meet(others: readonly Member[], successors: Successors): void {
-    for (const other of others)
-      if (!this.guard.hasRival(other) && successors.add(other) === 'new') this.#announcer.announceTo(other.address)
+    const added = others.filter(other => !this.guard.hasRival(other) && successors.add(other) === 'new')
+    if (added.length > 0) this.#announcer.discovered(added.map(({ address }) => address))
   }
 
   /**

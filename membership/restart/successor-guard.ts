@@ -119,6 +119,11 @@ export class SuccessorGuard {
     return voter === undefined || (voter.address === sender.address && !this.#isRolledBack(voter, mark))
   }
 
+  /** True while this newcomer waits for the check of its predecessor. */
+  holds({ id }: Member): boolean {
+    return this.#held.has(id)
+  }
+
   /** True if a process other than this newcomer has been accepted for its store, or is this process. */
   hasRival(member: Member): boolean {
     const former = this.#successors.formerOf(member)

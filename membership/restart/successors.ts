@@ -71,6 +71,17 @@ export class Successors {
     return 'new'
   }
 
+  /** Whether this process is the known successor of a member, and so has this configuration on its disk. */
+  has(member: Member): boolean {
+    const former = this.formerOf(member)
+    return former !== undefined && this.#successors.get(former.id)?.member.id === member.id
+  }
+
+  /** Whether a successor runs at an address that the configuration does not list for its store. */
+  hasMoved(member: Member): boolean {
+    return this.formerOf(member)?.address !== member.address
+  }
+
   /** Forgets a member's successor. */
   forget(id: MemberId): void {
     this.#successors.delete(id)
