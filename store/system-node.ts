@@ -21,6 +21,7 @@ import { StoreNode } from './node/node.ts'
 import type { NodeOptions } from './node/options.ts'
 import type { NodeComponents } from './node/plugins.ts'
 import { StartNotices } from './node/start-notices.ts'
+import type { QueueCount } from './protocol/queue-count.ts'
 import { type ClientAccess, NodeClients } from './node-clients.ts'
 import { waitOnNode } from './node-wait.ts'
 
@@ -66,6 +67,7 @@ export type KillableNode = CoterieNode
 
 interface NodeHttpServer {
   listen(): Promise<unknown>
+  queueCount(): QueueCount
   close(): Promise<void>
 }
 
@@ -120,6 +122,7 @@ export class SystemNode extends StoreNode implements CoterieNode {
       setup
     )
     this.#http = setup.createHttpServer({ node: this, client, readiness: this.#readiness })
+    this.queueCount = () => this.#http?.queueCount()
     this.afterViewChange = ({ state }) => this.#readiness.changeView(state.placement)
     // Programs pass these methods as callbacks, as in `process.once('SIGTERM', node.close)`.
     this.start = this.start.bind(this)

@@ -49,11 +49,12 @@ import { NodeMetrics, type Sources } from './metrics.ts'
 import { type Overview, overviewSource } from './overview.ts'
 import type { OwnClient } from './own-client.ts'
 import { findPageFile } from './page-files.ts'
-import { QueueReporter } from './queue-report.ts'
+import { QueueCounter } from './queue-report.ts'
+import { askForQueueCount, SharedQueueReport } from './queue-sharing.ts'
 import { Transfer } from './transfer.ts'
 
 export interface HttpHandlerComponents {
-  readonly node: Pick<StoreNode, 'recentStatus' | 'on' | 'off' | 'followsCluster' | 'replicas'>
+  readonly node: Pick<StoreNode, 'address' | 'recentStatus' | 'on' | 'off' | 'followsCluster' | 'replicas'>
   readonly transport: Sources['transport'] & HttpGateComponents['transport']
   readonly client: OwnClient
   readonly readiness: ReadinessProbe
@@ -96,6 +97,7 @@ interface Resource {
 }
 
 export class HttpHandler {
+  readonly queueCounter: QueueCounter
   readonly #components: HttpHandlerComponents
   readonly #gate: HttpGate
   readonly #keys: KeyRoutes
@@ -106,7 +108,7 @@ export class HttpHandler {
   readonly #changes = new ViewChangeLog()
   readonly #overview: () => Promise<Overview>
   readonly #hotKeys: () => Promise<HotKeyList>
-  readonly #queues: QueueReporter
+  readonly #queues: SharedQueueReport
   #metrics: NodeMetrics | undefined
   #view: ViewChange<AgreedState> | undefined
   readonly #closing = new AbortController()
@@ -124,7 +126,16 @@ export class HttpHandler {
     })
     this.#streams = new ChangeRoutes(shared, answerBytesMax * SHARES.changes)
     this.#reportBudget = new ByteBudget(parts.clock, answerBytesMax * SHARES.reports)
-    this.#queues = new QueueReporter({ connect, clock: parts.clock, log: parts.log })
+    this.queueCounter = new QueueCounter({ connect, clock: parts.clock, log: parts.log })
+    this.#queues = new SharedQueueReport({
+      counter: this.queueCounter,
+      members: () => this.#view?.configuration.members ?? [],
+      ownAddress: () => parts.node.address,
+      ask: async address => await askForQueueCount(await connect(), address),
+      clock: parts.clock,
+      closing: this.#closing.signal,
+      log: parts.log
+    })
     this.#overview = overviewSource({
       connect,
       clock: parts.clock,

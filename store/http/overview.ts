@@ -26,7 +26,8 @@ import { cached } from './cached.ts'
 import type { ByteClient } from './keys.ts'
 import { fetchReports } from './members.ts'
 import { type DeadNode, deadNodes, type NodeOverview, nodeOverview } from './node-overview.ts'
-import type { QueueReport, QueueReporter } from './queue-report.ts'
+import type { QueueReport } from '../protocol/queue-count.ts'
+import type { SharedQueueReport } from './queue-sharing.ts'
 import { keepProgress, movesDoneAt, paceOf, rebalanceOf, type RebalanceOverview } from './rebalance-overview.ts'
 import { keepPeaks, sumTraffic, type TrafficHistory } from './traffic-history.ts'
 import type { ViewChangeEntry } from './view-change-log.ts'
@@ -203,7 +204,7 @@ export interface OverviewComponents {
   readonly connect: () => Promise<ByteClient>
   readonly clock: Clock
   readonly changes: () => readonly ViewChangeEntry[]
-  readonly queues: Pick<QueueReporter, 'latest'>
+  readonly queues: Pick<SharedQueueReport, 'latest'>
   readonly ownStatus: () => NodeStatus
 }
 

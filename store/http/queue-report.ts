@@ -1,8 +1,8 @@
 /**
- * The counts of the cluster's queues, for the metrics and the dashboard.
+ * Counts the cluster's queues, for the metrics and the dashboard.
  *
- * Counting a queue scans each of its shards, and any of them may be unavailable. So a request never waits: it gets the
- * previous report, and starts the next one if that is due. An unmonitored node does no counting.
+ * Counting a queue scans each of its shards, and any of them may be unavailable. So a node counts only when it is asked
+ * to (`queue-sharing.ts`), and pauses between counts however many nodes ask.
  *
  * A report has room for 100 queues. If there are more, it prefers those with jobs. It finds them by a probe of the
  * shards' heads, which costs far less than a count, and keeps them for as long as they have jobs.
@@ -14,7 +14,7 @@ import type { Clock, Log } from '../../membership/environment/index.ts'
 import { INTERNALS } from '../client/internals.ts'
 import type { QueueCounts } from '../client/queue/job-info.ts'
 import { occupiedQueues } from '../client/queue/occupancy.ts'
-import { RECORDS_LEVEL } from '../protocol/levels.ts'
+import type { QueueCount, QueueReport } from '../protocol/queue-count.ts'
 import type { ByteClient } from './keys.ts'
 
 /** Bounds the scans of one report, and the number of time series. */
@@ -29,50 +29,51 @@ const SCAN_OPTIONS = Object.freeze({ deadlineMs: 3000 })
 /** The pause between two reports grows with the number of queues, which limits a node to about 8 queues a second. */
 const PAUSE_MS_MIN = 5000
 const PAUSE_MS_PER_QUEUE = 150
-/** An older report is not shown. Prometheus, too, ignores samples after five minutes. */
-const AGE_MS_MAX = 300_000
 
-export interface QueueReport {
-  /** In the order of their names. A queue has no `counts` if one of its shards could not be read. */
-  readonly queues: readonly { readonly name: string; readonly counts?: QueueCounts }[]
-  /** The number of further queues. */
-  readonly omitted: number
-}
+export const pauseAfter = (report: QueueReport | undefined): number =>
+  Math.max(PAUSE_MS_MIN, PAUSE_MS_PER_QUEUE * (report?.queues.length ?? 0))
 
-export interface QueueReportComponents {
+export interface QueueCounterComponents {
   readonly connect: () => Promise<ByteClient>
   readonly probe?: typeof probeHeads
   readonly clock: Pick<Clock, 'now'>
   readonly log: Log
 }
 
-export class QueueReporter {
-  readonly #components: QueueReportComponents
+export class QueueCounter {
+  readonly #components: QueueCounterComponents
   #report: QueueReport | undefined
   /** When the latest report was finished, or failed. */
   #finishedAt = -Infinity
-  #isCounting = false
+  #counting: { readonly startedAt: number; readonly done: Promise<void> } | undefined
   /** The queues that had jobs when they were last counted or probed. */
   #occupied = new Set<string>()
   #round = 0
 
-  constructor(components: QueueReportComponents) {
+  constructor(components: QueueCounterComponents) {
     this.#components = components
   }
 
-  /** Returns the latest report, if there is a recent one. @param level the level of the cluster */
-  latest(level: number): QueueReport | undefined {
-    if (level < RECORDS_LEVEL) return undefined
-    const ageMs = this.#components.clock.now() - this.#finishedAt
-    const pauseMs = Math.max(PAUSE_MS_MIN, PAUSE_MS_PER_QUEUE * (this.#report?.queues.length ?? 0))
-    if (ageMs >= pauseMs && !this.#isCounting) void this.#refresh()
-    return ageMs < AGE_MS_MAX ? this.#report : undefined
+  /** Returns the latest report, and starts the next one if that is due. */
+  poll(): QueueCount {
+    const now = this.#components.clock.now()
+    if (now - this.#finishedAt >= pauseAfter(this.#report)) this.#counting ??= { startedAt: now, done: this.#refresh() }
+    return {
+      ...(this.#report && { latest: { report: this.#report, ageMs: Math.ceil(now - this.#finishedAt) } }),
+      ...(this.#counting && { countingMs: Math.ceil(now - this.#counting.startedAt) })
+    }
+  }
+
+  /** Like `poll`, but waits for a count that is due or under way. */
+  async count(): Promise<QueueCount> {
+    this.poll()
+    await this.#counting?.done
+    return this.poll()
   }
 
   /** Never rejects. */
   async #refresh(): Promise<void> {
     const { connect, clock } = this.#components
-    this.#isCounting = true
     const opening = connect()
     const listed = await opening.then(client => client.queues(SCAN_OPTIONS)).catch(this.#onFailure)
     // The names are in one partition. While that is unavailable, the known queues can still be counted.
@@ -96,7 +97,7 @@ export class QueueReporter {
       this.#report = { queues: all.filter(row => shown.has(row)), omitted }
     }
     this.#finishedAt = clock.now()
-    this.#isCounting = false
+    this.#counting = undefined
   }
 
   /** Chooses the queues to count, in order, among more than a report can show. */

@@ -6,6 +6,7 @@
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { Listener, type TransportTls } from '../../membership/transport/index.ts'
+import type { QueueCount } from '../protocol/queue-count.ts'
 import { type HttpLimits, HttpHandler, type HttpHandlerComponents } from './handler.ts'
 
 export interface HttpServerComponents extends HttpHandlerComponents {
@@ -59,6 +60,11 @@ export class HttpServer {
 
   handle(request: IncomingMessage, response: ServerResponse): void {
     this.#handler.listener(request, response)
+  }
+
+  /** Returns the counts of the queues for another node, and starts the next count if that is due. */
+  queueCount(): QueueCount {
+    return this.#handler.queueCounter.poll()
   }
 
   /**

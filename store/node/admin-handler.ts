@@ -9,6 +9,7 @@ import { StoreError } from '../base/errors.ts'
 import type { ClientRequest, LeaveMode, NodeChange } from '../protocol/client-messages.ts'
 import type { ClusterChange } from '../protocol/cluster-change.ts'
 import type { ForceOrder } from '../protocol/force-order.ts'
+import type { QueueCount } from '../protocol/queue-count.ts'
 import type { ScrubJob, ScrubJobStatus } from '../protocol/scrub-messages.ts'
 import type { ReplicaResponse } from '../replication/protocol/effects.ts'
 import type { Responder } from './responder.ts'
@@ -25,6 +26,8 @@ export interface AdminActions {
   survey(): Survey
   scrub(job: ScrubJob): ScrubJobStatus
   hotKeys(): HotKey[]
+  /** Returns undefined if the node does not count queues. */
+  queueCount(): QueueCount | undefined
   drain(): Promise<void>
   undrain(): Promise<void>
   update(metadata: Partial<Metadata>): Promise<void>
@@ -49,8 +52,10 @@ export class AdminHandler {
     this.#log = log
   }
 
-  status({ request, rebalancesSince }: RequestOf<'status'>, remote: Remote): void {
-    this.#responder.send(remote, request, { kind: 'status', status: this.#actions.status(rebalancesSince) })
+  status({ request, rebalancesSince, queueCount }: RequestOf<'status'>, remote: Remote): void {
+    const count = queueCount === true ? this.#actions.queueCount() : undefined
+    const status = count === undefined ? this.#actions.status(rebalancesSince) : { queueCount: count }
+    this.#responder.send(remote, request, { kind: 'status', status })
   }
 
   explain({ request, epoch }: RequestOf<'explain'>, remote: Remote): void {

@@ -35,6 +35,7 @@ import { ForceOrder } from '../protocol/force-order.ts'
 import { LEVELS } from '../protocol/levels.ts'
 import { membershipStorageError } from '../storage/directory/open.ts'
 import { type DataDirectory, openDataDirectory, recordDamage } from './data-directory.ts'
+import type { QueueCount } from '../protocol/queue-count.ts'
 import { startable, wrapDetector } from './detector.ts'
 import type { NodeEvents } from './events.ts'
 import { nodeStatus } from './node-status.ts'
@@ -461,6 +462,8 @@ export class StoreNode extends EventEmitter<NodeEvents> {
   protected afterOpened?(): void
   /** @internal */
   protected afterViewChange?(change: ViewChange<AgreedState>): void
+  /** @internal */
+  protected queueCount?(): QueueCount | undefined
 
   async #open(throwIfCancelled: () => void): Promise<void> {
     const environment = this.#environment
@@ -468,6 +471,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
     const { levels, detector } = this.#plugins
     const owner: NodeOwner = {
       status: since => this.recentStatus(since),
+      queueCount: () => (this.#state === 'ready' ? this.queueCount?.() : undefined),
       hasStopped: () => this.#state === 'failed' || this.#state === 'closed',
       emit: (name, ...values) => {
         this.#emit(name, ...values)

@@ -85,6 +85,7 @@ export interface ResolvedPlugins {
 /** The calls from a `RunningNode` back to its `StoreNode`. */
 export interface NodeOwner {
   readonly status: (rebalancesSince?: number) => NodeStatus
+  readonly queueCount: AdminActions['queueCount']
   readonly hasStopped: () => boolean
   readonly emit: <Name extends keyof NodeEvents>(name: Name, ...values: NodeEvents[Name]) => void
   readonly fail: (error: Error) => void
@@ -429,6 +430,7 @@ export class RunningNode {
       scrub: job => this.scrubber.poll(job),
       survey: () => this.forcing.survey(),
       hotKeys: () => this.clients.data.hotKeys.hottest(environment.clock.wallNow()),
+      queueCount: () => owner.queueCount(),
       drain: () => this.drain.start(),
       undrain: () => this.drain.cancel(),
       update: metadata => this.update(metadata),

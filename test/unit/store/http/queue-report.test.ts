@@ -3,7 +3,8 @@ import { setImmediate as settled } from 'node:timers/promises'
 import { expect, test, vi } from 'vitest'
 import { silentLog } from '../../../../membership/environment/index.ts'
 import { StoreError } from '../../../../store/base/errors.ts'
-import { QueueReporter } from '../../../../store/http/queue-report.ts'
+import { QueueCounter } from '../../../../store/http/queue-report.ts'
+import { SharedQueueReport } from '../../../../store/http/queue-sharing.ts'
 
 const COUNTS = { waiting: 1, delayed: 2, running: 3, dead: 4, oldestAgeMs: 5 }
 const UNAVAILABLE = new StoreError('PARTITION_UNAVAILABLE', 'no quorum')
@@ -15,7 +16,16 @@ function setUp(names: string[]) {
   const client = { queues, queue: (name: string) => ({ counts: () => counts(name) }) }
   const connect = vi.fn(() => Promise.resolve(client as never))
   const probe = vi.fn((_client: unknown, some: readonly string[]) => Promise.resolve(new Set(some)))
-  const reporter = new QueueReporter({ connect, probe, clock: { now: () => now }, log: silentLog })
+  const clock = { now: () => now, setTimer: vi.fn() }
+  const reporter = new SharedQueueReport({
+    counter: new QueueCounter({ connect, probe, clock, log: silentLog }),
+    members: () => [],
+    ownAddress: () => 'own:1',
+    ask: vi.fn(),
+    clock,
+    closing: new AbortController().signal,
+    log: silentLog
+  })
   /** Advances the clock, reads the report, and lets any count that this has started finish. */
   const readAfter = async (ms: number, level = 2) => {
     now += ms
