@@ -22,6 +22,7 @@ import { RETURNED_MAX } from '../protocol/fields.ts'
 
 /** The number of processes to exchange lists with in one turn, if the lists bring no news. */
 const EXCHANGES_PER_TURN = 3
+const RESPONSES_PER_BATCH = ADDRESSES_PER_TURN / 2
 
 export class RestartAnnouncer {
   readonly #self: Member
@@ -39,6 +40,7 @@ export class RestartAnnouncer {
   #cursor = 0
   /** The addresses that have had no announcement in this configuration. */
   #uncontacted = new Set<Address>()
+  #responses = 0
   #listPeers = new Rotation()
   #exchangesLeft = 0
   /** Where the next list starts, if not all processes fit. */
@@ -117,12 +119,12 @@ export class RestartAnnouncer {
   }
 
   /**
-   * Called when a restarted process responds. Others have probably restarted too, so the first pass over the addresses
-   * continues without waiting for the next turn.
+   * Called when a restarted process responds. Once many have, the others have probably restarted too, so the first pass
+   * over the addresses continues without waiting for the next turn. Any earlier, it would cross their announcements.
    */
   successorResponded(now: number, address: Address): void {
-    const [next] = this.#uncontacted
-    if (next !== undefined) this.announceTo(next)
+    if (++this.#responses % RESPONSES_PER_BATCH === 0)
+      for (const next of [...this.#uncontacted].slice(0, ADDRESSES_PER_TURN)) this.announceTo(next)
     this.exchangeLists(now, address)
   }
 

@@ -650,3 +650,64 @@ describe('successors', () => {
     expect(roster.addressOf(a.id)).toBe(successorOf(a).address)
   })
 })
+
+describe('in a larger cluster', () => {
+  /** The addresses that were asked for a full response. */
+  const askedInFull = (effects: readonly MembershipEffect<undefined>[]): string[] =>
+    effects.flatMap(effect =>
+      effect.kind === 'send' && effect.message.kind === 'returned' && effect.message.brief !== true ? [effect.to] : []
+    )
+
+  test('requests a later configuration from one process at a time, and from each in turn', () => {
+    const alone = new RestartFixture(8)
+    const later = nextConfiguration(alone.configuration, normalizeCut([makeMember('joiner')], []))
+    const asked = askedInFull(alone.drain())
+    for (; alone.now < 90_000; alone.now += 100) {
+      for (const member of alone.others) alone.present(member, later)
+      asked.push(...askedInFull(alone.drain()))
+      if (alone.now < 3000) expect(asked.length).toBeLessThanOrEqual(3)
+    }
+    const addresses = alone.others.map(({ address }) => address)
+    expect(asked.slice(0, 14)).toEqual([...addresses, ...addresses])
+  })
+
+  test('exchanges lists with three processes per turn, and with each in turn', () => {
+    const alone = new RestartFixture(12)
+    const asked: string[] = []
+    for (let turn = 0; turn < 10; turn++) {
+      alone.now += 2 * options.joinRetryMaxMs
+      alone.drain()
+      for (const member of alone.others) alone.present(member)
+      const now = askedInFull(alone.drain())
+      expect(now.length).toBeLessThanOrEqual(3)
+      asked.push(...now)
+    }
+    const addresses = alone.others.map(({ address }) => address)
+    expect(asked.slice(0, 22)).toEqual([...addresses, ...addresses])
+  })
+
+  test('contacts all members within its first turn, as restarted processes respond', () => {
+    const alone = new RestartFixture(200)
+    const contacted = new Set<string>()
+    for (let sent = alone.drain(); sent.length > 0; sent = alone.drain()) {
+      for (const effect of sent) {
+        if (effect.kind !== 'send' || contacted.has(effect.to)) continue
+        contacted.add(effect.to)
+        const member = alone.others.find(({ address }) => address === effect.to)
+        if (member !== undefined) alone.returned(successorOf(member))
+      }
+    }
+    expect(alone.restart.presentCount(alone.now)).toBe(200)
+  })
+
+  test('responds to a brief announcement from an earlier configuration with its position only', () => {
+    const alone = new RestartFixture(8)
+    alone.drain()
+    const position = positionOf(alone.configuration)
+    alone.returned(successorOf(alone.others[0]!), {
+      position: { ...position, epoch: 3, configurationId: 'older' as never },
+      brief: true
+    })
+    expect(messages(alone.drain())).toMatchObject([{ kind: 'decisions', position, decisions: [] }])
+  })
+})
