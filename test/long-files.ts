@@ -8,7 +8,7 @@ export const LONG_FILES = [
   'test/{bad-input,examples,page,process}/**/*',
   'test/docs/{reference,runbook,samples}',
   'test/sim/membership/{bootstrap,centralized,confirm,ensemble,foreign-cluster,joins,loss,membership,metrics,outage}',
-  'test/sim/membership/{partial-partitions,random-histories,relayed-joins,restart,scarce-cpu,search,tree,two-of-three,update}',
+  'test/sim/membership/{partial-partitions,random-histories,relayed-joins,restart*,scarce-cpu,search,tree,two-of-three,update}',
   'test/sim/service/{handover,homes/*,member-service,ownership,service}',
   'test/sim/store/{batches,blackout,blocks,close-warning,deletions,deposed,determinism,disks,drain,few-partitions}',
   'test/sim/store/{broken-workers,failover,fitness,hot-partition,local-pauses}',

@@ -30,6 +30,9 @@ const SCAN_OPTIONS = Object.freeze({ deadlineMs: 3000 })
 const PAUSE_MS_MIN = 5000
 const PAUSE_MS_PER_QUEUE = 150
 
+export type { QueueReport }
+
+/** The time from the end of one report to the start of the next. */
 export const pauseAfter = (report: QueueReport | undefined): number =>
   Math.max(PAUSE_MS_MIN, PAUSE_MS_PER_QUEUE * (report?.queues.length ?? 0))
 

@@ -16,7 +16,7 @@ const QueueReport = object({
 })
 export type QueueReport = wire.Infer<typeof QueueReport>
 
-const QueueCount = object({
+export const QueueCount = object({
   /** The node's latest report, and the time since it was finished. */
   latest: optional(object({ report: QueueReport, ageMs: natural() })),
   /** How long the node has been working on the next report. Absent between counts. */

@@ -11,6 +11,7 @@ import { ClientRequest, NodeResponse } from '../../../store/protocol/client-mess
 import { Controls } from '../../../store/protocol/cluster-change.ts'
 import { OwnershipMessage } from '../../../store/protocol/ownership-messages.ts'
 import { StoredHomes } from '../../../store/protocol/home-record.ts'
+import { QueueCount } from '../../../store/protocol/queue-count.ts'
 import { ServiceMessage } from '../../../store/protocol/service-messages.ts'
 import { WatchRequest, WatchResponse } from '../../../store/protocol/watch-messages.ts'
 import { GroupMessage } from '../../../store/replication/protocol/messages.ts'
@@ -29,6 +30,7 @@ export const SCHEMAS: Readonly<Record<string, wire.Schema<unknown>>> = {
   ownership: OwnershipMessage,
   configuration,
   controls: Controls,
+  'queue count': QueueCount,
   'stored acceptor': ConsensusRecord,
   'stored bootstrap vote': FoundingRecord,
   'stored decision': DecisionRecord,
