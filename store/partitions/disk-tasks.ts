@@ -71,7 +71,7 @@ export class DiskTasks {
 
   perform(partition: number, effect: DiskEffect): void {
     if (effect.kind !== 'readKeys') return this.run(() => this.#work(partition, effect))
-    const { token, ticket, dataId, keys, bytesMax = Infinity } = effect
+    const { token, ticket, dataId, keys, bytesMax } = effect
     this.#keyReads.push({ partition, token, ticket, dataId, keys, bytesMax })
   }
 

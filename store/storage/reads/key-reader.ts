@@ -17,7 +17,7 @@ export interface KeyReadRequest {
   readonly partition: number
   readonly dataId: number
   readonly keys: readonly Uint8Array[]
-  readonly bytesMax?: number
+  readonly bytesMax?: number | undefined
   /** If this returns true when the list's turn comes, the rest of the list is not read, and its values are omitted. */
   readonly isCancelled?: (() => boolean) | undefined
 }
