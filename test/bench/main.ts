@@ -10,6 +10,8 @@ import { positiveInteger, positiveNumber, runProgram, UsageError } from '../prog
 import { AGING_PARTS, agingBench } from './aging/aging.ts'
 import { compareBench } from './compare/compare.ts'
 import { WORKLOAD_NAMES } from './compare/workloads.ts'
+import { costBench } from './cost/cost.ts'
+import { WORKLOAD_NAMES as COST_WORKLOADS } from './cost/workloads.ts'
 import { growthBench } from './large/growth.ts'
 import { startupBench } from './store/startup.ts'
 import { MOVE_PARTS, movesBench } from './large/moves.ts'
@@ -69,6 +71,10 @@ const OPTIONS = {
   against: { type: 'string', multiple: true },
   etcd: { type: 'boolean', default: false },
   counts: { type: 'boolean', default: false },
+  cpu: { type: 'boolean', default: false },
+  check: { type: 'boolean', default: false },
+  record: { type: 'boolean', default: false },
+  functions: { type: 'string' },
   nodes: { type: 'string' },
   'warm-up': { type: 'string' }
 } as const
@@ -90,7 +96,7 @@ interface Benchmark {
 /** Parses an integer option, or returns `otherwise` if it is absent. */
 const integerOption = <Default extends number | undefined>(
   values: Values,
-  name: 'n' | 'nodes' | 'runs' | 'seconds' | 'seeds' | 'value-bytes' | 'warm-up',
+  name: 'functions' | 'n' | 'nodes' | 'runs' | 'seconds' | 'seeds' | 'value-bytes' | 'warm-up',
   otherwise: Default
 ): number | Default => {
   const text = values[name]
@@ -150,6 +156,21 @@ async function scale(values: Values): Promise<readonly object[]> {
   return await inScratchDirectory(() => scaleBench({ records, valueBytes, windowMs, directory, until, progress }))
 }
 
+async function cost(values: Values): Promise<readonly object[]> {
+  const [mode = 'counts', other] = (['cpu', 'check', 'record'] as const).filter(name => values[name])
+  if (other !== undefined) throw new UsageError(`--${mode} and --${other} exclude each other: give one of them`)
+  return await inScratchDirectory(() =>
+    costBench({
+      mode,
+      against: values.against,
+      workloads: choicesOption(values, COST_WORKLOADS),
+      functions: integerOption(values, 'functions', undefined),
+      runs: integerOption(values, 'runs', undefined),
+      progress
+    })
+  )
+}
+
 const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   kv: {
     partitions: PARTITIONS,
@@ -174,6 +195,12 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
           progress
         })
       )
+  },
+  cost: {
+    partitions: PARTITIONS,
+    summary:
+      'exact counts of the work per operation, or its CPU time (--against DIRECTORY, --only WORKLOAD,..., --functions N, --check, --record, --cpu, --runs N)',
+    run: cost
   },
   peers: {
     partitions: PARTITIONS,
@@ -523,7 +550,7 @@ async function main(): Promise<number> {
   const { partitions } = benchmark
   if (values.json) process.stdout.write(`${JSON.stringify({ name, machine, partitions, rows })}\n`)
   else printTables(rows, partitions)
-  return 0
+  return values.check && rows.some(row => 'failure' in row) ? 1 : 0
 }
 
 await runProgram(main)
