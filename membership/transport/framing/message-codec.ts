@@ -6,7 +6,8 @@
  * byte on the wire but a hundred in memory. Validation also estimates that memory, so that the messages of clients
  * and strangers can have a lower limit. `frame-codec.ts` packs messages into frames.
  *
- * Pure.
+ * Pure, except that it remembers the latest joined message. An encoded message shares its buffer with others, so copy
+ * it to keep it for long.
  */
 import { Packr } from 'msgpackr/pack'
 import type { TransportErrorCode } from '../../base/errors.ts'

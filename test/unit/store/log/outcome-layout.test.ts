@@ -82,6 +82,16 @@ describe("a command's entry", () => {
     expect(bytesAt(5, body)[0]).toBe(0)
   })
 
+  test.each<[number, Partial<Write>]>([
+    [4, {}],
+    [5, { operations: [] }],
+    [5, { time: 7 }]
+  ])('does not keep the buffer of its outcome alive at level %i with %o', (level, fields) => {
+    const outcome = Uint8Array.from({ length: 1000 }, (_, at) => at).subarray(1, 4)
+    const kept = (atLevel(level, { ...withOutcome(0), ...fields, outcome }) as Write).outcome!
+    expect(new Uint8Array(kept.buffer)).toEqual(Uint8Array.of(1, 2, 3))
+  })
+
   test('has the same content, size and summary in both layouts', () => {
     fc.assert(
       fc.property(command, body => {
