@@ -12,6 +12,7 @@
  */
 import { type Clock, delay, type Log } from '../../membership/environment/index.ts'
 import type { Member } from '../../membership/model/index.ts'
+import { RECENT_ONLY } from '../admin/status.ts'
 import { INTERNALS } from '../client/internals.ts'
 import { decodeQueueCount, type QueueCount, type QueueReport } from '../protocol/queue-count.ts'
 import { levelsOf, OWNERSHIP_LEVEL, RECORDS_LEVEL } from '../protocol/levels.ts'
@@ -118,7 +119,8 @@ export class SharedQueueReport {
   }
 }
 
-/** A node of an earlier release drops the hint, and responds with its status. */
+/** A node that does not count responds with its status, so the request also keeps that short. */
 export async function askForQueueCount(client: ByteClient, address: string): Promise<unknown> {
-  return await client[INTERNALS]().runner.ask(address, { kind: 'status', queueCount: true }, ASK_OPTIONS)
+  const request = { kind: 'status', queueCount: true, rebalancesSince: RECENT_ONLY } as const
+  return await client[INTERNALS]().runner.ask(address, request, ASK_OPTIONS)
 }

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { silentLog } from '../../../../membership/environment/index.ts'
+import { askForQueueCount } from '../../../../store/http/queue-sharing.ts'
 import { HttpServer } from '../../../../store/http/server.ts'
 import { startNode } from '../../../../store/start.ts'
 import { WAIT_TIMEOUT_MS } from '../../../../store/testing/verify/eventually.ts'
@@ -22,6 +23,8 @@ test('every node with HTTP shows the figures, and only one is asked for them', a
   const db = await first.connect()
   await db.waitFor('healthy', { deadlineMs: WAIT_TIMEOUT_MS })
   await db.queue('émails').add('job')
+  // A node that does not count responds with its status, which must not list all its past rebalances.
+  expect(await askForQueueCount(db as never, first.address)).toHaveProperty('rebalancesSince')
   await db.close()
   const asked = vi.spyOn(HttpServer.prototype, 'queueCount')
   const scrape = async ({ address }: { address: string }) => await (await fetch(`http://${address}/metrics`)).text()
