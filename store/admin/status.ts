@@ -267,8 +267,8 @@ export interface NodeStatus {
   /** This node's share of each recent rebalance: the moves that assigned a partition to it. */
   readonly rebalances: readonly RebalanceStatus[]
   /**
-   * Present in the progress of `waitFor`, which fetches only the latest rebalances. `rebalances` then has those that
-   * have moved replicas since this epoch.
+   * Present in the response to `/status?rebalances=recent`. `rebalances` then has only those that have moved replicas
+   * since this epoch.
    */
   readonly rebalancesSince?: number
   /** The totals over all rebalances, including older rebalances that `rebalances` no longer lists. */

@@ -35,7 +35,9 @@ export interface ClientComponents {
    * Fetches a node's own report of its cluster, for `waitFor`. Absent with a custom transport.
    * @internal
    */
-  readonly fetchReport?: ((node: string, signal: AbortSignal) => Promise<ReportOfNode | undefined>) | undefined
+  readonly fetchReport?:
+    | ((node: string, signal: AbortSignal, rebalances: 'recent' | 'all') => Promise<ReportOfNode | undefined>)
+    | undefined
 }
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS */

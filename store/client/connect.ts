@@ -119,7 +119,9 @@ export function clientArguments<K, V>(
     own ?? ((): Transport => createDialingTransport({ clock, log, token, ...certificates }))
   )
   const fetchReport: ClientComponents['fetchReport'] =
-    own === undefined ? (node, ended) => fetchReportOfNode(node, { token, ...certificates }, ended) : undefined
+    own === undefined
+      ? (node, ended, rebalances) => fetchReportOfNode(node, { token, ...certificates }, ended, rebalances)
+      : undefined
   return [
     { transport, clock, random, log, signal, ownNode, fetchReport, collectsDropped: true },
     { ...rest, seeds: bindContext(seeds) }

@@ -66,7 +66,7 @@ export interface WaitProgress {
   readonly leftMs?: number
   /** The cluster's health, with advice for each problem. */
   readonly health: Health
-  /** The status of each member that has responded, with only its latest `rebalances`. */
+  /** The status of each member that has responded. */
   readonly nodes: readonly NodeStatus[]
 }
 
@@ -75,6 +75,8 @@ export interface WaitScope {
   readonly goal: WaitGoal
   readonly clock: Pick<Clock, 'setTimer'>
   readonly signal: AbortSignal
+  /** The rebalances that the statuses list. A wait needs only the recent ones, but `onProgress` may read all. */
+  readonly rebalances: 'recent' | 'all'
 }
 
 interface WaitComponents {
@@ -101,6 +103,7 @@ export async function waitForCluster(
   const scope: WaitScope = {
     goal,
     signal: ending.signal,
+    rebalances: onProgress === undefined ? 'recent' : 'all',
     clock: { setTimer: (ms, fire) => (ending.signal.aborted ? () => {} : timers.set(ms, fire)) }
   }
   let summary = 'not every node has responded'
@@ -135,7 +138,7 @@ export async function waitForCluster(
  */
 export async function inspectMembers(
   runner: Runner,
-  { goal, clock, signal }: WaitScope,
+  { goal, clock, signal, rebalances }: WaitScope,
   fetchReport?: ClientComponents['fetchReport']
 ): Promise<Inspection> {
   const ask = async (node: string, since: number): Promise<NodeReport> => {
@@ -148,7 +151,8 @@ export async function inspectMembers(
     }
   }
   const received: NodeReport[] = []
-  const query = async (nodes: readonly string[], since = RECENT_ONLY): Promise<NodeReport[]> => {
+  const firstEpoch = rebalances === 'all' ? 0 : RECENT_ONLY
+  const query = async (nodes: readonly string[], since = firstEpoch): Promise<NodeReport[]> => {
     const reports = await Promise.all(nodes.map(node => ask(node, since)))
     received.push(...reports)
     if (statusesIn(received).length === 0)
@@ -170,7 +174,7 @@ export async function inspectMembers(
   const candidates = runner.router.responsive.filter(node => !silent.includes(node)).slice(0, WITNESSES_MAX)
   const { statuses, witness } = await askAbout(silent, candidates, {
     statuses: query,
-    report: async node => await fetchReport?.(node, signal),
+    report: async node => await fetchReport?.(node, signal, rebalances),
     view: () => refresh(runner)
   })
   // The node at the end of a tunnel is silent at its advertised address.

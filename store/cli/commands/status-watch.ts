@@ -84,7 +84,7 @@ export function watchCluster(target: ClusterTarget, terminal: Terminal, json: bo
       const { epoch } = await reach(target, runner.refresh(target.deadlineMs))
       const feed = new ClusterFeed(epoch, target.nodes, changeFetcher(runner, signal))
       while (!signal.aborted) {
-        const found = await inspectMembers(runner, { goal: 'balanced', clock, signal }, node =>
+        const found = await inspectMembers(runner, { goal: 'balanced', clock, signal, rebalances: 'recent' }, node =>
           fetchReportOfNode(node, target, signal)
         )
         for await (const change of feed.viewChanges(found)) printer.print(change)

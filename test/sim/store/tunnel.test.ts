@@ -52,6 +52,14 @@ describe.each(seedsToRun(3))('seed %i', seed => {
     await simulation.settle(db.waitFor('healthy'))
   })
 
+  test('a report lists all rebalances only for onProgress', async () => {
+    const { simulation, db, fetchReport } = await behindTunnel(seed, 3)
+    await simulation.settle(db.waitFor('available'))
+    expect(fetchReport).toHaveBeenLastCalledWith(expect.anything(), expect.anything(), 'recent')
+    await simulation.settle(db.waitFor('available', { onProgress: () => {} }))
+    expect(fetchReport).toHaveBeenLastCalledWith(expect.anything(), expect.anything(), 'all')
+  })
+
   test('without a report, the error names the nodes that are out of reach', async () => {
     const { simulation, db, fetchReport } = await behindTunnel(seed, 3)
     fetchReport.mockResolvedValue(undefined)

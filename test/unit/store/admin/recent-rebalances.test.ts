@@ -52,7 +52,7 @@ test('pollers fetch only the recent rebalances, and everyone else gets all', asy
 
   const polled = [await listed('/status?rebalances=recent')]
   await node.waitFor('balanced')
-  await db.waitFor('balanced', { onProgress: ({ nodes }) => void polled.push(...nodes) })
+  await db.waitFor('balanced')
   await runInTerminal(['status', '--node', node.address, '--wait', 'balanced'])
   for (const path of ['/overview', '/metrics', '/readyz']) await get(path)
   polled.push(...requests.mock.results.map(({ value }) => value as NodeStatus))
@@ -62,7 +62,11 @@ test('pollers fetch only the recent rebalances, and everyone else gets all', asy
     return (JSON.parse(out[0]!) as { nodes: NodeStatus[] }).nodes[0]!
   }
   const fetched = [listed('/status'), printed(), printed('--wait', 'balanced', '--all'), db.nodeStatus(node.address)]
-  for (const status of [node.status(), ...(await Promise.all(fetched))]) {
+  const reported: NodeStatus[] = []
+  for (const waiter of [node, db])
+    await waiter.waitFor('balanced', { onProgress: ({ nodes }) => void reported.push(...nodes) })
+  expect(reported.length).toBeGreaterThanOrEqual(2)
+  for (const status of [node.status(), ...reported, ...(await Promise.all(fetched))]) {
     expect(status.rebalances.length).toBeGreaterThanOrEqual(PAGES_MAX)
     expect(status).not.toHaveProperty('rebalancesSince')
   }
