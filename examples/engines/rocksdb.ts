@@ -10,7 +10,11 @@ import { createRequire } from 'node:module'
 const PACKAGE = '@nxtedition/rocksdb'
 const load = createRequire(import.meta.url)
 
-export const hasRocksdb = (): boolean => load.resolve.paths(PACKAGE)!.some(path => existsSync(`${path}/${PACKAGE}`))
+/** Returns the reason why RocksDB is unusable here, or undefined if its package is installed. */
+export function faultOfRocksdb(): string | undefined {
+  const isInstalled = load.resolve.paths(PACKAGE)!.some(path => existsSync(`${path}/${PACKAGE}`))
+  return isInstalled ? undefined : `the package ${PACKAGE} is not installed`
+}
 
 /** RocksDB writes IDENTITY before its first log, so a log without that file belongs to LevelDB. */
 function isLevelDb(directory: string): boolean {
