@@ -167,13 +167,13 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
   'internals/liveness': () => [
     `${seconds(REPLICATION_DEFAULTS.takeoverMs)} s (\`takeoverMs\`)`,
     `Until ${seconds(store('liveness/contacts', 'CALM_MS'))} s after`,
-    `${seconds(store('liveness/contacts', 'DOUBT.limitMs'))} s of probes`,
+    `${seconds(store('liveness/contacts', 'DOUBT.limitMs'))} s of lease probes`,
     `${seconds(store('liveness/fitness/probation', 'PROBATION_MS'))} s to 1 h`
   ],
   'internals/backup': () => [`more than ${store('backup/manifest', 'FILES_MAX')},`],
   'operations/monitor': () => [
     `After ${seconds(store('admin/findings', 'LOCK_STUCK_MS'))} seconds it counts as stuck`,
-    `after ${seconds(store('liveness/fitness/probation', 'PROBATION_MS'))} seconds of normal speed`,
+    `of ${seconds(store('liveness/fitness/probation', 'PROBATION_MS'))} seconds at normal speed`,
     `${100 * store('protocol/disk-reserve', 'RESERVE_SHARE')}% of its file system`,
     `at least ${size(store('protocol/disk-reserve', 'RESERVE_BYTES_MIN'))}`,
     `at most ${size(store('protocol/disk-reserve', 'RESERVE_BYTES_MAX'))}`,
