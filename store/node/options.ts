@@ -228,6 +228,9 @@ export interface NodeOptions extends AccessOptions {
 /**
  * The defaults of the node option `replication`. On a small machine, `startNode` lowers `logMemoryBytesMax`. With fewer
  * than 1,024 partitions, a node raises `logEntriesMax` unless that option is set.
+ *
+ * Pass only the options that you change. Passing all of these sets `takeoverMs`, so replacing a vanished leader takes 4
+ * to 5 seconds instead of 2.
  */
 export const REPLICATION_DEFAULTS: PartitionHostOptions = Object.freeze({
   tickMs: 100,

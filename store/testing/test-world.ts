@@ -377,7 +377,10 @@ export class TestWorld {
     host.crash({ silent: power, losesUnsynced: power })
   }
 
-  /** Suspends the process of a node or a client until `resume`, like SIGSTOP or a blocked event loop. */
+  /**
+   * Suspends the process of a node or a client until `resume`, like SIGSTOP or a blocked event loop. As in Node.js, its
+   * overdue timers then run before the messages and disk results that have arrived meanwhile.
+   */
   pause(machine: Machine): void {
     this.#existingHost(machine).pause()
   }

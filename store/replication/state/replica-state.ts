@@ -32,7 +32,8 @@ export interface ReplicaOptions extends LogOptions {
   readonly retryMs: number
   /**
    * If a replica that was asked to lead does not respond for this many milliseconds, another replica takes over. Unless
-   * you set this option, a node that responds to neither clients nor peers is replaced sooner, after about 1.5 s.
+   * you set it above 1,500, a node that responds to neither clients nor peers is replaced sooner, after about 1.5 s.
+   * Stating the default counts as setting it.
    */
   readonly takeoverMs: number
   /**
