@@ -39,7 +39,7 @@ export const bySubject = (a: Tally, b: Tally): number => (a.subject < b.subject 
  * - `disputed`: the subject seems to be on one side of a partial partition (rule M21), and is not stable.
  * - `spared`: the dispute was settled without removing the subject, so no cut waits for it.
  * - `stale`: the subject was spared, but little now shows that it is alive. The reports about it are about to be
- *   discarded, so that it is judged anew.
+ *   discarded, so that it is judged again.
  * - `promoted`: stable regardless of its reports. It was unstable for too long, lost a dispute, or so many members
  *   failed at once that too few observers are left to reach L (`removal-tallies.ts`).
  */

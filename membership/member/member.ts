@@ -326,7 +326,7 @@ export class ActiveMember<State> {
     const addressOf = (id: MemberId): Address => this.#view.member(id)!.address
     this.#out.warn('some members are running, but cannot reach each other', {
       members: describeBrokenLinks(links.map(([one, other]) => [addressOf(one), addressOf(other)])),
-      removing: losers.length === 0 ? 'nobody' : list(losers.map(addressOf).sort()),
+      removing: losers.length === 0 ? 'none' : list(losers.map(addressOf).sort()),
       next: 'check the firewalls and routes between them, in both directions'
     })
   }

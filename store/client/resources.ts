@@ -46,7 +46,7 @@ export class Resources {
     return new Resources(sublevel, this.#collectsDropped, this)
   }
 
-  /** Attaching a resource again decides anew whether it is kept. */
+  /** Each time a resource is attached, this decides whether it is kept. */
   attach(resource: Resource): void {
     const held = this.#mayCollect(resource) ? new WeakHandle(resource) : resource
     this.#release(this.#attached.get(resource))

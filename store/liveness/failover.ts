@@ -78,7 +78,7 @@ export class Failover {
     if (!roster.crashed.has(store)) return recovered()
     for (const [partition, { leader, expectedLeader, state }] of replicas) {
       const process = expectedLeader === undefined ? undefined : roster.peers.get(expectedLeader)?.process
-      // A silent leader may only be pausing, so it is left alone if nobody could be elected without it.
+      // A silent leader may only be pausing, so it is left alone if an election would need it.
       if (process === 'vanished' && !state.hasMajorityWithout(roster.crashed)) continue
       if (process === 'vanished' || process === 'exited' || leader?.serving === false) crashed(partition)
     }

@@ -15,7 +15,7 @@
  * needs the disk. Safety does not depend on this detector. It only affects which member of a group leads, and a slow
  * store still leads where no other store can.
  *
- * A store that only reports goes through the same states, but announces nothing, and is in nobody's set of slow stores.
+ * A store that only reports goes through the same states, but announces nothing, and no node lists it as slow.
  *
  * Owns the sampler.
  */

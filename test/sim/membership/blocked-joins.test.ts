@@ -82,7 +82,7 @@ test('the nodes of a removed zone name the zone that they cannot reach, and retu
   expect(cluster.at(0).membership.blockedJoins).toEqual([])
 })
 
-test('an ordinary restart names nobody', async () => {
+test('an ordinary restart names no member', async () => {
   const cluster = await new LinkCluster(1).formOf(5)
   cluster.crash(JOINER, true)
   cluster.launch(0)

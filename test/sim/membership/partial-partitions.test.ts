@@ -48,7 +48,7 @@ describe.for([
     }
   })
 
-  test('without zones, nobody is removed until it fails, during the cut or after it', async () => {
+  test('without zones, no member is removed until it fails, during the cut or after it', async () => {
     for (const seed of seedsToRun(seeds)) {
       const { cluster, groups, removals, faults } = await form(seed, size, false)
       const [a, b, c] = groups
@@ -89,7 +89,7 @@ test('M21: a spared side stays if it loses its majority for a moment', async () 
 })
 
 test.for([6, 9, 15])(
-  'M7: two of %i members with heavy loss are usually removed in one cut, and nobody else',
+  'M7: two of %i members with heavy loss are usually removed in one cut, and no others',
   async size => {
     const seeds = seedsToRun(6)
     let together = 0

@@ -198,7 +198,7 @@ test('a flaky member repeats a report that the others lack when they relay the r
 
 /**
  * The model is the graph of broken links. It changes only at nodes that are down, so every broken link between members
- * is the result of a join. No member may ever have two, and nobody may be removed without having been stopped.
+ * is the result of a join. No member may ever have two, and none may be removed without having been stopped.
  */
 test.each(seedsToRun(8))('random links and restarts follow the model, seed %i', async seed => {
   const size = 5 + (seed % 5)

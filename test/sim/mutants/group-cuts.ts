@@ -35,7 +35,7 @@ export const GROUP_CUT_MUTANTS: readonly Mutant[] = [
   },
   {
     rule: 'S38',
-    name: 'group cuts: only calls find the paths that nobody observes',
+    name: 'group cuts: only calls find the paths that no member observes',
     file: 'store/liveness/contacts.ts',
     find: 'SURVEY_AFTER_MS = 5000',
     replace: 'SURVEY_AFTER_MS = 500_000',

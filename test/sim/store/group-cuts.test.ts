@@ -138,7 +138,7 @@ test('nodes that do not observe each other find a one-way cut before their calls
       await world.sleep(2 * SETTLE_MS)
       const slowestMs: number[] = []
       for (const step of [1, 3, 5, 7, 9, 11]) slowestMs.push(await useAll(world, db, step))
-      // By chance, a node may observe nobody on the other side.
+      // By chance, a node may observe no member on the other side.
       expect(slowestMs.filter(ms => ms >= 1000).length).toBeLessThanOrEqual(2)
     }, 300_000)
   }

@@ -524,7 +524,7 @@ describe('M21: disputes', () => {
     expect(joinsOf(fixture.detector.proposal(2 * UNSTABLE_MS))).toEqual([joiner.id])
   })
 
-  it('a spared side stays while it reports nobody, if two witnesses hear it', () => {
+  it('a spared side stays while it reports no member, if two witnesses hear it', () => {
     const { fixture, a, c } = dispute()
     for (let now = 3 * UNSTABLE_MS; now <= 40 * UNSTABLE_MS; now += UNSTABLE_MS) {
       for (const observer of a)

@@ -142,14 +142,14 @@ describe('M21: a partial partition', () => {
     ['one member that a group cannot reach', { sizes: [3, 3, 3], cut: [1, 3], zoneOf: () => '' }, 'a0'],
     ['the larger zone, if it already lacks a node', { sizes: [5, 3, 3], cut: [5, 3], absent: 'a0' }, 'a1 a2 a3 a4'],
     ['the same at level 4', { sizes: [5, 3, 3], cut: [5, 3], absent: 'a0', level: 4 }, 'a1 a2 a3 a4'],
-    ['nobody if the third zone lacks a node', { sizes: [3, 4, 3], cut: [3, 3], absent: 'b0' }, ''],
+    ['neither side if the third zone lacks a node', { sizes: [3, 4, 3], cut: [3, 3], absent: 'b0' }, ''],
     [
-      'nobody if each zone holds only part of a side',
+      'neither side if each zone holds only part of a side',
       { sizes: [4, 3, 4], cut: [4, 4], zoneOf: (group, index) => (index === 0 ? 'shared' : group) },
       ''
     ],
-    ['nobody with two replicas', { sizes: [3, 3, 3], cut: [3, 3], replicas: 2 }, ''],
-    ['nobody without zones', { sizes: [3, 3, 3], cut: [3, 3], zoneOf: () => '' }, '']
+    ['neither side with two replicas', { sizes: [3, 3, 3], cut: [3, 3], replicas: 2 }, ''],
+    ['neither side without zones', { sizes: [3, 3, 3], cut: [3, 3], zoneOf: () => '' }, '']
   ])('removes %s', ([, layout, expected]) => {
     for (const seed of seedsToRun(3))
       expect(run(seed, layout)).toEqual({ removed: expected.match(/\S+/g) ?? [], lost: 0 })

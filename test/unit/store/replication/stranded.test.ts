@@ -33,7 +33,7 @@ test('it asks a member beyond the cut, and not one that is stranded with it', ()
   expect(net.leader).toBe('C')
 })
 
-test('a leader stays if it reaches a majority, or if nobody could replace it', () => {
+test('a leader stays if it reaches a majority, or if no other store could replace it', () => {
   for (const group of ['ABC', 'AB']) {
     const net = formNet(group)
     cut(net, 'AB', 'BA')
