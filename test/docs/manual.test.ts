@@ -216,6 +216,16 @@ describe('the manual', () => {
     }
   })
 
+  test('lists the commit of every release', () => {
+    const { version } = JSON.parse(read('package.json')) as { version: string }
+    const versions = (path: string, pattern: RegExp): string[] =>
+      [...read(path).matchAll(pattern)].map(([, release]) => release!)
+    const released = versions('CHANGELOG.md', /^## \[([\d.]+)\]/gm)
+    const listed = versions('store/docs/operations/upgrade.md', /^\| ([\d.]+) \| `[\da-f]{40}` \|$/gm)
+    // The commit of a release cannot contain its own hash.
+    expect(listed).toEqual(released.filter(release => release !== version || listed.includes(version)))
+  })
+
   test('describes every folder of the tests', () => {
     const folders = readdirSync(join(ROOT, 'test'), { withFileTypes: true })
       .filter(entry => entry.isDirectory())
