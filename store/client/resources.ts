@@ -46,7 +46,7 @@ export class Resources {
     return new Resources(sublevel, this.#collectsDropped, this)
   }
 
-  /** Each time a resource is attached, this decides whether it is kept. */
+  /** Whether a resource is kept is decided each time that it is attached. */
   attach(resource: Resource): void {
     const held = this.#mayCollect(resource) ? new WeakHandle(resource) : resource
     this.#release(this.#attached.get(resource))
