@@ -4,7 +4,7 @@
  */
 import { StoreError } from 'coterie'
 import type { AnyDatabase, StorageFactory } from 'coterie/membership'
-import { existsSync, readdirSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 
 const PACKAGE = '@nxtedition/rocksdb'
@@ -16,18 +16,25 @@ export function faultOfRocksdb(): string | undefined {
   return isInstalled ? undefined : `the package ${PACKAGE} is not installed`
 }
 
-/** RocksDB writes IDENTITY before its first log, so a log without that file belongs to LevelDB. */
-function isLevelDb(directory: string): boolean {
-  if (!existsSync(`${directory}/CURRENT`) || existsSync(`${directory}/IDENTITY`)) return false
-  return readdirSync(directory).some(name => /^\d+\.log$/.test(name))
+/** Names the engine that wrote a directory, if opening it with this one would convert it irreversibly. */
+function otherEngineOf(directory: string): string | undefined {
+  if (!existsSync(`${directory}/CURRENT`)) return undefined
+  const names = readdirSync(directory)
+  // RocksDB writes IDENTITY before its first log, so a log without that file belongs to LevelDB.
+  if (!names.includes('IDENTITY')) return names.some(name => /^\d+\.log$/.test(name)) ? 'LevelDB' : undefined
+  // The archived package has RocksDB 6, and compresses with Snappy, which this package cannot read.
+  const isArchived = names.some(
+    name => /^OPTIONS-\d+$/.test(name) && /rocksdb_version=[1-6]\./.test(readFileSync(`${directory}/${name}`, 'utf8'))
+  )
+  return isArchived ? 'the package rocksdb' : undefined
 }
 
 export const rocksdbStorage: StorageFactory = directory => {
-  // RocksDB would convert the directory irreversibly.
-  if (isLevelDb(directory))
+  const other = otherEngineOf(directory)
+  if (other !== undefined)
     throw new StoreError(
       'STORE_DIRECTORY_INVALID',
-      `${directory} was written by another storage engine, LevelDB: start the node with the storage that wrote it`
+      `${directory} was written by another storage engine, ${other}: start the node with the storage that wrote it`
     )
   const { RocksLevel } = load(PACKAGE) as { RocksLevel: new (directory: string) => AnyDatabase }
   return new RocksLevel(directory)

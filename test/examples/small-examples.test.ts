@@ -3,13 +3,13 @@
  *
  * They run as a user's copies, in TypeScript, with the built package.
  */
-import { mkdtemp, rm } from 'node:fs/promises'
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { startCounters } from '../../examples/counters/counters.ts'
 import { ENGINES } from '../../examples/engines/index.ts'
-import { faultOfRocksdb } from '../../examples/engines/rocksdb.ts'
+import { faultOfRocksdb, rocksdbStorage } from '../../examples/engines/rocksdb.ts'
 import { freePorts } from '../../examples/hundred-nodes/ports.ts'
 import * as formerCounters from '../../examples/own-data-store/counters.ts'
 import { POSIX } from '../platform.ts'
@@ -96,6 +96,15 @@ describe('the examples', () => {
   test('keep the names that release 0.6 exported', () => {
     expect(formerCounters.startCounters).toBe(startCounters)
     expect(faultOfRocksdb() === undefined).toBe('rocksdb' in ENGINES)
+  })
+
+  test.each([
+    ['LevelDB', { CURRENT: '', '000003.log': '' }],
+    ['the package rocksdb', { CURRENT: '', IDENTITY: '', 'OPTIONS-000005': '[Version]\n  rocksdb_version=6.17.3\n' }]
+  ])('RocksDB refuses a directory of %s before it opens it', async (engine, files) => {
+    const directory = await mkdtemp(join(project, 'engine-'))
+    for (const [name, text] of Object.entries(files)) await writeFile(join(directory, name), text)
+    expect(() => rocksdbStorage(directory)).toThrow(`another storage engine, ${engine}:`)
   })
 
   test('hundred-nodes starts its processes', async () => {
