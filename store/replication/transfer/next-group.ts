@@ -34,6 +34,9 @@ export function nextMembers(
   const countLive = (stores: readonly StoreId[]): number =>
     stores.filter(store => live.has(store) && leaving?.has(store) !== true).length
   const added = slots.filter(store => !members.includes(store))
+  // Exchanging absent members for absent stores without the data would only cost a copy when those return.
+  const exchanged = [...added, ...members.filter(store => !slots.includes(store))]
+  if (added.length > 0 && slots.length === members.length && !exchanged.some(store => live.has(store))) return undefined
   const unable = added.filter(store => !live.has(store) || joiners.isFull(store) || joiners.isSilent(store))
   const able = slots.filter(store => !unable.includes(store))
   // A silent store may join without its data, and catch up later. A full member would block all writes.

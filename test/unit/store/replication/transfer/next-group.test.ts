@@ -4,7 +4,7 @@ import { nextMembers } from '../../../../../store/replication/transfer/next-grou
 import { id, of, OPTIONS, type ReplicaNet } from '../replica-harness.ts'
 import { createNet, test } from '../routes.ts'
 
-/** F and G are full, S and T are silent, and X is absent. */
+/** F and G are full, S and T are silent, and X and Y are absent. */
 test.each([
   ['A', 'ABC', 'ABC'],
   ['A', 'FAB', 'AB'],
@@ -17,7 +17,11 @@ test.each([
   ['A', 'ABS', 'ABS'],
   ['A', 'ABST', 'AB'],
   ['A', 'ABSF', 'AB'],
-  ['ABC', 'DST', undefined]
+  ['ABC', 'DST', undefined],
+  ['ABX', 'ABY', undefined],
+  ['ABC', 'ABY', 'ABY'],
+  ['ABX', 'ABD', 'ABD'],
+  ['ABX', 'BAX', 'BAX']
 ])('the group %s with the slots %s is followed by %s', (members, slots, expected) => {
   const live = new Map([...'ABCDFGST'].map(store => [id(store), 1]))
   const next = nextMembers(
