@@ -34,8 +34,9 @@ export function nextMembers(
   const countLive = (stores: readonly StoreId[]): number =>
     stores.filter(store => live.has(store) && leaving?.has(store) !== true).length
   const added = slots.filter(store => !members.includes(store))
+  const standIns = members.filter(store => !slots.includes(store))
   // Exchanging absent members for absent stores without the data would only cost a copy when those return.
-  const exchanged = [...added, ...members.filter(store => !slots.includes(store))]
+  const exchanged = [...added, ...standIns]
   if (added.length > 0 && slots.length === members.length && !exchanged.some(store => live.has(store))) return undefined
   const unable = added.filter(store => !live.has(store) || joiners.isFull(store) || joiners.isSilent(store))
   const able = slots.filter(store => !unable.includes(store))
@@ -47,7 +48,6 @@ export function nextMembers(
   const zoneOf = (store: StoreId): string => zones?.zoneOf(store) ?? ''
   const inZoneOf = (store: StoreId): number =>
     zoneOf(store) === '' ? 0 : interim.filter(other => zoneOf(other) === zoneOf(store)).length
-  const standIns = members.filter(store => !slots.includes(store))
   while (interim.length < slots.length && standIns.length > 0) {
     standIns.sort((a, b) => Number(live.has(b)) - Number(live.has(a)) || inZoneOf(a) - inZoneOf(b))
     interim.push(standIns.shift()!)
