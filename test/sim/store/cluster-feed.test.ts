@@ -7,7 +7,7 @@ import { paceOf } from '../../../store/http/rebalance-overview.ts'
 import { createTestWorld } from '../../../store/testing/index.ts'
 import { Simulation } from '../../../store/testing/world/simulation.ts'
 
-test.each([1, 2, 3, 4, 5])('the feed reports each epoch once and in order, whoever responds (seed %i)', async seed => {
+test.each([1, 2, 3, 4, 5])('the feed reports each epoch once and in order, from any node (seed %i)', async seed => {
   const { random } = new Simulation({ seed })
   const below = (limit: number): number => Math.floor(random.next() * limit)
   const answered = new Set<number>()
