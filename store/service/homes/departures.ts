@@ -170,6 +170,11 @@ export class Departures {
         isBusy: () => context.isBusy(departure.address, move.id),
         pace,
         warn: context.warn,
+        closeFailed: error =>
+          context.port.log.warn(
+            { service: context.name, partition: move.partition, error },
+            'the export of an abandoned move threw an error while it was being closed'
+          ),
         signal
       },
       move,

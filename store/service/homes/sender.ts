@@ -21,6 +21,8 @@ export interface SenderComponents {
   /** Resolves when the rate limit and the operator allow this many bytes. */
   readonly pace: (bytes: number) => Promise<void>
   readonly warn: WarnOnce
+  /** Reports an error that an unfinished export throws when it is closed. */
+  readonly closeFailed: (error: unknown) => void
   readonly signal: AbortSignal
 }
 
@@ -102,7 +104,7 @@ export class Sender {
       }
     } finally {
       // This lets an unfinished export close its cursor. It may hang, and the move has already failed.
-      chunks.return(undefined).catch(() => {})
+      chunks.return(undefined).catch(this.#components.closeFailed)
     }
   }
 

@@ -18,6 +18,7 @@ test.each(['open', 'mark', 'transfer'] as const)('%s leaves no rejection unhandl
       isBusy: () => false,
       async pace() {},
       warn() {},
+      closeFailed() {},
       signal: AbortSignal.abort(reason)
     },
     MOVE,
@@ -26,4 +27,33 @@ test.each(['open', 'mark', 'transfer'] as const)('%s leaves no rejection unhandl
   await expect(sender[method](undefined)).rejects.toBe(reason)
   sender.receive({ ...PROGRESS, error: 'the move has ended' })
   await simulation.runFor(2000)
+})
+
+test('an error from closing an unfinished export is reported, and the move fails with its own', async () => {
+  const simulation = new Simulation({ seed: 1 })
+  const [reason, closeError] = [new Error('abandoned'), new Error('the cursor does not close')]
+  const reported: unknown[] = []
+  const rows: Iterator<string> = {
+    next: () => ({ value: 'row' }),
+    return() {
+      throw closeError
+    }
+  }
+  const sender = new Sender(
+    {
+      clock: simulation.clock,
+      data: { export: () => ({ [Symbol.iterator]: () => rows }), import() {}, drop() {} },
+      send() {},
+      isBusy: () => false,
+      pace: () => Promise.reject(reason),
+      warn() {},
+      closeFailed: error => reported.push(error),
+      signal: new AbortController().signal
+    },
+    MOVE,
+    1000
+  )
+  await expect(simulation.settle(sender.transfer(undefined))).rejects.toBe(reason)
+  await simulation.runFor(2000)
+  expect(reported).toEqual([closeError])
 })
