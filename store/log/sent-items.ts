@@ -57,14 +57,22 @@ export class SentItems {
     return this.#changed
   }
 
-  /** Adds a chunk. Returns false if it repeats a key range, because the receiver may then keep either version. */
-  add(after: Uint8Array | null, items: Uint8Array, done: boolean): boolean {
+  /**
+   * Adds a chunk. Returns false if it repeats a key range, because the receiver may then keep either version.
+   * @param checksums by item, the checksums of the values that need not be hashed again
+   */
+  add(
+    after: Uint8Array | null,
+    items: Uint8Array,
+    done: boolean,
+    checksums: readonly (number | undefined)[] = []
+  ): boolean {
     if (this.#isComplete || !sameKey(after, this.#cursor)) return false
     const item = new ItemCursor(items)
     const lastKey = (): Uint8Array => new Uint8Array(items.subarray(item.keyStart, item.valueStart))
-    while (item.next()) {
+    for (let index = 0; item.next(); index++) {
       const { keyStart, valueStart, end, seq, expires } = item
-      const checksum = checksumOfRange(items, valueStart, end)
+      const checksum = checksums[index] ?? checksumOfRange(items, valueStart, end)
       // The receiver derives its expiry index from the items.
       const indexedSeq = isExpiring(expires) ? seq : undefined
       this.#open.add(keyHashOf(items, keyStart, valueStart), seq, expires, checksum, indexedSeq)

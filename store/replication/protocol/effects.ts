@@ -44,6 +44,8 @@ export interface ChunkSpec {
 export interface TransferChunk {
   /** A block of items (item-block.ts). */
   readonly items: Uint8Array
+  /** By item: the checksum of its value, if the reader has verified the value in the block against one. */
+  readonly checksums?: readonly (number | undefined)[]
   /** True if there are no further items. */
   readonly done: boolean
   readonly retries: DedupRecords

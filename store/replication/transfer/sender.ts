@@ -669,7 +669,8 @@ export class TransferSender implements ScheduledTransfer {
   }
 
   /** @param ballot the ballot of the entry `coversUpTo`, if it is known */
-  #sendChunk(read: ChunkRead, { items, done, retries }: TransferChunk, coversUpTo: number, ballot?: Ballot): void {
+  #sendChunk(read: ChunkRead, chunk: TransferChunk, coversUpTo: number, ballot?: Ballot): void {
+    const { items, checksums, done, retries } = chunk
     this.#chunk = { kind: 'none' }
     const { now, transfers, peers } = this.#state
     // During the read, the receiver has reported a replica that the log can update.
@@ -696,7 +697,7 @@ export class TransferSender implements ScheduledTransfer {
     if (this.#delivery === 'none') this.#delivery = 'some'
     if (this.#admission.kind === 'asking') this.#pushed = { request: this.#admission.round, chunk: round }
     else if (first && this.#progress === undefined) this.#delivery = 'fromScratch'
-    if (this.#sent?.add(after, items, done) !== true) this.#sent = undefined
+    if (this.#sent?.add(after, items, done, checksums) !== true) this.#sent = undefined
     transfers.worked(now, { bytes, records, replicas: first ? 1 : 0 })
     if (this.#copied.hasSent(lastKey)) peers.resent(bytes)
     else if (entryBytes > 0) transfers.advanced(now, entryBytes)

@@ -120,10 +120,10 @@ export class StoreReader {
     const { retries } = spec
     await this.#index.flushReplica(partition, dataId)
     return await this.#chunkReads.use(async () => {
-      const { items, done } = await this.#segments.protect(() => this.#items(partition, dataId, spec))
+      const read = await this.#segments.protect(() => this.#items(partition, dataId, spec))
       this.#chunks++
-      if (retries === undefined) return { items, done, retries: NO_DEDUP_RECORDS }
-      return { items, done, retries: await this.logs.retryRecords(partition, dataId, retries.from, retries.to) }
+      if (retries === undefined) return { ...read, retries: NO_DEDUP_RECORDS }
+      return { ...read, retries: await this.logs.retryRecords(partition, dataId, retries.from, retries.to) }
     })
   }
 
@@ -164,8 +164,9 @@ export class StoreReader {
       seqMax
     )
     const items = Buffer.allocUnsafe(bytes)
-    await this.#segments.readAll(packRecords(items, records))
-    return { items, done: bytes < bytesMax }
+    const { reads, checksums } = packRecords(items, records)
+    await this.#segments.readAll(reads)
+    return { items, checksums, done: bytes < bytesMax }
   }
 
   /**
@@ -218,9 +219,16 @@ function addRecords(chunk: ChunkRecords, page: readonly DatabaseRecord[], bytesM
   }
 }
 
-/** Writes data records into a block of items. Returns the reads that fill in the values that are in segments. */
-function packRecords(items: Uint8Array, records: readonly DatabaseRecord[]): SegmentRead[] {
+/**
+ * Writes data records into a block of items. Returns the reads that fill in the values that are in segments, and by item
+ * the checksum that its read verifies.
+ */
+function packRecords(
+  items: Uint8Array,
+  records: readonly DatabaseRecord[]
+): { reads: SegmentRead[]; checksums: (number | undefined)[] } {
   const reads: SegmentRead[] = []
+  const checksums: (number | undefined)[] = []
   let at = 0
   for (const entry of records) {
     const record = entry[1]
@@ -229,7 +237,8 @@ function packRecords(items: Uint8Array, records: readonly DatabaseRecord[]): Seg
     const pointer = pointerIn(record)
     if (pointer === undefined) copyBytes(items, at, record, valueStartIn(record), valueStartIn(record) + length)
     else reads.push(readOf(pointer, items.subarray(at, at + length)))
+    checksums.push(pointer?.checksum)
     at += length
   }
-  return reads
+  return { reads, checksums }
 }

@@ -22,9 +22,12 @@ function commitDeletions(data: ReplicaData, keys: readonly Uint8Array[]): void {
 function send(data: ReplicaData, items: readonly Item[], perChunk: number): SentItems {
   const sent = new SentItems(data)
   for (let first = 0; first <= items.length; first += perChunk) {
-    const chunk = packItems(items.slice(first, first + perChunk))
+    const some = items.slice(first, first + perChunk)
+    const checksums = some.map(({ value }) => (value.length > 3 ? checksumOf(value) : undefined))
     expect(sent.isComparable).toBe(false)
-    expect(sent.add(items[first - 1]?.key ?? null, chunk, first + perChunk > items.length)).toBe(true)
+    expect(sent.add(items[first - 1]?.key ?? null, packItems(some), first + perChunk > items.length, checksums)).toBe(
+      true
+    )
   }
   return sent
 }

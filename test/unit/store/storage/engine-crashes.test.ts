@@ -15,6 +15,7 @@ import { BodyBytes } from '../../../../store/log/body-bytes.ts'
 import { compacted, type Entry, isKeysOnly, plainEntry, withoutValues } from '../../../../store/log/entries.ts'
 import { BlockWriter } from '../../../../store/log/entry-block.ts'
 import { type Item, unpackItems } from '../../../../store/log/item-block.ts'
+import { checksumOf } from '../../../../store/storage/checksum.ts'
 import { BLOCK_LEVEL, FIRST_LEVEL } from '../../../../store/protocol/levels.ts'
 import { pagesOf } from '../../../../store/storage/database/batches.ts'
 import { DatabaseSegments } from '../../../../store/storage/segments/database-segments.ts'
@@ -384,10 +385,12 @@ class Scenario {
         plain(await reader.entries(partition, live.number, { ...whole, keysOnly: true })),
         plain(entries.map(withoutValues))
       )
-      assert.deepEqual(
-        plain(unpackItems((await reader.chunk(partition, live.number, { after: null, bytesMax: 2 ** 20 })).items)),
-        plain(itemsOf(live))
-      )
+      const chunk = await reader.chunk(partition, live.number, { after: null, bytesMax: 2 ** 20 })
+      const items = unpackItems(chunk.items)
+      assert.deepEqual(plain(items), plain(itemsOf(live)))
+      assert.equal(chunk.checksums!.length, items.length)
+      for (const [index, { value }] of items.entries())
+        assert.ok([undefined, checksumOf(value)].includes(chunk.checksums![index]))
       const index = plain(await reader.expiring(partition, live.number, null, 10_000)) as unknown[]
       for (const { key, seq, expires } of itemsOf(live)) {
         assert.ok(
