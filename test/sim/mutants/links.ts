@@ -20,7 +20,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
   mutant('a member without the base is sent entries', FOLLOWERS, 'this.#term.data.commit > follower.next', 'false'),
   mutant(
     'all partitions send their backlog at once',
-    FOLLOWERS,
+    { ...FOLLOWERS, test: 'test/unit/store/replication/backlog.test.ts' },
     'if (next > data.commit) return false',
     'if (next > 0) return false'
   ),
@@ -34,7 +34,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'a new order voids a catch-up',
-    inFile('transfer/handover'),
+    { ...inFile('transfer/handover'), test: 'test/unit/store/replication/transfer/handover.test.ts' },
     'this.#term.members.isCatchingUp(store)',
     'false'
   ),

@@ -1,4 +1,4 @@
-/** How a leader's modules send a backlog through the node's window, when the peer loses or drops it. */
+/** How a leader's modules send a backlog through the node's window (rule S24), even if the peer loses or drops it. */
 import { expect, test } from 'vitest'
 import { CatchUpWindows } from '../../../../store/partitions/catch-up-windows.ts'
 import { Followers } from '../../../../store/replication/leader/followers.ts'
@@ -10,13 +10,12 @@ import { id } from './replica-harness.ts'
 const ENTRIES = 30
 
 /** A leader with committed entries, each of which fills the window. */
-function leader() {
+function leader(windows = new CatchUpWindows(() => {}), partition = 0) {
   const host = new FakeHost('A', 'ABCD')
   const term = new FakeTerm(host.state)
-  const windows = new CatchUpWindows(() => {})
   const resent: number[] = []
   const peers: Peers = {
-    admit: (now, to, backlog) => windows.admit(now, 0, to, backlog),
+    admit: (now, to, backlog) => windows.admit(now, partition, to, backlog),
     prepareIdleMs: () => 0,
     transferAckAt: () => -Infinity,
     movedAt: () => -Infinity,
@@ -40,6 +39,27 @@ function leader() {
   }
   return { host, term, windows, resent, followers, header, respond }
 }
+
+test('partitions take turns to send their backlog to a store', () => {
+  const woken: number[] = []
+  const windows = new CatchUpWindows(partition => woken.push(partition))
+  const first = leader(windows, 0)
+  const second = leader(windows, 1)
+  /** The indexes of the entries that each partition has sent since the last call. */
+  const sent = (): number[][] =>
+    [first, second].map(({ host }) =>
+      host.sent().flatMap(({ message }) => (message.kind === 'append' ? message.entries.map(({ seq }) => seq) : []))
+    )
+  first.respond(0, 1)
+  second.respond(0, 1)
+  expect(sent(), 'one entry fills the window').toEqual([[2], []])
+
+  first.followers.appended(1000, id('C'), { ...first.header, kind: 'appended', seq: 2, commit: 2, settled: 1 })
+  windows.advance(1000)
+  expect(woken).toContain(1)
+  second.followers.tick(1000)
+  expect(sent(), 'its ack makes room for one more').toEqual([[], [2]])
+})
 
 test('a paused transfer does not occupy the window', () => {
   const { host, term, windows, header } = leader()

@@ -10,7 +10,7 @@
 import { describe, expect } from 'vitest'
 import { unpackItems } from '../../../../../store/log/item-block.ts'
 import type { GroupMessage } from '../../../../../store/replication/protocol/messages.ts'
-import { ballot, id, of, type ReplicaNet } from '../replica-harness.ts'
+import { ballot, id, type Matching, of, OPTIONS, type ReplicaNet } from '../replica-harness.ts'
 import { createNet, formNet, test } from '../routes.ts'
 
 function fill(net: ReplicaNet, count: number, name = 'A'): void {
@@ -288,6 +288,39 @@ describe('stop signs (S5)', () => {
     net.pass(2000)
     expect(net.leader).toBe('D')
     expect(net.data('F')).toEqual(net.data('D'))
+  })
+})
+
+describe('a new order of the same members (S24)', () => {
+  /** C returns with a new order. It gets the first append of its backlog, and the second stays in flight. */
+  function reorderDuringCatchUp(): { net: ReplicaNet; inFlight: Matching } {
+    const net = formNet()
+    fill(net, 1)
+    net.pass(500)
+    net.crash('C')
+    net.view(2, 'AB', 'ABC')
+    fill(net, OPTIONS.batchEntriesMax + 2)
+    net.restart('C')
+    const missing = (): number => net.replica('A').data!.commit - net.replica('C').data!.log.last
+    const inFlight: Matching = envelope => of('append', 'A', 'C')(envelope) && missing() <= 2
+    net.view(3, 'ABC', 'ACB')
+    net.pass(500, inFlight)
+    return { net, inFlight }
+  }
+
+  test('waits for a member that is catching up', () => {
+    const { net } = reorderDuringCatchUp()
+    expect(generations(net), 'the generation outlasts the entries in flight').toEqual([0, 0, 0])
+    expect(net.log('C').length).toBe(net.log('A').length - 2)
+    net.pass(500)
+    expect(generations(net)).toEqual([1, 1, 1])
+    expect(net.data('C')).toEqual(net.data('A'))
+  })
+
+  test('stops waiting once that member has stalled', () => {
+    const { net, inFlight } = reorderDuringCatchUp()
+    net.pass(5000, inFlight)
+    expect(net.replica('A').group!.members.join('')).toBe('ACB')
   })
 })
 
