@@ -196,6 +196,11 @@ export class Call {
   readonly traits: (typeof PURPOSES)[Purpose]
   /** See `WHILE_ARRIVING`. */
   readonly waitsWhileArriving: boolean
+  readonly isRenewal: boolean
+  /** The only node that can serve the call. Undefined for a call that is routed by its partition. */
+  readonly address: Address | undefined
+  /** True for a read that any replica may serve. */
+  readonly isFollowerRead: boolean
 
   /** The highest log index of the partition that the client had seen when the session received the call. */
   seenIndex = 0
@@ -265,31 +270,16 @@ export class Call {
     this.purpose = options?.[PURPOSE] ?? 'application'
     this.traits = PURPOSES[this.purpose]
     this.waitsWhileArriving = options?.[WHILE_ARRIVING] === true
-  }
-
-  get isRenewal(): boolean {
-    return this.traits.waitsFor === 'nothing'
-  }
-
-  /** The only node that can serve the call. Undefined for a call that is routed by its partition. */
-  get address(): Address | undefined {
-    const { payload } = this
-    return payload.kind === 'admin' || payload.kind === 'snapshot' ? payload.address : undefined
+    this.isRenewal = this.traits.waitsFor === 'nothing'
+    this.address = payload.kind === 'admin' || payload.kind === 'snapshot' ? payload.address : undefined
+    this.isFollowerRead =
+      payload.kind === 'read' && payload.consistency !== undefined && payload.consistency !== 'linearizable'
   }
 
   /** Small writes and commands share a stream. A larger one has its own, so it can overtake them or be overtaken. */
   get isSmall(): boolean {
     const { bytes, payload } = this
     return isSmall(bytes, payload.kind === 'write' ? payload.operations.length : 1)
-  }
-
-  /** True for a read that any replica may serve. */
-  get isFollowerRead(): boolean {
-    return (
-      this.payload.kind === 'read' &&
-      this.payload.consistency !== undefined &&
-      this.payload.consistency !== 'linearizable'
-    )
   }
 
   /** True for writes, commands and transactions. They carry an operation ID, which makes retries idempotent. */
