@@ -33,7 +33,7 @@ test.each([
   ['sim/mutants/main.js', ['--limit=-1'], /^--limit must be a positive integer, not '-1'\n$/u],
   ['sim/mutants/main.js', ['--workers', '1.5'], /^--workers must be a positive integer, not '1.5'\n$/u],
   ['bench/main.js', ['formation', '--n', 'many'], /^--n must be a positive integer, not 'many'\n$/u],
-  ['bench/main.js', ['failover', '--only', 'nothing'], /^--only must be one of kill, close, .*, not nothing\n$/u],
+  ['bench/main.js', ['failover', '--only', 'nothing'], /^--only must be one of kill, vanish, .*, not nothing\n$/u],
   ['bench/main.js', ['ycsb', '--only', 'A,G'], /^--only must be a list of load, A, .*, not 'G'\n$/u],
   ['bench/main.js', ['ycsb', '--n', '1000,'], /^--n must be a positive integer, not ''\n$/u],
   ['bench/main.js', ['rebalance', '--gigabytes', '1GB'], /^--gigabytes must be a positive number, not '1GB'\n$/u],

@@ -357,7 +357,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   },
   failover: {
     partitions: PARTITIONS,
-    summary: 'how long clients wait while nodes are killed, drained, joined or restarted (--only SCENARIO, --runs N)',
+    summary: 'how long clients wait while nodes fail, drain, join or restart (--only SCENARIO, --runs N)',
     run: values => failoverBench({ only: values.only, runs: integerOption(values, 'runs', undefined) })
   },
   sessions: {

@@ -142,6 +142,13 @@ describe('benchmarks', () => {
     await expect(failoverBench({ only: 'nothing' })).rejects.toMatchObject({ code: 'USAGE' })
   })
 
+  test('failover: a restarted zone costs no copy, unlike a node that is gone', async () => {
+    expect(await failoverBench({ only: 'zone' })).toMatchObject([{ nodes: 6, copied: 0, failed: 0 }])
+    const [vanished] = await failoverBench({ only: 'vanish' })
+    expect(vanished).toMatchObject({ nodes: 5, failed: 0 })
+    expect(vanished!.copied).toBeGreaterThan(0)
+  })
+
   test('sessions: live clients keep their keys through a kill of the leader', async () => {
     const [row] = await sessionsBench(20, 'kill')
     expect(row).toMatchObject({ clients: 20, scenario: 'kill', lostKeys: 0 })

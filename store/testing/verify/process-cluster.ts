@@ -20,6 +20,8 @@ export interface ClusterOptions {
   readonly replicas?: number
   /** Extra arguments for `coterie start`, passed to every node. */
   readonly args?: readonly string[]
+  /** The zones, which the nodes get in turn. */
+  readonly zones?: readonly string[]
   /** Node.js options, passed to every node. */
   readonly nodeArgs?: readonly string[]
   /** Data directories outside the cluster's root, by node index. The caller removes them. */
@@ -40,6 +42,7 @@ export class ProcessCluster {
   readonly #nodes = new Map<number, NodeProcess>()
   readonly #addresses: string[] = []
   readonly #args: readonly string[]
+  readonly #zones: readonly string[] | undefined
   readonly #nodeArgs: readonly string[]
   readonly #directories: ReadonlyMap<number, string>
   readonly #cli: string
@@ -57,6 +60,7 @@ export class ProcessCluster {
     this.root = root
     this.#cli = cli
     this.#args = waitsForMissingNodes ? args : ['--rereplicate-after-ms', '0', ...args]
+    this.#zones = options.zones
     this.#nodeArgs = nodeArgs
     this.#directories = directories
     this.#signal = options.signal
@@ -125,6 +129,7 @@ export class ProcessCluster {
   #launch(index: number, listen: string, args: readonly string[], cli = this.#cli): NodeProcess {
     this.#signal?.throwIfAborted()
     const fixed = ['--listen', listen, '--directory', this.directory(index)]
+    if (this.#zones !== undefined) fixed.push('--zone', this.#zones[index % this.#zones.length]!)
     // A node that is killed while it starts leaves temporary files. On macOS, earlier releases need a short TMPDIR.
     const temporary = cli === CLI ? { TMPDIR: this.root, TEMP: this.root } : {}
     const node = new NodeProcess([...fixed, ...this.#args, ...args], this.#nodeArgs, cli, temporary)

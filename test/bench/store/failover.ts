@@ -1,14 +1,14 @@
 /**
- * Benchmark: how long a key is unavailable to a client while nodes are killed, closed, drained, added or restarted.
+ * Benchmark: how long a key is unavailable to a client while nodes fail, stop, drain, join or restart.
  *
- * The affected node leads half of the keys. Each key has its own loop that alternates puts and gets, with a short
- * delay. A gap is the time between two consecutive successes, so even an undisturbed gap is one delay plus one
- * operation. `undisturbedMs` is the longest gap before the event, `gapMs` is the longest gap on any key, and
- * `medianGapMs` is the median of each key's longest gap. With several runs, each figure is the median.
+ * The affected node leads half of the keys. `undisturbedMs` is the longest gap (gap-meter.ts) before the event, `gapMs`
+ * is the longest gap on any key, and `medianGapMs` is the median of each key's longest gap. With several runs, each
+ * figure is the median.
  *
  * All nodes share one machine, so the load is kept light to leave them the CPU. For the same reason this process
  * requests a drain itself, since starting the CLI would cost half a second of CPU.
  */
+import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Address } from '../../../membership/environment/environment.ts'
 import { partitionOf } from '../../../ring/index.ts'
@@ -17,93 +17,40 @@ import { requireStatuses } from '../../../store/cli/connection.ts'
 import type { ClusterView } from '../../../store/protocol/client-messages.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { connect } from '../../../store/index.ts'
-import { eventually } from '../../../store/testing/verify/eventually.ts'
-import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
+import { type ClusterOptions, ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { UsageError } from '../../program.ts'
 import { median, rounded } from '../samples.ts'
 import { PARTITIONS } from '../partition-count.ts'
+import { GapMeter } from './gap-meter.ts'
+import { HangingVolume } from './hanging-volume.ts'
 
 export interface FailoverRow {
-  readonly scenario: 'kill' | 'close' | 'drain' | 'join' | 'join20' | 'restart'
+  readonly scenario: 'kill' | 'vanish' | 'hang' | 'close' | 'drain' | 'join' | 'join20' | 'zone' | 'restart'
   readonly nodes: number
   readonly runs: number
   readonly gapMs: number
   readonly medianGapMs: number
   readonly undisturbedMs: number
+  /** The replicas that were copied in full. */
+  readonly copied: number
   /** Failed operations in all runs. Each failure lengthens a gap. */
   readonly failed: number
 }
 
 const NODES = 5
-/** The node that is killed, closed or drained. It leads half of the keys. */
+/** The node that fails, stops or drains. It leads half of the keys. */
 const VICTIM = 1
+const SURVIVORS = [0, 2, 3, 4]
+const ZONES = ['a', 'b', 'c']
 const KEYS = 8
-const PAUSE_MS = 20
+const HANG_MS = 30_000
+/** Long enough for the cluster to remove the zone's nodes, and within the grace period. */
+const ZONE_DOWN_MS = 10_000
 const UNDISTURBED_MS = 2000
 /** The poll interval while a node drains. */
 const POLL_INTERVAL_MS = 200
 const SETTLE_TIMEOUT_MS = 60_000
 const OPERATION_DEADLINE_MS = 30_000
-
-/** Measures the gaps on a set of keys until it is stopped. */
-class GapMeter {
-  readonly #client: Client
-  readonly #keys: readonly string[]
-  readonly #longest = new Array<number>(KEYS).fill(0)
-  readonly #successes = new Array<number>(KEYS).fill(0)
-  readonly #loops: Promise<void>[]
-  #stopped = false
-  failed = 0
-
-  constructor(client: Client, keys: readonly string[]) {
-    this.#client = client
-    this.#keys = keys
-    this.#loops = this.#longest.map((_, index) => this.#watch(index))
-  }
-
-  async #watch(index: number): Promise<void> {
-    const key = this.#keys[index]!
-    let succeededMs = performance.now()
-    for (let turn = 0; !this.#stopped; turn++) {
-      try {
-        if (turn % 2 === 0) await this.#client.put(key, `value ${turn}`)
-        else if ((await this.#client.get(key)) !== `value ${turn - 1}`)
-          throw new Error(`${key} does not have the value that was written`)
-        const now = performance.now()
-        this.#longest[index] = Math.max(this.#longest[index]!, now - succeededMs)
-        succeededMs = now
-        this.#successes[index]!++
-      } catch (error) {
-        if (!('code' in (error as object))) throw error
-        this.failed++
-      }
-      await delay(PAUSE_MS)
-    }
-  }
-
-  /**
-   * Resolves when every key has had a success that started after this call. A gap is only known once it ends, which for
-   * some keys may be much later than for others.
-   */
-  async waitForAllKeys(): Promise<void> {
-    // Wait for two, since the first may already be in flight.
-    const wanted = this.#successes.map(count => count + 2)
-    await eventually(SETTLE_TIMEOUT_MS, () => {
-      const waiting = this.#keys.filter((_, index) => this.#successes[index]! < wanted[index]!)
-      return Promise.resolve(waiting.length === 0 ? undefined : `no operation succeeds for ${waiting.join(', ')}`)
-    })
-  }
-
-  /** Returns each key's longest gap since the previous call. */
-  take(): number[] {
-    return this.#longest.splice(0, KEYS, ...new Array<number>(KEYS).fill(0))
-  }
-
-  async stop(): Promise<void> {
-    this.#stopped = true
-    await Promise.all(this.#loops)
-  }
-}
 
 /** Picks keys so that the node at `led` leads half of them. */
 function keysToWatch({ addresses, state }: ClusterView, led: Address): string[] {
@@ -124,104 +71,146 @@ async function drain(address: string): Promise<void> {
   }
 }
 
-const SCENARIOS: readonly {
+/** Kills nodes, and starts them again after a while. */
+async function restart(cluster: ProcessCluster, nodes: readonly number[], downMs: number): Promise<void> {
+  await Promise.all(nodes.map(index => cluster.node(index).kill()))
+  await delay(downMs)
+  await Promise.all(nodes.map(index => cluster.restart(index).event('ready')))
+}
+
+interface Scene {
+  readonly cluster: ProcessCluster
+  readonly client: Client
+  /** The victim's disk, if the scenario can make it hang. */
+  readonly volume: HangingVolume | undefined
+}
+
+interface Scenario {
   readonly scenario: FailoverRow['scenario']
-  readonly run: (cluster: ProcessCluster, client: Client) => Promise<void>
-}[] = [
+  /** What differs from five nodes without zones, which rebuild a missing node's replicas at once. */
+  readonly cluster?: Partial<ClusterOptions>
+  /** Causes the event, and returns the nodes that remain. By default all do. */
+  readonly run: (scene: Scene) => Promise<readonly number[] | void>
+}
+
+const SCENARIOS: readonly Scenario[] = [
   {
     scenario: 'kill',
-    run: async (cluster, client) => {
+    run: async ({ cluster }) => {
       await cluster.node(VICTIM).kill()
-      await cluster.settled(client, [0, 2, 3, 4], SETTLE_TIMEOUT_MS)
+      return SURVIVORS
+    }
+  },
+  {
+    // A paused process neither responds nor closes its connections, like a machine without power.
+    scenario: 'vanish',
+    run: async ({ cluster }) => {
+      await cluster.node(VICTIM).pause(SETTLE_TIMEOUT_MS)
+      return SURVIVORS
+    }
+  },
+  {
+    scenario: 'hang',
+    cluster: { waitsForMissingNodes: true },
+    run: async ({ cluster, client, volume }) => {
+      volume!.hang()
+      try {
+        await delay(HANG_MS)
+        const [status] = await cluster.statuses(client, [VICTIM])
+        if (status!.partitions.leading > 0)
+          throw new Error(`the node still leads after its disk hung for ${HANG_MS} ms`)
+      } finally {
+        volume!.resume()
+      }
     }
   },
   {
     scenario: 'close',
-    run: async (cluster, client) => {
+    run: async ({ cluster }) => {
       cluster.node(VICTIM).signal('SIGTERM')
       await cluster.node(VICTIM).exit()
-      await cluster.settled(client, [0, 2, 3, 4], SETTLE_TIMEOUT_MS)
+      return SURVIVORS
     }
   },
   {
     scenario: 'drain',
-    run: async (cluster, client) => {
+    run: async ({ cluster }) => {
       await drain(cluster.address(VICTIM))
-      const node = cluster.node(VICTIM)
-      node.signal('SIGTERM')
-      await node.exit()
-      await cluster.settled(client, [0, 2, 3, 4], SETTLE_TIMEOUT_MS)
+      cluster.node(VICTIM).signal('SIGTERM')
+      await cluster.node(VICTIM).exit()
+      return SURVIVORS
     }
   },
+  { scenario: 'join', run: ({ cluster }) => cluster.grow(1) },
+  { scenario: 'join20', run: ({ cluster }) => cluster.grow(20) },
   {
-    scenario: 'join',
-    run: async (cluster, client) => {
-      await cluster.grow(1)
-      await cluster.settled(client, undefined, SETTLE_TIMEOUT_MS)
-    }
+    scenario: 'zone',
+    cluster: { nodes: 2 * ZONES.length, zones: ZONES, waitsForMissingNodes: true },
+    run: ({ cluster }) => restart(cluster, [VICTIM, VICTIM + ZONES.length], ZONE_DOWN_MS)
   },
-  {
-    scenario: 'join20',
-    run: async (cluster, client) => {
-      await cluster.grow(20)
-      await cluster.settled(client, undefined, SETTLE_TIMEOUT_MS)
-    }
-  },
-  {
-    scenario: 'restart',
-    run: async (cluster, client) => {
-      const all = Array.from({ length: NODES }, (_, index) => index)
-      await Promise.all(all.map(index => cluster.node(index).kill()))
-      const nodes = all.map(index => cluster.restart(index))
-      await Promise.all(nodes.map(node => node.event('ready')))
-      await cluster.settled(client, undefined, SETTLE_TIMEOUT_MS)
-    }
-  }
+  { scenario: 'restart', run: ({ cluster }) => restart(cluster, [VICTIM, ...SURVIVORS], 0) }
 ]
 
-type FailoverRun = Pick<FailoverRow, 'gapMs' | 'medianGapMs' | 'undisturbedMs' | 'failed'>
+type FailoverRun = Omit<FailoverRow, 'scenario' | 'runs'>
 
 /** Runs a scenario once, on a new cluster. */
-async function measure({ run }: (typeof SCENARIOS)[number]): Promise<FailoverRun> {
-  const cluster = await ProcessCluster.form({ nodes: NODES, partitions: PARTITIONS })
-  const client = await connect(cluster.addresses, { deadlineMs: OPERATION_DEADLINE_MS })
+async function measure(scenario: Scenario): Promise<FailoverRun> {
+  const volume = scenario.scenario === 'hang' ? new HangingVolume() : undefined
   try {
-    await cluster.settled(client)
-    const keys = keysToWatch(client.view!, cluster.address(VICTIM))
-    const meter = new GapMeter(client, keys)
+    volume?.mount()
+    const directories = new Map(volume === undefined ? [] : [[VICTIM, join(volume.path, 'node')]])
+    const options = { nodes: NODES, partitions: PARTITIONS, directories, ...scenario.cluster }
+    const cluster = await ProcessCluster.form(options)
+    const client = await connect(cluster.addresses, { deadlineMs: OPERATION_DEADLINE_MS })
     try {
-      await delay(UNDISTURBED_MS)
-      // Discard the warm-up.
-      meter.take()
-      await delay(UNDISTURBED_MS)
-      const undisturbedMs = Math.max(...meter.take())
-      await run(cluster, client)
-      await meter.waitForAllKeys()
-      const longest = meter.take()
-      return { gapMs: Math.max(...longest), medianGapMs: median(longest), undisturbedMs, failed: meter.failed }
+      return { nodes: options.nodes, ...(await observe(scenario, { cluster, client, volume })) }
     } finally {
-      await meter.stop()
+      await client.close()
+      await cluster.close()
     }
   } finally {
-    await client.close()
-    await cluster.close()
+    volume?.close()
+  }
+}
+
+async function observe({ run }: Scenario, scene: Scene): Promise<Omit<FailoverRun, 'nodes'>> {
+  const { cluster, client } = scene
+  const [before] = await cluster.settled(client)
+  const meter = new GapMeter(client, keysToWatch(client.view!, cluster.address(VICTIM)))
+  try {
+    await delay(UNDISTURBED_MS)
+    // Discard the warm-up.
+    meter.take()
+    await delay(UNDISTURBED_MS)
+    const undisturbedMs = Math.max(...meter.take())
+    const statuses = await cluster.settled(client, (await run(scene)) ?? undefined, SETTLE_TIMEOUT_MS)
+    await meter.waitForAllKeys(SETTLE_TIMEOUT_MS)
+    const longest = meter.take()
+    const copied = statuses
+      .flatMap(({ rebalances }) => rebalances.filter(({ epoch }) => epoch > before!.epoch))
+      .reduce((sum, { snapshots }) => sum + snapshots, 0)
+    return { gapMs: Math.max(...longest), medianGapMs: median(longest), undisturbedMs, copied, failed: meter.failed }
+  } finally {
+    await meter.stop()
   }
 }
 
 export interface FailoverBenchOptions {
-  /** The scenario to run. By default all run. */
+  /** The scenario to run. By default all run, except for `hang` if this process may not mount file systems. */
   readonly only?: string | undefined
   /**
-   * Runs per scenario. One run of all scenarios takes about a minute.
+   * Runs per scenario. One run of all scenarios takes about three minutes.
    * @default 1
    */
   readonly runs?: number | undefined
 }
 
 export async function failoverBench({ only, runs = 1 }: FailoverBenchOptions = {}): Promise<FailoverRow[]> {
-  const chosen = SCENARIOS.filter(({ scenario }) => only === undefined || scenario === only)
+  const canRun = ({ scenario }: Scenario): boolean => scenario !== 'hang' || HangingVolume.isAvailable
+  const chosen = SCENARIOS.filter(only === undefined ? canRun : ({ scenario }) => scenario === only)
   if (chosen.length === 0)
     throw new UsageError(`--only must be one of ${SCENARIOS.map(({ scenario }) => scenario).join(', ')}, not ${only}`)
+  if (!chosen.every(canRun)) throw new UsageError('--only hang needs root on Linux, mkfs.ext4 and fsfreeze')
   const rows: FailoverRow[] = []
   for (const scenario of chosen) {
     const results: FailoverRun[] = []
@@ -229,11 +218,12 @@ export async function failoverBench({ only, runs = 1 }: FailoverBenchOptions = {
     const of = (name: keyof FailoverRun): number => rounded(median(results.map(result => result[name])))
     rows.push({
       scenario: scenario.scenario,
-      nodes: NODES,
+      nodes: of('nodes'),
       runs,
       gapMs: of('gapMs'),
       medianGapMs: of('medianGapMs'),
       undisturbedMs: of('undisturbedMs'),
+      copied: of('copied'),
       failed: results.reduce((sum, { failed }) => sum + failed, 0)
     })
   }
