@@ -36,7 +36,8 @@ const RELEASES = [
   { version: '0.2.0', level: 1 },
   { version: '0.3.0', level: 2 },
   { version: '0.4.0', level: 3 },
-  { version: '0.6.0', level: 4 }
+  { version: '0.6.0', level: 4 },
+  { version: '0.7.0', level: 5 }
 ]
 
 async function unpack(version: string): Promise<string> {

@@ -24,7 +24,7 @@ import { kindPaths, sampleOf } from './formats/samples.ts'
 import { SCHEMAS } from './formats/schemas.ts'
 
 /** The highest level of the latest release. Its fixtures, and those of lower levels, are final. */
-const RELEASED_LEVEL = 4
+const RELEASED_LEVEL = 5
 
 /** The hints that were added since that release (rule U2). The fixtures of the next level will record them. */
 const NEW_HINTS: string[] = []
