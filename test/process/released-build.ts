@@ -11,6 +11,8 @@ export const COMMIT_0_2_0 = 'cf1ac94520ea1afe9039aff554216a9ca7a463eb'
 export const COMMIT_0_4_0 = '90276e326dca4070fde3f28021ab7b14d8dc4088'
 /** The commit of release 0.5.0, which supports the levels up to 3. */
 export const COMMIT_0_5_0 = '0686d0dc6d220bfc7502734f86777f9e8a4cf68d'
+/** The commit of release 0.6.0, which supports the levels up to 4. */
+export const COMMIT_0_6_0 = '95c9b828bc55ee63b36ca72e9501e8ec4faaf6f4'
 
 const run = promisify(execFile)
 

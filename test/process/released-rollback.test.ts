@@ -8,13 +8,14 @@ import { connect } from '../../store/index.ts'
 import { loadRelease } from '../../store/testing/verify/installed-release.ts'
 import { CLI, runCli } from '../../store/testing/verify/node-process.ts'
 import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
-import { buildRelease, COMMIT_0_4_0, COMMIT_0_5_0 } from './released-build.ts'
+import { buildRelease, COMMIT_0_4_0, COMMIT_0_5_0, COMMIT_0_6_0 } from './released-build.ts'
 
 const COUNTERS = Array.from({ length: 50 }, (_, at) => `{${at % 2}}counter ${at}`)
 
 const RELEASES = [
   ['0.4.0', COMMIT_0_4_0],
-  ['0.5.0', COMMIT_0_5_0]
+  ['0.5.0', COMMIT_0_5_0],
+  ['0.6.0', COMMIT_0_6_0]
 ]
 
 test.each(RELEASES)(
