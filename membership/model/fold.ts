@@ -38,7 +38,7 @@ export interface Fold<State> {
   canRemove?(state: State, members: readonly Member[]): boolean
   /**
    * Whether members relay a join request to a member that cannot reach the joiner, so that a process can join beside a
-   * broken link. Return true only if every member runs a later release than 0.6.0. Without this method, a joiner needs
+   * broken link. Return true only if every member runs release 0.7.0 or later. Without this method, a joiner needs
    * a link to every member of a cluster of up to nine.
    */
   relaysJoins?(state: State): boolean
