@@ -32,6 +32,15 @@ export type ServiceNode = StoreNode & {
 }
 
 /**
+ * With the option `data`, starts a service that shards a store on the node's disk. It is otherwise like any service.
+ * @throws {StoreError} STORE_UPGRADE_REQUIRED below cluster level 5
+ */
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- as in ServiceOptions
+export function createService<Held, Message = unknown, Answer = unknown, State = any>(
+  on: ServiceNode | ServiceMembership,
+  options: DataServiceOptions<Held, Message, Answer, State>
+): Promise<Service<Held, Message, Answer>>
+/**
  * Starts a service in this process. The service's partitions are spread over all processes that run it, and each
  * partition has at most one owner at any time.
  *
@@ -40,11 +49,15 @@ export type ServiceNode = StoreNode & {
  * @param on a started node, or a started membership without a node. Close the service before you close its membership,
  * or its states are lost.
  * @throws {StoreError} STORE_INVALID_OPTIONS; STORE_CLOSED; STORE_DEADLINE_EXCEEDED if the cluster does not agree in
- * time; on a node, also the errors of `Client.get`; with `data`, STORE_UPGRADE_REQUIRED below cluster level 5
+ * time; on a node, also the errors of `Client.get`
  * @throws {MembershipError} the same codes as `Membership.update`
  */
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- as in ServiceOptions
-export async function createService<Held, Message = unknown, Answer = unknown, State = any>(
+export function createService<Held, Message = unknown, Answer = unknown, State = any>(
+  on: ServiceNode | ServiceMembership,
+  options: ServiceOptions<Held, Message, Answer, State>
+): Promise<Service<Held, Message, Answer>>
+export async function createService<Held, Message, Answer, State>(
   on: ServiceNode | ServiceMembership,
   options: ServiceOptions<Held, Message, Answer, State> | DataServiceOptions<Held, Message, Answer, State>
 ): Promise<Service<Held, Message, Answer>> {

@@ -113,12 +113,6 @@ export interface ServiceOptions<Held = unknown, Message = any, Answer = unknown,
    */
   readonly client?: AnyClient | undefined
   /**
-   * For a service whose data is on the node's disk: how to export, import and drop a partition. Each partition then
-   * stays at its home until Coterie has moved its data, `acquire` is optional, and the result of `release` is ignored.
-   * Only for services on a node, from cluster level 5 on.
-   */
-  readonly data?: ServiceData | undefined
-  /**
    * Called when this process becomes the owner of a partition, after every earlier owner has stopped. Calls wait until
    * it returns. Its result is passed to `call` and `release` as `held`.
    *
@@ -144,13 +138,17 @@ export interface ServiceOptions<Held = unknown, Message = any, Answer = unknown,
   call?(message: Message, context: ServiceCall<Held>): Answer | Promise<Answer>
 }
 
-/** The options of a service with `data`, which needs no `acquire`. */
+/** The options of a service whose data is on the node's disk. It needs no `acquire`. */
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- as in ServiceOptions
-export type DataServiceOptions<Held = undefined, Message = any, Answer = unknown, State = any> = Omit<
-  ServiceOptions<Held, Message, Answer, State>,
-  'acquire' | 'data'
-> &
-  Partial<Pick<ServiceOptions<Held, Message, Answer, State>, 'acquire'>> & { readonly data: ServiceData }
+export interface DataServiceOptions<Held = undefined, Message = any, Answer = unknown, State = any>
+  extends Omit<ServiceOptions<Held, Message, Answer, State>, 'acquire'>,
+    Partial<Pick<ServiceOptions<Held, Message, Answer, State>, 'acquire'>> {
+  /**
+   * How to export, import and drop a partition. Each partition stays at its home until Coterie has moved its data, and
+   * the result of `release` is ignored. Only for services on a node, from cluster level 5 on.
+   */
+  readonly data: ServiceData
+}
 
 export const SERVICE_DEFAULTS = Object.freeze({ partitions: 64, leaseMs: 2000, deadlineMs: 10_000 })
 
@@ -168,6 +166,7 @@ const NAMES = Object.freeze([
 ])
 
 export type ResolvedServiceOptions<Held> = ServiceOptions<Held> & {
+  readonly data: ServiceData | undefined
   readonly partitions: number
   readonly leaseMs: number
   readonly deadlineMs: number
@@ -180,10 +179,14 @@ export type ResolvedServiceOptions<Held> = ServiceOptions<Held> & {
  * Fills in defaults, then validates. The functions are bound to `options`, which may be a class instance.
  * @throws {StoreError} STORE_INVALID_OPTIONS
  */
-export function resolveServiceOptions<Held>(options: Partial<ServiceOptions<Held>> = {}): ResolvedServiceOptions<Held> {
+export function resolveServiceOptions<Held>(
+  options: Partial<DataServiceOptions<Held>> = {}
+): ResolvedServiceOptions<Held> {
   refuseUnknownNames(options, NAMES)
   const { boolean, fail, integer } = optionChecks
-  const { name, client, data, acquire = data && ((): Held => undefined as Held), release, call } = options
+  // A class may have a getter or method of this name for its own purposes.
+  const data = Object.hasOwn(options, 'data') || typeof options.data?.export === 'function' ? options.data : undefined
+  const { name, client, acquire = data && ((): Held => undefined as Held), release, call } = options
   if (typeof name !== 'string' || !isServiceName(name))
     return fail("name must be 1 to 64 letters, digits, '_', '.' or '-'")
   if (typeof acquire !== 'function')

@@ -1,6 +1,7 @@
 /** Service calls, and user code that throws or never returns. */
-import { describe, expect, test, vi } from 'vitest'
+import { describe, expect, expectTypeOf, test, vi } from 'vitest'
 import { StoreError } from '../../../store/base/errors.ts'
+import type { createService } from '../../../store/service/create-service.ts'
 import type { ServiceOptions } from '../../../store/service/options.ts'
 import { addressOf } from '../membership/harness.ts'
 import { addToAll, type Count, counting, keysOf, lossesIn, ServiceHosts } from './hosts.ts'
@@ -148,6 +149,24 @@ describe('a call', () => {
     const hosts = await ServiceHosts.form(4, 1)
     const [service] = await hosts.openAll(1, new Rooms())
     expect(await hosts.simulation.settle(service!.call('a', undefined))).toBe(true)
+  })
+
+  test('leaves the name data to a class that uses it for something else, as release 0.6.0 did', async () => {
+    class Sized implements ServiceOptions<void> {
+      readonly name = 'sized'
+
+      get data(): string[] {
+        return ['row']
+      }
+      acquire(): void {}
+      call(): number {
+        return this.data.length
+      }
+    }
+    const hosts = await ServiceHosts.form(4, 1)
+    const [service] = await hosts.openAll(1, new Sized())
+    expect(await hosts.simulation.settle(service!.call('a', undefined))).toBe(1)
+    expectTypeOf<Parameters<typeof createService>[1]['acquire']>().toBeFunction()
   })
 })
 
