@@ -30,6 +30,8 @@ interface ActivationComponents<Held> {
   readonly isDraining: () => boolean
   /** Called when `release` exceeds its usual time limit, and gets up to `ms` more because of a drain. */
   readonly releaseIsSlow: (ms: number) => void
+  /** Called repeatedly while `acquire` or a call keeps the partition from being released during a drain. */
+  readonly holdsUpDrain: (code: 'acquire' | 'call') => void
   /** Called when the activation is ready for calls. */
   readonly acquired: () => void
   /** Called when an attempt of `acquire` has thrown or timed out. */
@@ -76,6 +78,8 @@ interface KeyQueue {
 const ABANDON_AFTER_LEASES = 30
 /** During a drain, `release` may run this long before any other limit applies. A drain must not lose a slow state. */
 const DRAIN_RELEASE_MS = 600_000
+/** How long `acquire` or a call may hold up a drain before that is reported. It may be awaiting that very drain. */
+const DRAIN_WARNING_MS = 2000
 const RETRY_FIRST_MS = 50
 const RETRY_MAX_MS = 2000
 /** After this many failures, which take about five seconds, `acquire` is also tried without the state. */
@@ -105,6 +109,7 @@ export class Activation<Held> {
   /** Stops waiting for the user's code in the current stage. */
   #abandonStage = (): void => {}
   #cancelTimeout: CancelTimer = () => {}
+  #cancelDrainWatch: CancelTimer = () => {}
   #abandonAfterLeases = ABANDON_AFTER_LEASES
   /** True if `acquire` exceeded its time limit. */
   hasTimedOut = false
@@ -160,6 +165,18 @@ export class Activation<Held> {
     }
     this.#wake()
     this.#scheduleTimeout()
+    this.#watchDrain()
+  }
+
+  /** Keeps checking until `release` is called, because a drain can also begin after the activation has begun to end. */
+  #watchDrain(): void {
+    const { clock, isDraining, holdsUpDrain } = this.#components
+    if (this.#isFinished || (!this.isAcquiring && this.#running.size === 0)) return
+    this.#cancelDrainWatch = clock.setTimer(DRAIN_WARNING_MS, () => {
+      if (this.#releasedAtMs !== undefined) return
+      if (isDraining()) holdsUpDrain(this.isAcquiring ? 'acquire' : 'call')
+      this.#watchDrain()
+    })
   }
 
   /**
@@ -168,7 +185,9 @@ export class Activation<Held> {
    */
   abort(leases: number): void {
     this.#abandonAfterLeases = Math.min(leases, this.#abandonAfterLeases)
-    if (this.#drainLeftMs() <= 0) this.stop()
+    const leftMs = this.#drainLeftMs()
+    if (leftMs <= 0) this.stop()
+    else this.#components.releaseIsSlow(leftMs)
     this.#scheduleTimeout()
   }
 
@@ -238,6 +257,7 @@ export class Activation<Held> {
     } finally {
       this.#isFinished = true
       this.#cancelTimeout()
+      this.#cancelDrainWatch()
       this.stop()
     }
   }

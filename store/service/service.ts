@@ -7,7 +7,7 @@
  *
  * Owns these components and the activations.
  */
-import { type Address, LogThrottle, type Remote, silentLog } from '../../membership/environment/index.ts'
+import { type Address, type Remote, silentLog } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { partitionOf } from '../../ring/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../base/validation.ts'
@@ -82,8 +82,9 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
   readonly #homes: HomeOwnership | undefined
   readonly #incoming: IncomingCalls
   readonly #calls: CallDispatcher
-  readonly #lines: LogThrottle
   readonly #warn: WarnOnce
+  /** Remembers the warnings of the current drain, so that the next drain gets them again. */
+  #warnInDrain: WarnOnce | undefined
   readonly #activations = new Map<number, Activation<Held>>()
   /** The number of consecutive `acquire` timeouts, by partition. */
   readonly #timeouts = new Map<number, number>()
@@ -124,7 +125,6 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
       }
     }))
     this.#warn = createWarnOnce(port.log, { service: name })
-    this.#lines = new LogThrottle(port)
     const parts: OwnershipDriverComponents = {
       membership,
       port,
@@ -137,6 +137,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
         this.#runUserCode(effect)
       },
       ownershipChanged: () => {
+        if (this.#warnInDrain !== undefined && !this.#isDraining) this.#warnInDrain = undefined
         for (const partition of this.#failures.keys())
           if (!ownership.expects(partition)) this.#failures.delete(partition)
         this.#incoming.wake()
@@ -402,6 +403,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
   async #activate({ partition, token, from, state }: UserCodeEffect & { kind: 'acquire' }): Promise<void> {
     const ownership = this.#ownership
     const { clock, log } = this.#port
+    const { name } = this.#options
     const timeouts = this.#timeouts.get(partition) ?? 0
     const activation = new Activation<Held>(
       {
@@ -410,12 +412,22 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
         user: this.#homes?.adapt(this.#options) ?? this.#options,
         warn: this.#warn,
         mayAct: () => ownership.owns(partition),
-        isDraining: () =>
-          this.#phase === 'leaving' ||
-          (this.#phase === 'open' && this.#components.membership.self.metadata.weight === 0),
+        isDraining: () => this.#isDraining,
         releaseIsSlow: ms => {
-          const message = `the drain is waiting for a slow release in the service '${this.#options.name}'`
-          this.#lines.write('warn', { partition, abortsInMs: Math.round(ms) }, message)
+          this.#warnAboutDrain(
+            'release',
+            `the drain is waiting for a slow release in the service '${name}': partition ${partition} gets up to ` +
+              `${Math.round(ms / 1000)} s more. If release runs until its signal is aborted, give it a time limit of ` +
+              `its own. If it awaits this node's drain() or leave(), it is waiting for itself: remove that await`
+          )
+        },
+        holdsUpDrain: code => {
+          this.#warnAboutDrain(
+            code,
+            `the drain is waiting for the function '${code}' of the service '${name}' to return, in partition ` +
+              `${partition}. If that function awaits this node's drain() or leave(), it is waiting for itself until ` +
+              `it is abandoned: start the drain without awaiting it there`
+          )
         },
         acquired: () => {
           this.#failures.delete(partition)
@@ -426,7 +438,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
           this.#failures.set(partition, failureOf(error))
         },
         failed: (error, message) => {
-          log.error({ service: this.#options.name, error }, message)
+          log.error({ service: name, error }, message)
           // A membership has no log by default, and the loss of a state must not go unnoticed.
           if (log === silentLog)
             this.#warn(
@@ -443,6 +455,17 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
     this.#timeouts.set(partition, activation.hasTimedOut ? timeouts + 1 : 0)
     ownership.released(partition, released)
     if (this.#activations.size === 0) this.#drained()
+  }
+
+  get #isDraining(): boolean {
+    return (
+      this.#phase === 'leaving' || (this.#phase === 'open' && this.#components.membership.self.metadata.weight === 0)
+    )
+  }
+
+  #warnAboutDrain(topic: string, message: string): void {
+    this.#warnInDrain ??= createWarnOnce(this.#port.log, { service: this.#options.name })
+    this.#warnInDrain(topic, message)
   }
 
   // Calls

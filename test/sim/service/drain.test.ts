@@ -5,7 +5,7 @@ import type { StoreNode } from '../../../store/node/node.ts'
 import { createService } from '../../../store/service/create-service.ts'
 import type { ServiceStatus } from '../../../store/protocol/service-status.ts'
 import { StoreCluster } from '../store/cluster.ts'
-import { addToAll, type Counter, counting, logOf, lossesIn } from './hosts.ts'
+import { addToAll, type Counter, counting, keysOf, logOf, lossesIn } from './hosts.ts'
 
 const PARTITIONS = 8
 const HANGS = Infinity
@@ -37,6 +37,9 @@ async function setUp(size: number, running: number, releaseMs: number) {
     await addToAll(simulation, services[1] ?? (await simulation.settle(open(1))), PARTITIONS, 0)
   return { simulation, node: nodes.get(0)!, service: services[0]!, log, counts }
 }
+
+const drainWarningsIn = (log: readonly string[]): string[] =>
+  log.filter(line => line.startsWith('the drain is waiting'))
 
 const DEPARTURES: Readonly<Record<string, (node: StoreNode) => Promise<unknown>>> = {
   drain: node => node.drain().then(() => node.close()),
@@ -70,6 +73,74 @@ test('the only node that runs a service is drained although it keeps its partiti
   expect(service.status()).toMatchObject({ owned: PARTITIONS, isLastResort: true })
 })
 
+test('a drain that nothing holds up warns of nothing', async () => {
+  const { simulation, node, log } = await setUp(4, 2, 5000)
+  await simulation.settle(node.drain())
+  await simulation.runFor(15_000)
+  expect(drainWarningsIn(log)).toEqual([])
+})
+
+test.each([
+  ['drain', 2, 10],
+  ['leave', 2, 10],
+  ['leave', 1, 8]
+] as const)(
+  '%s, with %i nodes running the service, warns once of a release after %i s',
+  async (way, running, limit) => {
+    const { simulation, node, log } = await setUp(4, running, 30_000)
+    const done = node[way]()
+    await simulation.runFor(limit * 1000)
+    expect(drainWarningsIn(log)).toEqual([])
+    await simulation.runFor(1000)
+    expect(drainWarningsIn(log)).toEqual([
+      expect.stringMatching(`'counts': partition \\d gets up to ${600 - limit} s more.* a time limit of its own`)
+    ])
+    await simulation.settle(done)
+    expect(drainWarningsIn(log)).toHaveLength(1)
+  }
+)
+
+test('the next drain warns of a slow release again', async () => {
+  const { simulation, node, log } = await setUp(4, 2, 15_000)
+  await simulation.settle(node.drain())
+  await simulation.settle(node.undrain())
+  await simulation.runFor(5000)
+  await simulation.settle(node.drain())
+  expect(drainWarningsIn(log)).toHaveLength(2)
+})
+
+test.each([
+  ['call', 'drain'],
+  ['call', 'leave'],
+  ['acquire', 'drain']
+] as const)("if %s awaits its own node's %s, the node warns once within 3 s", async (code, way) => {
+  const cluster = await StoreCluster.formed({ seed: 1, size: 4, partitions: 2 })
+  const { simulation, nodes } = cluster
+  const client = await cluster.connect()
+  const log = logOf(simulation, [cluster.addressOf(0)])
+  let departure: Promise<void> | undefined
+  const depart = (): Promise<void> => (departure ??= nodes.get(0)![way]())
+  await simulation.settle(createService(nodes.get(1)!, { ...counting(PARTITIONS), client }))
+  const service = await simulation.settle(
+    createService(nodes.get(0)!, {
+      name: 'counts',
+      partitions: PARTITIONS,
+      client,
+      acquire: () => (code === 'acquire' ? depart() : undefined),
+      call: depart
+    })
+  )
+  while (departure === undefined && service.owned.size < PARTITIONS / 2) await simulation.runFor(100)
+  const keys = code === 'call' ? keysOf(service, PARTITIONS).filter(key => service.owns(key)) : []
+  const calls = Promise.allSettled(keys.map(key => service.call(key, null)))
+  await simulation.runFor(3000)
+  expect(drainWarningsIn(log)).toEqual([
+    expect.stringMatching(`'${code}' of the service 'counts' to return, in partition \\d.* waiting for itself`)
+  ])
+  await simulation.settle(Promise.all([departure, calls]), 75_000)
+  expect(drainWarningsIn(log)).toHaveLength(1)
+})
+
 describe('a release that hangs', () => {
   test('shows in the status and the log of a drain, and is abandoned in the end', async () => {
     const { simulation, node, log, counts } = await setUp(4, 2, HANGS)
@@ -80,7 +151,7 @@ describe('a release that hangs', () => {
       copies: 0,
       services: [{ name: 'counts', remaining: PARTITIONS / 2, releasing: PARTITIONS / 2 }]
     })
-    expect(log).toContain("the drain is waiting for a slow release in the service 'counts'")
+    expect(drainWarningsIn(log)).toEqual([expect.stringContaining("a slow release in the service 'counts'")])
     await simulation.settle(drained, 70_000)
     expect(lossesIn(log)).toHaveLength(PARTITIONS / 2)
     expect(await counts()).toEqual([0, 1])
