@@ -141,6 +141,7 @@ export type { ServiceMembership } from './service/ownership-driver.ts'
 export {
   type AcquireContext,
   type Acquisition,
+  type CreateServiceOptions,
   type DataServiceOptions,
   type OwnershipContext,
   type Parting,

@@ -15,6 +15,7 @@ import { storesAside } from '../protocol/repair-controls.ts'
 import { NODE_SERVICE_TAGS } from '../protocol/service-tags.ts'
 import type { RunningCode } from './homes/local-data.ts'
 import {
+  type CreateServiceOptions,
   type DataServiceOptions,
   type ResolvedServiceOptions,
   resolveServiceOptions,
@@ -55,11 +56,11 @@ export function createService<Held, Message = unknown, Answer = unknown, State =
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- as in ServiceOptions
 export function createService<Held, Message = unknown, Answer = unknown, State = any>(
   on: ServiceNode | ServiceMembership,
-  options: ServiceOptions<Held, Message, Answer, State>
+  options: CreateServiceOptions<Held, Message, Answer, State>
 ): Promise<Service<Held, Message, Answer>>
 export async function createService<Held, Message, Answer, State>(
   on: ServiceNode | ServiceMembership,
-  options: ServiceOptions<Held, Message, Answer, State> | DataServiceOptions<Held, Message, Answer, State>
+  options: CreateServiceOptions<Held, Message, Answer, State> | DataServiceOptions<Held, Message, Answer, State>
 ): Promise<Service<Held, Message, Answer>> {
   if ('readiness' in Object(on) && !('openService' in on))
     optionChecks.fail('a service cannot run on a node in another thread: start the node with startNode')

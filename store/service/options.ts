@@ -55,8 +55,11 @@ export interface ReleaseContext<Held> extends OwnershipContext {
 export interface ServiceCall<Held> extends OwnershipContext {
   /** The key that the caller passed. With `callAll`, it is an arbitrary key of the partition. */
   readonly key: string
-  /** The partition of the key. */
-  readonly partition: number
+  /**
+   * The partition of the key. Coterie always sets it, and its type is `number` in `CreateServiceOptions`. A context that
+   * you build for a test may omit it.
+   */
+  readonly partition?: number
   /** The value that `acquire` returned. */
   readonly held: Held
 }
@@ -138,10 +141,18 @@ export interface ServiceOptions<Held = unknown, Message = any, Answer = unknown,
   call?(message: Message, context: ServiceCall<Held>): Answer | Promise<Answer>
 }
 
+/** `ServiceOptions` as `createService` takes them. Only Coterie calls these functions, so `partition` is always set. */
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- as in ServiceOptions
+export interface CreateServiceOptions<Held = unknown, Message = any, Answer = unknown, State = any>
+  extends ServiceOptions<Held, Message, Answer, State> {
+  /** Handles a call on the owner of its key, as in `ServiceOptions`. */
+  call?(message: Message, context: ServiceCall<Held> & { readonly partition: number }): Answer | Promise<Answer>
+}
+
 /** The options of a service whose data is on the node's disk. It needs no `acquire`. */
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- as in ServiceOptions
 export interface DataServiceOptions<Held = undefined, Message = any, Answer = unknown, State = any>
-  extends Omit<ServiceOptions<Held, Message, Answer, State>, 'acquire'>,
+  extends Omit<CreateServiceOptions<Held, Message, Answer, State>, 'acquire'>,
     Partial<Pick<ServiceOptions<Held, Message, Answer, State>, 'acquire'>> {
   /**
    * How to export, import and drop a partition. Each partition stays at its home until Coterie has moved its data, and

@@ -1,7 +1,7 @@
 /** Shared helpers for the service tests: memberships to run on, a counting service, and captured logs. */
 import { vi } from 'vitest'
 import { createService } from '../../../store/service/create-service.ts'
-import type { ServiceOptions } from '../../../store/service/options.ts'
+import type { CreateServiceOptions, ServiceOptions } from '../../../store/service/options.ts'
 import type { Service } from '../../../store/service/service.ts'
 import type { Simulation } from '../../../store/testing/world/simulation.ts'
 import { addressOf, MembershipCluster } from '../membership/harness.ts'
@@ -75,7 +75,7 @@ export class ServiceHosts {
 
   async open<Held, Message, Answer>(
     index: number,
-    options: ServiceOptions<Held, Message, Answer>
+    options: CreateServiceOptions<Held, Message, Answer>
   ): Promise<Service<Held, Message, Answer>> {
     return await createService(this.cluster.processes.get(addressOf(index))!.membership, options)
   }
@@ -83,7 +83,7 @@ export class ServiceHosts {
   /** Opens a service on the first `count` members. */
   async openAll<Held, Message, Answer>(
     count: number,
-    options: ServiceOptions<Held, Message, Answer>
+    options: CreateServiceOptions<Held, Message, Answer>
   ): Promise<Service<Held, Message, Answer>[]> {
     return await this.simulation.settle(
       Promise.all(Array.from({ length: count }, (_, index) => this.open(index, options)))
