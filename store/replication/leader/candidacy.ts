@@ -20,7 +20,7 @@
  *
  * Pure.
  */
-import type { StoreId } from '../../../membership/model/index.ts'
+import { majorityOf, type StoreId } from '../../../membership/model/index.ts'
 import type { EffectQueue } from '../protocol/effects.ts'
 import { comparePositions } from '../../log/entries.ts'
 import { isQuorum } from '../../protocol/promise-quorum.ts'
@@ -80,13 +80,18 @@ export class Candidacy {
   /**
    * Requests promises from the live members that have not responded. If there are none, the generation may have ended
    * without this store, and no member would say so. The stores that the placement assigns know the later group.
+   *
+   * If a majority is not enough, those that have promised are asked again. A member beyond a broken link may have been
+   * elected with them since, and only they can tell this store (rule S38).
    */
   ask(): void {
     const { self } = this.#state
     const { group, view } = this.#term
     const isLivePeer = (store: StoreId): boolean => store !== self && view.live.has(store)
-    const silent = group.members.filter(member => isLivePeer(member) && !this.#promises.has(member))
-    for (const member of silent) this.askOne(member)
+    const peers = group.members.filter(isLivePeer)
+    const silent = peers.filter(member => !this.#promises.has(member))
+    const asksAgain = silent.length > 0 && this.#promises.size >= majorityOf(group.members.length)
+    for (const member of asksAgain ? peers : silent) this.askOne(member)
     if (silent.length > 0) return
     for (const store of view.slots.filter(isLivePeer))
       this.#out.send(store, { kind: 'groupRequest', generation: group.generation })

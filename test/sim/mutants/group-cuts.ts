@@ -6,6 +6,13 @@ const ELECTION = { rule: 'S38', test: 'test/unit/store/replication/stranded.test
 export const GROUP_CUT_MUTANTS: readonly Mutant[] = [
   {
     ...ELECTION,
+    name: 'group cuts: a candidate asks only the members beyond the cut',
+    file: 'store/replication/leader/candidacy.ts',
+    find: 'asksAgain ? peers : silent',
+    replace: 'silent'
+  },
+  {
+    ...ELECTION,
     name: 'group cuts: a stranded leader stays in office',
     file: 'store/replication/replica.ts',
     find: 'this.#leader !== undefined && this.#election.isStranded',

@@ -129,3 +129,33 @@ test('a cut that was repaired does not delay a later failover', () => {
   net.pass(OPTIONS.takeoverMs / 2)
   expect(net.leader).toBe('A')
 })
+
+test('a candidate that waits for the promise of a member beyond the cut learns that this member has been elected', () => {
+  const net = formNet()
+  net.pass(500)
+  // After a power loss with durability 'os', B needs the promises of all members.
+  net.crash('B')
+  const disk = net.copyDisk('B')
+  net.rollBack('B', { ...disk, state: { ...disk.state!, mayLackEntries: true } })
+  cut(net, 'AB', 'BA')
+  // Neither end knows yet that the link is broken.
+  net.unreachable.clear()
+  net.restart('B')
+  net.view(2, 'ABC', 'ABC')
+  const takeOver = (store: string, from: string): void => {
+    net.foundCrashed.get(store)!.add(id(from))
+    net.input(store, { kind: 'crashed' })
+    net.settle()
+  }
+  takeOver('B', 'A')
+  expect([net.replica('B').isLeading, net.replica('C').expectedLeader]).toEqual([true, 'B'])
+  // C's refusal tells A of the ballot.
+  net.write('A', 'x', '1')
+  net.settle()
+  takeOver('A', 'B')
+  expect(net.replica('C').expectedLeader).toBe('A')
+
+  cut(net, 'AB', 'BA')
+  net.pass(5 * OPTIONS.takeoverMs)
+  expect([net.replica('B').isLeading, net.replica('B').expectedLeader, net.leader]).toEqual([false, 'A', 'A'])
+})
