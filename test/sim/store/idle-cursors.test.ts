@@ -4,7 +4,12 @@ import type { StoreError } from '../../../store/index.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster } from './cluster.ts'
 
-const [LOG_ENTRIES, STAMP_MS] = [8, 300]
+const LOG_ENTRIES = 8
+/**
+ * Only applied entries count towards the limit, and a follower that keeps logging applies them every 3 s
+ * (tick-schedule.ts). The stamps of those 3 s must be well below `LOG_ENTRIES`.
+ */
+const STAMP_MS = 600
 const DAY_MS = 86_400_000
 
 test.each(seedsToRun(6))('seed %i: a cursor is too old only if the log has lost a change after it', async seed => {
@@ -103,9 +108,12 @@ test.each(seedsToRun(6))('seed %i: a cursor is too old only if the log has lost 
     }
   }
   expect(outcomes.size).toBe(2)
-  await simulation.runFor(3 * LOG_ENTRIES * STAMP_MS)
-  for (const { replicas } of nodes.values()) {
-    const { log } = replicas.get(0)!.data!
-    expect(log.last - log.compactedIndex).toBeLessThanOrEqual(2 * LOG_ENTRIES)
+  await simulation.runFor(LOG_ENTRIES * STAMP_MS)
+  for (let stamp = 0; stamp < 2 * LOG_ENTRIES; stamp++) {
+    await simulation.runFor(STAMP_MS)
+    for (const { replicas } of nodes.values()) {
+      const { log } = replicas.get(0)!.data!
+      expect(log.last - log.compactedIndex).toBeLessThanOrEqual(2 * LOG_ENTRIES)
+    }
   }
 })
