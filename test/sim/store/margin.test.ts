@@ -137,7 +137,9 @@ test.each(seedsToRun(2))(
   'seed %i: a repair stops short of a small disk, says so, and resumes with room',
   async seed => {
     const fleet = await Fleet.filled({ ...ZONED, seed })
-    await fleet.limit(2, 1.3)
+    // All replicas together would leave no margin. The node's files are no measure, because their garbage varies.
+    fleet.rooms[2] = OVERHEAD * KEYS * VALUE.length
+    await fleet.run(10_000)
     fleet.cluster.crash(5)
     await fleet.write(12_000)
     const lacking = await fleet.expectRefusal(2)
