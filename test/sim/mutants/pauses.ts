@@ -9,7 +9,8 @@ export const PAUSE_MUTANTS: readonly Mutant[] = [
     name: 'pauses: a two-phase call counts a pause as silence',
     file: 'store/node/call-exchange.ts',
     find: ' + this.#timer.pausedMs(call.aliveAt))',
-    replace: ')'
+    replace: ')',
+    test: 'test/unit/store/node/call-exchange.test.ts'
   },
   {
     ...PAUSES,

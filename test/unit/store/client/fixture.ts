@@ -47,6 +47,11 @@ export class ManualClock implements Clock {
     return this.#timers.size
   }
 
+  /** Lets time pass without firing a timer, as in a paused process. */
+  pause(milliseconds: number): void {
+    this.#now += milliseconds
+  }
+
   /** Fires the due timers in order, and settles promises in between. */
   async advance(milliseconds: number): Promise<void> {
     const end = this.#now + milliseconds

@@ -185,6 +185,16 @@ test('a call stays open for as long as its peer serves it, and its probes reach 
   expect(a.ended).toEqual(['NOT_LEADER!'])
 })
 
+test('a pause of the caller does not count towards the timeout, but the silence after it does', async () => {
+  const a = new Peer(1)
+  a.call('b:1', finish(1))
+  a.clock.pause(5000)
+  await a.clock.advance(100)
+  expect(a.ended).toEqual([])
+  await a.clock.advance(1000)
+  expect(a.ended).toEqual(['NOT_LEADER!'])
+})
+
 test.each(['call', 'response'])('the first probe reveals a lost %s', async lost => {
   const [a, b] = [new Peer(1), new Peer(2)]
   a.call('b:1', finish(1))
