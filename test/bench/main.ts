@@ -33,7 +33,7 @@ import { TRANSACTION_PARTS, transactionsBench } from './peers/transactions.ts'
 import { placementBench } from './placement.ts'
 import { formationBench } from './processes/formation.ts'
 import { medianRows } from './samples.ts'
-import { inScratchDirectory } from './scratch.ts'
+import { exitOnSignals, inScratchDirectory } from './scratch.ts'
 import { backupBench } from './store/backup.ts'
 import { embeddingBench } from './store/embedding.ts'
 import { enginesBench } from './store/engines.ts'
@@ -358,7 +358,11 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   failover: {
     partitions: PARTITIONS,
     summary: 'how long clients wait while nodes fail, drain, join or restart (--only SCENARIO, --runs N)',
-    run: values => failoverBench({ only: values.only, runs: integerOption(values, 'runs', undefined) })
+    run: values => {
+      // An interrupted run must not leave a file system frozen.
+      exitOnSignals()
+      return failoverBench({ only: values.only, runs: integerOption(values, 'runs', undefined) })
+    }
   },
   sessions: {
     partitions: PARTITIONS,

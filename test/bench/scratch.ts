@@ -3,16 +3,21 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-/**
- * Runs the benchmark of this process. All temporary directories that it creates are inside one that is removed when the
- * process exits.
- */
-export async function inScratchDirectory<Result>(run: () => Promise<Result>): Promise<Result> {
+/** Makes a signal run the listeners of `exit`, which clean up. */
+export function exitOnSignals(): void {
   // Keep listening after the first signal. With `npm run`, one Ctrl-C can arrive twice, and would end the removal.
   for (const signal of ['SIGHUP', 'SIGINT', 'SIGTERM'] as const)
     process.on(signal, () => {
       process.exit(128 + constants.signals[signal])
     })
+}
+
+/**
+ * Runs the benchmark of this process. All temporary directories that it creates are inside one that is removed when the
+ * process exits.
+ */
+export async function inScratchDirectory<Result>(run: () => Promise<Result>): Promise<Result> {
+  exitOnSignals()
   const directory = mkdtempSync(join(tmpdir(), 'coterie-bench-'))
   // Windows reads TEMP.
   process.env.TMPDIR = process.env.TEMP = directory
