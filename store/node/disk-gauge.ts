@@ -1,9 +1,10 @@
 /** Measures the size of a data directory, and the capacity of its file system. */
 import type { Stats } from 'node:fs'
-import { lstat, readdir, stat, statfs } from 'node:fs/promises'
+import { lstat, readdir, stat } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { codeOf } from '../base/files.ts'
 import type { DiskGauge } from '../partitions/disk-monitor.ts'
+import { capacityMeter } from './disk-capacity.ts'
 
 /** The unit of `Stats.blocks`. */
 const BLOCK_BYTES = 512
@@ -54,10 +55,7 @@ async function* filesAt(path: string): AsyncGenerator<Stats> {
 export async function openDiskGauge(directory: string): Promise<DiskGauge | undefined> {
   const path = resolve(directory)
   const gauge: DiskGauge = {
-    async capacity() {
-      const { bsize, blocks, bavail } = await statfs(path)
-      return { totalBytes: blocks * bsize, freeBytes: bavail * bsize }
-    },
+    capacity: capacityMeter(path),
     async usedBytes() {
       let bytes = 0
       for await (const { blocks } of filesAt(path)) bytes += blocks * BLOCK_BYTES

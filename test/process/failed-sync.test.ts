@@ -61,6 +61,7 @@ class ThinVolume {
   /** Takes away the space behind all free blocks. */
   async exhaust(): Promise<void> {
     await run(FSTRIM!, [this.path])
+    // On tmpfs, `bsize` is the block size.
     const { blocks, bfree, bsize } = await statfs(this.#pool)
     await run('mount', ['-o', `remount,size=${(blocks - bfree) * bsize}`, this.#pool])
   }

@@ -49,6 +49,7 @@ async function smallDisk(): Promise<string | undefined> {
 }
 
 async function freeBytes(disk: string): Promise<number> {
+  // On tmpfs, `bsize` is the block size.
   const { bavail, bsize } = await statfs(disk)
   return bavail * bsize
 }
