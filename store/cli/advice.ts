@@ -77,7 +77,10 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
   STORE_INVALID_INPUT:
     'fix the file or the options and run the import again; records that were already imported are overwritten',
   STORE_INVALID_MESSAGE: 'use the same version of Coterie as the nodes; check yours with coterie --version',
-  STORE_NOT_SUPPORTED: ({ node }) => `compare coterie --version with the versions in coterie status --node ${node}`,
+  STORE_NOT_SUPPORTED: ({ node }, error) =>
+    'needsNewerRuntime' in (error as Error)
+      ? 'upgrade Node.js, and run the same command again'
+      : `compare coterie --version with the versions in coterie status --node ${node}`,
   STORE_UPGRADE_REQUIRED: ({ node }) =>
     `see which nodes need the new release with coterie upgrade --dry-run --node ${node}`,
   STORE_CLOSED: ({ node }) =>

@@ -160,9 +160,9 @@ test.each([
   expect([existsSync(at('node_modules')), existsSync(at('builds'))]).toEqual([isInstalled, false])
 })
 
-test('an install without the build tools works on any Node.js 20', () => {
+test('an install without the build tools works on the oldest supported Node.js', () => {
   remove(COMPILER)
-  expect(onNode('20.0.0', 'prepare', { npm_config_omit: 'dev' })).toMatchObject({ status: 0 })
+  expect(onNode('20.8.0', 'prepare', { npm_config_omit: 'dev' })).toMatchObject({ status: 0 })
 })
 
 test('a failed install shows its error, and leaves the packages of a linked checkout alone', () => {

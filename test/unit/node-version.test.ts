@@ -1,20 +1,17 @@
 /**
  * Checks that the published code runs on every Node.js version that `engines` allows. The compiler cannot, because its
- * types are for the latest Node.js 20 and include APIs added after 20.0.
+ * types are for the latest Node.js 20 and include APIs added after 20.8.
  */
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
+import { checkRuntime } from '../../store/node/runtime.ts'
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url))
 
 /** Newer APIs that this code is likely to use, with the version that added them. */
 const LATER: readonly (readonly [version: string, use: RegExp])[] = [
-  ['20.1', /\b(?:readdir|opendir)(?:Sync)?\(.*recursive: true/],
-  ['20.3', /\bAbortSignal\.any\(/],
-  ['20.5', /\baddAbortListener\(/],
-  ['20.6', /\bimport\.meta\.resolve\(/],
   ['20.10', /\bflush: true/],
   ['20.11', /\bimport\.meta\.(?:dirname|filename)\b/],
   ['20.12', /\.parentPath\b|\b(?:styleText|parseEnv|loadEnvFile)\(|\bhash\b.*'node:crypto'/],
@@ -33,7 +30,7 @@ const sourcesIn = (folder: string): string[] =>
         : []
   )
 
-test('the published code uses nothing that Node.js 20.0 lacks', () => {
+test('the published code uses nothing that Node.js 20.8 lacks', () => {
   const uses = ['membership', 'ring', 'store', 'examples'].flatMap(sourcesIn).flatMap(path => {
     const source = readFileSync(join(ROOT, path), 'utf8')
     return LATER.flatMap(
@@ -41,4 +38,15 @@ test('the published code uses nothing that Node.js 20.0 lacks', () => {
     )
   })
   expect(uses).toEqual([])
+})
+
+test('a node starts on exactly the versions that `engines` allows', () => {
+  const read = (name: string): unknown => JSON.parse(readFileSync(join(ROOT, name), 'utf8'))
+  const engines = { node: '>=20.8' }
+  expect(read('package.json')).toMatchObject({ engines })
+  expect(read('package-lock.json')).toMatchObject({ packages: { '': { engines } } })
+  for (const version of ['20.8.0', '20.10.0', '21.0.0', '26.1.0', '100.0.0-nightly'])
+    expect(() => checkRuntime(version), version).not.toThrow()
+  for (const version of ['18.20.4', '20.0.0', '20.7.0'])
+    expect(() => checkRuntime(version)).toThrow(`needs Node.js 20.8 or later, but this is ${version}`)
 })
