@@ -4,7 +4,7 @@
  * LMDB limits keys to 4,026 bytes at the largest page size. The node detects this limit, and the whole cluster then
  * rejects larger keys.
  */
-import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel, AbstractSnapshot } from 'abstract-level'
+import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel } from 'abstract-level'
 import { nextTurn } from '../../membership/environment/index.ts'
 import type { Database, StorageFactory } from '../../membership/index.ts'
 import type { open, RangeOptions, RootDatabase } from 'lmdb'
@@ -14,13 +14,12 @@ import { loadPeer } from './peer.ts'
 type Library = { readonly open: typeof open }
 type Entry = [key: Buffer, value: Buffer]
 type Range = AbstractIteratorOptions<Buffer, Buffer>
-type ReadOptions = { readonly snapshot?: LmdbSnapshot | null }
 type Operation =
   | { readonly type: 'put'; readonly key: Buffer; readonly value: Buffer }
   | { readonly type: 'del'; readonly key: Buffer }
 
-/** Keys and values are buffers, and `getSync` and explicit snapshots are supported. */
-const MANIFEST = { encodings: { buffer: true }, getSync: true, explicitSnapshots: true }
+/** Keys and values are buffers, and `getSync` is supported. */
+const MANIFEST = { encodings: { buffer: true }, getSync: true }
 
 /** LMDB has no empty keys. Without a lower bound, `lmdb` before 3.4.3 skips the keys that start with a byte below 5. */
 const FIRST_KEY = Buffer.of(0)
@@ -31,7 +30,7 @@ const OPEN_OPTIONS = Object.freeze({
   encoding: 'binary',
   keyEncoding: 'binary',
   pageSize: 8192,
-  // Each open snapshot and iterator may need a reader.
+  // Each open iterator may need a reader.
   maxReaders: 512
 } as const)
 
@@ -52,32 +51,13 @@ function rangeOf({ gt, gte, lt, lte, reverse = false, limit = -1 }: Range): Rang
   }
 }
 
-/** The declared constructor takes no arguments, but the real constructor needs the snapshot's owner. */
-const Snapshot = AbstractSnapshot as unknown as new (options: object) => AbstractSnapshot
-
-class LmdbSnapshot extends Snapshot {
-  readonly transaction
-
-  constructor(database: LmdbLevel, options: object) {
-    super(options)
-    this.transaction = database.lmdb.useReadTransaction()
-  }
-
-  async _close(): Promise<void> {
-    this.transaction.done()
-  }
-}
-
 class LmdbIterator extends AbstractIterator<LmdbLevel, Buffer, Buffer> {
   readonly #transaction
   readonly #entries: Iterator<{ readonly key: Buffer; readonly value: Buffer }>
 
   constructor(database: LmdbLevel, range: Range) {
     super(database, range)
-    // Without an explicit snapshot, the iterator has a read transaction of its own.
-    const shared = (range as ReadOptions).snapshot?.transaction
-    this.#transaction = shared == null ? database.lmdb.useReadTransaction() : undefined
-    const transaction = shared ?? this.#transaction!
+    const transaction = (this.#transaction = database.lmdb.useReadTransaction())
     this.#entries = database.lmdb.getRange({ ...rangeOf(range), transaction })[Symbol.iterator]()
   }
 
@@ -88,7 +68,7 @@ class LmdbIterator extends AbstractIterator<LmdbLevel, Buffer, Buffer> {
 
   async _close(): Promise<void> {
     this.#entries.return?.()
-    this.#transaction?.done()
+    this.#transaction.done()
   }
 }
 
@@ -116,17 +96,14 @@ class LmdbLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   async _close(): Promise<void> {
     await this.lmdb.close()
   }
-  _getSync(key: Buffer, { snapshot }: ReadOptions): Buffer | undefined {
-    return snapshot == null ? this.lmdb.get(key) : this.lmdb.get(key, { transaction: snapshot.transaction })
+  _getSync(key: Buffer): Buffer | undefined {
+    return this.lmdb.get(key)
   }
-  async _get(key: Buffer, options: ReadOptions): Promise<Buffer | undefined> {
-    return this._getSync(key, options)
+  async _get(key: Buffer): Promise<Buffer | undefined> {
+    return this._getSync(key)
   }
-  async _getMany(keys: Buffer[], options: ReadOptions): Promise<(Buffer | undefined)[]> {
-    return keys.map(key => this._getSync(key, options))
-  }
-  _snapshot(options: object): AbstractSnapshot {
-    return new LmdbSnapshot(this, options)
+  async _getMany(keys: Buffer[]): Promise<(Buffer | undefined)[]> {
+    return keys.map(key => this._getSync(key))
   }
   async _put(key: Buffer, value: Buffer): Promise<void> {
     await this._batch([{ type: 'put', key, value }])
@@ -146,10 +123,6 @@ class LmdbLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   }
 
   async _clear(range: Range): Promise<void> {
-    if (range.snapshot != null) {
-      const keys = await this.keys<Buffer>({ ...range, keyEncoding: 'buffer' }).all()
-      return await this._batch(keys.map(key => ({ type: 'del', key })))
-    }
     await this.#transact(() => {
       for (const key of [...this.lmdb.getKeys(rangeOf(range))]) this.lmdb.removeSync(key)
     })

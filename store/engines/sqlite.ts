@@ -3,11 +3,10 @@
  *
  * It uses `libsql`, which has the API of `better-sqlite3` and installs without a compiler.
  *
- * An iterator needs a snapshot while writes continue, so each iterator or explicit snapshot has its own connection with
- * a read transaction.
+ * An iterator needs a snapshot while writes continue, so each iterator has its own connection with a read transaction.
  */
 import { realpathSync, statSync } from 'node:fs'
-import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel, AbstractSnapshot } from 'abstract-level'
+import { AbstractIterator, type AbstractIteratorOptions, AbstractLevel } from 'abstract-level'
 import type { Database, StorageFactory } from '../../membership/index.ts'
 import type Sqlite from 'libsql'
 import { StoreError } from '../base/errors.ts'
@@ -17,15 +16,14 @@ import { loadPeer } from './peer.ts'
 type Connection = InstanceType<typeof Sqlite>
 type Entry = [key: Buffer, value: Buffer]
 type Range = AbstractIteratorOptions<Buffer, Buffer>
-type ReadOptions = { readonly snapshot?: SqliteSnapshot | null }
 type Operation =
   | { readonly type: 'put'; readonly key: Buffer; readonly value: Buffer }
   | { readonly type: 'del'; readonly key: Buffer }
 
-/** Keys and values are buffers, and `getSync` and explicit snapshots are supported. */
-const MANIFEST = { encodings: { buffer: true }, getSync: true, explicitSnapshots: true }
+/** Keys and values are buffers, and `getSync` is supported. */
+const MANIFEST = { encodings: { buffer: true }, getSync: true }
 /**
- * SQLite's log grows for as long as a snapshot is open. Without a limit, SQLite reuses the file afterwards but never
+ * SQLite's log grows for as long as an iterator is open. Without a limit, SQLite reuses the file afterwards but never
  * shrinks it. Ordinary writes need less than this.
  */
 const IDLE_LOG_BYTES_MAX = 16 * 1024 * 1024
@@ -40,32 +38,13 @@ function conditionOf(range: Range): { readonly text: string; readonly keys: Buff
   }
 }
 
-/** The declared constructor takes no arguments, but the real constructor needs the snapshot's owner. */
-const Snapshot = AbstractSnapshot as unknown as new (options: object) => AbstractSnapshot
-
-class SqliteSnapshot extends Snapshot {
-  readonly reader: Connection
-  readonly #database: SqliteLevel
-
-  constructor(database: SqliteLevel, options: object) {
-    // This may throw, so it precedes `super`, after which the database would try to close this snapshot.
-    const reader = database.takeReader()
-    super(options)
-    this.#database = database
-    this.reader = reader
-  }
-
-  async _close(): Promise<void> {
-    this.#database.returnReader(this.reader)
-  }
-}
-
 class SqliteIterator extends AbstractIterator<SqliteLevel, Buffer, Buffer> {
   readonly #reader: Connection
   #rest: Range
 
   constructor(database: SqliteLevel, range: Range) {
-    const reader = (range as ReadOptions).snapshot?.reader ?? database.takeReader()
+    // This may throw, so it precedes `super`, after which the database would try to close this iterator.
+    const reader = database.takeReader()
     super(database, range)
     this.#rest = range
     this.#reader = reader
@@ -87,7 +66,7 @@ class SqliteIterator extends AbstractIterator<SqliteLevel, Buffer, Buffer> {
     return (await this._nextv(1))[0]
   }
   async _close(): Promise<void> {
-    if (this.#rest.snapshot == null) this.db.returnReader(this.#reader)
+    this.db.returnReader(this.#reader)
   }
 }
 
@@ -153,22 +132,16 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
     this.#readers.push(reader)
   }
 
-  _getSync(key: Buffer, { snapshot }: ReadOptions): Buffer | undefined {
-    return (
-      (snapshot?.reader ?? this.#writer).prepare('SELECT value FROM entries WHERE key = ?').raw().get([key]) as
-        | [Buffer]
-        | undefined
-    )?.[0]
+  _getSync(key: Buffer): Buffer | undefined {
+    const row = this.#writer.prepare('SELECT value FROM entries WHERE key = ?').raw().get([key])
+    return (row as [Buffer] | undefined)?.[0]
   }
 
-  async _get(key: Buffer, options: ReadOptions): Promise<Buffer | undefined> {
-    return this._getSync(key, options)
+  async _get(key: Buffer): Promise<Buffer | undefined> {
+    return this._getSync(key)
   }
-  async _getMany(keys: Buffer[], options: ReadOptions): Promise<(Buffer | undefined)[]> {
-    return keys.map(key => this._getSync(key, options))
-  }
-  _snapshot(options: object): AbstractSnapshot {
-    return new SqliteSnapshot(this, options)
+  async _getMany(keys: Buffer[]): Promise<(Buffer | undefined)[]> {
+    return keys.map(key => this._getSync(key))
   }
   async _put(key: Buffer, value: Buffer, options: object): Promise<void> {
     await this._batch([{ type: 'put', key, value }], options)
@@ -208,13 +181,6 @@ class SqliteLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   }
 
   async _clear(range: Range): Promise<void> {
-    if (range.snapshot != null) {
-      const keys = await this.keys<Buffer>({ ...range, keyEncoding: 'buffer' }).all()
-      return await this._batch(
-        keys.map(key => ({ type: 'del', key })),
-        {}
-      )
-    }
     const { text, keys } = conditionOf(range)
     const limit = `ORDER BY key ${range.reverse === true ? 'DESC' : 'ASC'} LIMIT ${range.limit ?? -1}`
     const del = this.#writer.prepare(

@@ -157,7 +157,6 @@ export async function openDataDirectory(
       () => steps
     )
     resources.engine = store.engine
-    if (traits?.hasBrokenSnapshots === true) store.engine.pins.avoidEngineSnapshots()
     resources.identity = new IdentityRecord(database, store.identity, failed)
     if (store.identity.rolledBack === true) {
       if (!restored) throw rolledBackError('an earlier start found')

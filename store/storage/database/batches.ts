@@ -3,7 +3,6 @@
  *
  * Owns: the iterators that it opens, each of which is closed when its read finishes.
  */
-import type { AbstractSnapshot } from 'abstract-level'
 import type { Clock, Database } from '../../../membership/environment/index.ts'
 import { isBusy, retryTransient } from '../disk-errors.ts'
 import { BINARY } from './layout.ts'
@@ -17,7 +16,6 @@ export interface ReadBounds {
   readonly values?: boolean
   /** Whether to keep the blocks that are read in LevelDB's cache. */
   readonly fillCache?: boolean
-  readonly snapshot?: AbstractSnapshot
 }
 export type DatabaseRecord = [key: Uint8Array, value: Uint8Array]
 
@@ -109,6 +107,22 @@ export async function* pagesOf(
   } finally {
     await iterator.close()
   }
+}
+
+/** Reads the first `limit` records of a range, or about `bytesMax` bytes. `isCut` is true if the range may have more. */
+export async function firstPage(
+  database: Database,
+  range: KeyBounds & ReadBounds & { readonly limit: number },
+  bytesMax: number
+): Promise<{ records: DatabaseRecord[]; isCut: boolean }> {
+  const records: DatabaseRecord[] = []
+  let bytes = 0
+  for await (const page of pagesOf(database, range, bytesMax)) {
+    records.push(...page)
+    for (const [key, value] of page) bytes += key.length + (range.values === false ? 0 : value.length)
+    if (bytes >= bytesMax) return { records, isCut: true }
+  }
+  return { records, isCut: records.length === range.limit }
 }
 
 /** Deletes a range durably. `clear` does not sync. */

@@ -13,6 +13,7 @@
  *     e <partition:2> <dataId:4> <time:6> <key>  expiry index: <seq:6>
  *     k <key>                                    key index: the replicas that have the key (key-index.ts)
  *     b <number:6>                               number of a recent batch (batch-chain.ts)
+ *     u <layer:4> <database key>                 undo log: an earlier record, or nothing (../reads/undo-log.ts)
  *     w <segment:4> [<end:4>]                    segments, for a storage plugin only (database-segments.ts)
  *     l <partition:2> <dataId:4> <seq:6>         log entries of layout 2, until they are migrated (migration.ts)
  *
@@ -60,6 +61,7 @@ export const TAG = Object.freeze({
   expiry: 0x65,
   index: 0x6b,
   batch: 0x62,
+  undo: 0x75,
   chunk: 0x77,
   oldLog: 0x6c
 })
@@ -242,6 +244,7 @@ export const ranges = Object.freeze({
   index: kindRange(TAG.index),
   batches: kindRange(TAG.batch),
   segments: kindRange(TAG.segment),
+  undo: kindRange(TAG.undo),
   chunks: kindRange(TAG.chunk),
   positions: kindRange(TAG.positions),
   oldLogs: kindRange(TAG.oldLog)
@@ -254,6 +257,16 @@ export function replicaRange(kind: 'log' | 'data' | 'expiry', partition: number,
   lt.writeUInt32BE(dataId + 1, 3)
   return { gte, lt }
 }
+
+export const undoKey = (layer: number, key: Uint8Array): Uint8Array =>
+  Buffer.concat([numberedKey(TAG.undo, layer), key])
+export const undoRange = (layer: number): RecordRange => ({
+  gte: numberedKey(TAG.undo, layer),
+  lt: numberedKey(TAG.undo, layer + 1)
+})
+export const layerOfUndo = (key: Uint8Array): number => read32(key, 1)
+/** The database key whose earlier state an undo record holds. */
+export const keyOfUndo = (key: Uint8Array): Uint8Array => key.subarray(5)
 
 /** Extracts the partition and data ID from the key of a log index, data or expiry record. */
 export function replicaOf(key: Uint8Array): { partition: number; dataId: number } {
@@ -412,6 +425,19 @@ export function decodeExpiring(key: Uint8Array, record: Uint8Array): ExpiryRecor
   const bytes = Buffer.from(key.buffer, key.byteOffset, key.length)
   const seq = Buffer.from(body.buffer, body.byteOffset, SEQ_BYTES).readUIntBE(0, SEQ_BYTES)
   return { expires: bytes.readUIntBE(7, 6), key: key.subarray(13), seq }
+}
+
+/** @param earlier null if the key had no record */
+export function encodeUndo(key: Uint8Array, earlier: Uint8Array | null): Uint8Array {
+  const record = Buffer.allocUnsafe((earlier?.length ?? 0) + CHECKSUM_BYTES)
+  if (earlier !== null) record.set(earlier)
+  return writeChecksum(key, record)
+}
+
+/** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
+export function decodeUndo(key: Uint8Array, record: Uint8Array): Uint8Array | null {
+  const earlier = verifyChecksum(key, record, 'the undo log')
+  return earlier.length === 0 ? null : earlier
 }
 
 export function encodeRecord(key: Uint8Array, value: unknown): Uint8Array {

@@ -26,6 +26,7 @@ import { RecordAccessError } from '../database/membership-records.ts'
 import { DatabaseSegments } from '../segments/database-segments.ts'
 import { diskMessage, isBusy, isLockedByThisProcess, isTruncatedTable } from '../disk-errors.ts'
 import { type EngineOptions, StorageEngine } from '../engine.ts'
+import { guardIfLevelDb } from '../leveldb/snapshot-guard.ts'
 import { lockedError } from './directory-lock.ts'
 import { UNKNOWN_BOOT, writeIdentity } from './identity.ts'
 import {
@@ -211,8 +212,8 @@ async function translateWriteErrors(directory: string, write: Promise<void>): Pr
 
 /**
  * Opens the database if it is not open yet. On return this process has exclusive access, so no earlier process is still
- * using the directory.
- * @throws {StoreError} STORE_DIRECTORY_LOCKED, STORE_DIRECTORY_INVALID, STORE_DIRECTORY_DAMAGED
+ * using the directory. A plugin's LevelDB is guarded from then on (rule S39).
+ * @throws {StoreError} STORE_DIRECTORY_LOCKED, STORE_DIRECTORY_INVALID, STORE_DIRECTORY_DAMAGED, STORE_INVALID_OPTIONS
  */
 export async function openDatabase(database: Database, directory: string): Promise<void> {
   try {
@@ -227,6 +228,7 @@ export async function openDatabase(database: Database, directory: string): Promi
       throw damaged(`${directory} cannot be opened: ${((cause ?? error) as Error).message}`, error)
     throw cannotOpen(directory, cause instanceof Error ? cause : (error as Error), error)
   }
+  guardIfLevelDb(database, directory)
 }
 
 /**

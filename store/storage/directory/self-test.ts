@@ -16,7 +16,6 @@ import { isCorruption } from '../checksum.ts'
 import { diskErrorIn } from '../disk-errors.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import { BINARY } from '../database/layout.ts'
-import { recordsOf } from '../reads/record-source.ts'
 
 /** Cannot collide with real records, whose keys start with a letter or with membership's `!`. */
 const PROBE = '\0coterie probe'
@@ -80,27 +79,6 @@ async function longestKey(database: Database): Promise<number> {
     else tooLong = middle
   }
   return longest
-}
-
-/** Tests each kind of read that a pin makes from an explicit snapshot. */
-async function keepsSnapshots(database: Database): Promise<boolean> {
-  const key = probeKey(1)
-  await write(database, [key])
-  const snapshot = database.snapshot()
-  try {
-    await write(database, [key], Buffer.from('later'))
-    const records = recordsOf(database, snapshot)
-    const found = await records.getMany([key])
-    if (records.getSync !== undefined) found.push(records.getSync(key))
-    found.push(
-      ...(await database.iterator<Uint8Array, Uint8Array>({ ...PROBES, ...BINARY, snapshot, limit: 1 }).all()).map(
-        ([, value]) => value
-      )
-    )
-    return found.every(value => isSame(value, Buffer.from('value')))
-  } finally {
-    await snapshot.close()
-  }
 }
 
 /** Every other test needs this feature. */
@@ -233,8 +211,6 @@ export function checkDatabase(database: Database, directory: string): void {
 export interface StorageTraits {
   /** The largest supported user key, capped at Coterie's own limit. */
   readonly keyBytesMax: number
-  /** Set if the database declares explicit snapshots that do not work, as a wrapper that drops the option would. */
-  readonly hasBrokenSnapshots?: true
 }
 
 /**
@@ -264,13 +240,7 @@ export async function selfTestStorage(database: Database, directory: string): Pr
   }
   const keyBytesMax = await longestKey(database)
   await database.clear({ ...PROBES, keyEncoding: 'view' })
-  if (!database.supports.explicitSnapshots) return { keyBytesMax }
-  const works = await keepsSnapshots(database).catch((error: unknown) => {
-    if (diskErrorIn(error) !== undefined || isCorruption(error)) throw error
-    return false
-  })
-  await database.clear({ ...PROBES, keyEncoding: 'view' })
-  return works ? { keyBytesMax } : { keyBytesMax, hasBrokenSnapshots: true }
+  return { keyBytesMax }
 }
 
 /** The databases that nodes of this process have open. */

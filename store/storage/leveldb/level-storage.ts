@@ -1,7 +1,7 @@
 /**
  * The default storage: LevelDB with extra safeguards. It checks the directory before opening it (level-directory.ts,
- * level-tables.ts), keeps LevelDB's own files from growing old (manifest-history.ts, info-log.ts), and retries writes
- * that fail because no file descriptor is free.
+ * level-tables.ts), keeps LevelDB's own files from growing old (manifest-history.ts, info-log.ts), keeps reads from
+ * undoing writes (snapshot-guard.ts), and retries writes that fail because no file descriptor is free.
  *
  * LevelDB starts a new log every 16 MiB. If it cannot open that log, it has written none of the batch, so a retry is
  * safe. If it cannot open a table in the background, however, it fails all later writes until it is reopened. The
@@ -35,6 +35,7 @@ import { LevelModes } from './level-modes.ts'
 import { addManifest, liveFiles, type Preview, type Previews, throughLinks } from './level-preview.ts'
 import { type Pace, type TableDamage, type VerifiesTables, verifyLevelTables } from './level-tables.ts'
 import { dropHistory } from './manifest-history.ts'
+import { guardSnapshots } from './snapshot-guard.ts'
 
 /**
  * How many file descriptors must be free before LevelDB opens. That is more than enough for its lock, info log, log,
@@ -349,12 +350,13 @@ export const levelStorage: StorageFactory = /* @__PURE__ */ usingDirectory(direc
   StoreLevel ??= defineStoreLevel()
   try {
     createDirectory(dirname(resolve(directory)))
-    return new StoreLevel(realPathOf(directory), {
+    const database = new StoreLevel(realPathOf(directory), {
       keyEncoding: 'view',
       valueEncoding: 'view',
       writeBufferSize: LOG_BYTES,
       maxOpenFiles: OPEN_TABLES_MAX
-    }) as unknown as Database
+    })
+    return guardSnapshots(database as unknown as Database)
   } catch (cause) {
     throw new StoreError(
       'STORE_DIRECTORY_INVALID',

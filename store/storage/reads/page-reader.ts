@@ -19,7 +19,7 @@ import { isEphemeral } from '../../protocol/ephemeral-records.ts'
 import { isInternalKey, isListedKey } from '../../protocol/internal-keys.ts'
 import { after, before, compareKeys, isEmpty, isWithin, type KeyRange, rest, upTo } from '../../protocol/key-range.ts'
 import type { Page, PageContents, PageResult, PageSpec } from '../../protocol/scan-messages.ts'
-import type { DatabaseRecord, KeyBounds, ReadBounds } from '../database/batches.ts'
+import type { DatabaseChange, KeyBounds, ReadBounds } from '../database/batches.ts'
 import { damaged } from '../checksum.ts'
 import { decodeIndexRecord, recordBytesMax } from '../database/key-index.ts'
 import {
@@ -85,6 +85,8 @@ interface Candidate {
   readonly sizeClass: number
   stored: DataRecord | null | undefined
 }
+
+const deadKey = (key: Uint8Array): Candidate => ({ key, partition: -1, sizeClass: 0, stored: null })
 
 /** The result of reading the first keys of a range from the database. */
 interface Step {
@@ -227,6 +229,7 @@ export class PageReader {
       { ...bounds, reverse, limit, fillCache: true },
       LOOKUP_BYTES_MAX,
       ([key, record]) => {
+        if (record === null) return void candidates.push(deadKey(userKeyOfIndex(key)))
         for (const { partition, dataId: replica, sizeClass } of decodeIndexRecord(key, record)) {
           if (dataIds[partition] === replica)
             candidates.push({ key: userKeyOfIndex(key), partition, sizeClass, stored: undefined })
@@ -260,7 +263,7 @@ export class PageReader {
           key: userKeyOf(key),
           partition,
           sizeClass: 0,
-          stored: values ? decodeValue(key, record) : undefined
+          stored: record === null ? null : values ? decodeValue(key, record) : undefined
         })
       }
     )
@@ -273,7 +276,7 @@ export class PageReader {
     { onStep }: PageSource,
     options: KeyBounds & ReadBounds,
     bytesMax: number,
-    visit: (record: DatabaseRecord) => void
+    visit: (record: DatabaseChange) => void
   ): Promise<{ count: number; last: Uint8Array | undefined; isCut: boolean }> {
     let [count, bytes] = [0, 0]
     let last: Uint8Array | undefined
@@ -281,7 +284,7 @@ export class PageReader {
       onStep?.()
       for (const record of records) {
         visit(record)
-        bytes += record[0].length + ((record[1] as Uint8Array | undefined)?.length ?? 0)
+        bytes += record[0].length + (record[1]?.length ?? 0)
       }
       count += records.length
       last = records.at(-1)![0]

@@ -3,13 +3,11 @@
  * deleted (rule B3).
  *
  * It consists of the database as it was, and the committed changes that the database lacked: the memtable's, and those
- * of unapplied entries. The database is preserved by an engine snapshot, or else by an undo log. pins.ts keeps the
- * segments that the records point to.
+ * of unapplied entries. The undo log preserves the database, and pins.ts keeps the segments that the records point to.
  *
- * Owns: the engine snapshot.
+ * Owns nothing: pins.ts opens and closes its view of the undo log.
  */
-import type { AbstractSnapshot } from 'abstract-level'
-import type { Clock, Database } from '../../../membership/environment/index.ts'
+import type { Clock } from '../../../membership/environment/index.ts'
 import { compareKeys, isWithin, keyText } from '../../protocol/key-range.ts'
 import type { PageContents, PageSpec } from '../../protocol/scan-messages.ts'
 import type { DatabaseChange } from '../database/batches.ts'
@@ -25,13 +23,15 @@ import {
   userKeyOf
 } from '../database/layout.ts'
 import { type PageChange, PageReader, type PageSource } from './page-reader.ts'
-import { type RecordSource, recordsOf } from './record-source.ts'
 import type { LoadedValue, SegmentReader } from './segment-reader.ts'
 import type { StoreIndex } from '../database/store-index.ts'
-import { CHANGE_OVERHEAD_BYTES, UndoLog } from './undo-log.ts'
+import type { RecordSource } from './record-source.ts'
 
-/** Keys per database request if large values are in segments, so that every record is small. */
-const SMALL_RECORDS_PER_REQUEST = 256
+/** The approximate heap size of one captured change, without its key and record. */
+const CHANGE_OVERHEAD_BYTES = 300
+
+/** Keys per database request. If large values are in segments, every record is small. */
+export const keysPerRequest = (hasPointers: boolean): number => (hasPointers ? 1024 : KEYS_PER_REQUEST_MAX)
 
 /** A pinned database never changes, and the pin supplies the memtable's changes itself. */
 const NO_MEMTABLE: ConstructorParameters<typeof PageReader>[1] = Object.freeze({
@@ -41,7 +41,6 @@ const NO_MEMTABLE: ConstructorParameters<typeof PageReader>[1] = Object.freeze({
 })
 
 export interface PinComponents {
-  readonly database: Database
   readonly index: Pick<StoreIndex, 'bufferedChanges' | 'segments'>
   readonly segments: SegmentReader
   readonly clock: Clock
@@ -63,6 +62,13 @@ export interface PartitionKey {
 
 type KeyedRecord = DataRecord & { readonly key: Uint8Array }
 
+const exists = (change: PageChange): change is PageChange & KeyedRecord => change.value !== null
+
+const changeOf = (fullKey: Uint8Array, record: Uint8Array | null): PageChange => ({
+  key: userKeyOf(fullKey),
+  ...(record === null ? { value: null, seq: 0 } : decodeValue(fullKey, record))
+})
+
 /** Consecutive items of one replica, and the key of the item that follows them. */
 export interface ItemRun {
   readonly items: readonly (KeyedRecord & LoadedValue)[]
@@ -70,12 +76,11 @@ export interface ItemRun {
 }
 
 export class Pin {
-  /** Set if the engine has no snapshots. */
-  readonly undo: UndoLog | undefined
+  /** The approximate memory of the captured changes. */
+  readonly bytes: number
   /** The segments that pinned records may point to. */
   readonly segments: ReadonlySet<number>
   readonly #components: PinComponents
-  readonly #snapshot: AbstractSnapshot | undefined
   readonly #records: RecordSource
   readonly #pages: PageReader
   readonly #dataIds = new Map<number, number>()
@@ -85,12 +90,11 @@ export class Pin {
   #captured: { readonly buffered: DatabaseChange[]; readonly replicas: readonly ReplicaToPin[] } | undefined
   /** By partition and key, the latest change that the database may lack. */
   readonly #changes = new Map<number, Map<string, PageChange>>()
-  readonly #capturedBytes: number
   readonly #reads = new Set<Promise<unknown>>()
 
-  /** Call this in the same turn in which `replicas` was captured. */
-  constructor(components: PinComponents, replicas: readonly ReplicaToPin[], usesEngineSnapshot: boolean) {
-    const { database, index, segments, clock, hasPointers } = components
+  /** Call this in the same turn in which `replicas` and `records` were captured. */
+  constructor(components: PinComponents, replicas: readonly ReplicaToPin[], records: RecordSource) {
+    const { index, segments, clock, hasPointers } = components
     this.#components = components
     for (const { partition, dataId } of replicas) this.#dataIds.set(partition, dataId)
     const buffered = index.bufferedChanges().filter(([key]) => this.#isPinnedData(key))
@@ -99,17 +103,10 @@ export class Pin {
     for (const [key, record] of buffered) bytes += CHANGE_OVERHEAD_BYTES + key.length + (record?.length ?? 0)
     for (const { unapplied } of replicas)
       for (const { key, value } of unapplied) bytes += CHANGE_OVERHEAD_BYTES + key.length + (value?.length ?? 0)
-    this.#capturedBytes = bytes
+    this.bytes = bytes
     this.segments = new Set(hasPointers ? Array.from(index.segments.all, ({ segment }) => segment) : [])
-    this.#snapshot = usesEngineSnapshot ? database.snapshot() : undefined
-    this.undo = this.#snapshot === undefined ? new UndoLog(recordsOf(database)) : undefined
-    this.#records = this.undo ?? recordsOf(database, this.#snapshot)
+    this.#records = records
     this.#pages = new PageReader(this.#records, NO_MEMTABLE, segments, clock)
-  }
-
-  /** The approximate memory in use. */
-  get bytes(): number {
-    return this.#capturedBytes + (this.undo?.bytes ?? 0)
   }
 
   /** True if a read of this pin may need the database record with this key. A single replica needs no key index. */
@@ -126,10 +123,8 @@ export class Pin {
   #changesOf(partition: number): Map<string, PageChange> | undefined {
     const captured = this.#captured
     if (captured !== undefined) {
-      for (const [fullKey, record] of captured.buffered) {
-        const stored = record === null ? { value: null, seq: 0 } : decodeValue(fullKey, record)
-        this.#set(replicaOf(fullKey).partition, { ...stored, key: userKeyOf(fullKey) })
-      }
+      for (const [fullKey, record] of captured.buffered)
+        this.#set(replicaOf(fullKey).partition, changeOf(fullKey, record))
       for (const replica of captured.replicas)
         for (const change of replica.unapplied) this.#set(replica.partition, change)
       this.#captured = undefined
@@ -174,7 +169,7 @@ export class Pin {
    */
   values(wanted: readonly PartitionKey[], bytesMax: number, keysOnly: boolean): Promise<(LoadedValue | null)[]> {
     const { segments, hasPointers } = this.#components
-    const step = hasPointers ? SMALL_RECORDS_PER_REQUEST : KEYS_PER_REQUEST_MAX
+    const step = keysPerRequest(hasPointers)
     const read = async (): Promise<(LoadedValue | null)[]> => {
       const records: (DataRecord | null)[] = []
       for (let bytes = 0; records.length < wanted.length && bytes < bytesMax; ) {
@@ -202,18 +197,20 @@ export class Pin {
   }
 
   /**
-   * Reads a replica's items in key order, including internal keys, until they reach one of the limits.
+   * Reads a replica's items in key order, including internal keys, until they reach one of the limits. Keys that
+   * were added after the pin count toward `itemsMax` too, so a run may be empty although more follow.
    * @throws {StoreError} STORE_DIRECTORY_DAMAGED
    */
   items(partition: number, from: Uint8Array, itemsMax: number, bytesMax: number): Promise<ItemRun> {
     const { segments } = this.#components
     const read = async (): Promise<ItemRun> => {
       const found: KeyedRecord[] = []
-      let bytes = 0
+      let [examined, bytes] = [0, 0]
       for await (const records of this.#recordsFrom(partition, from, bytesMax)) {
         for (const record of records) {
-          if (found.length >= itemsMax || bytes >= bytesMax)
+          if (examined++ >= itemsMax || bytes >= bytesMax)
             return { items: await segments.load(found), next: record.key }
+          if (!exists(record)) continue
           found.push(record)
           bytes += record.key.length + record.value.length
         }
@@ -224,29 +221,28 @@ export class Pin {
   }
 
   /** Merges a replica's database records with its changes. */
-  async *#recordsFrom(partition: number, from: Uint8Array, bytesMax: number): AsyncGenerator<KeyedRecord[]> {
+  async *#recordsFrom(partition: number, from: Uint8Array, bytesMax: number): AsyncGenerator<PageChange[]> {
     const dataId = this.#dataIds.get(partition)!
     const range = { gte: dataKey(partition, dataId, from), lt: replicaRange('data', partition, dataId).lt }
     /** In descending order, so that the next change is the last element. */
     const changes = [...(this.#changesOf(partition)?.values() ?? [])]
       .filter(({ key }) => compareKeys(key, from) >= 0)
       .sort((a, b) => compareKeys(b.key, a.key))
-    const exists = (change: PageChange): change is PageChange & KeyedRecord => change.value !== null
     for await (const page of this.#records.pages(range, bytesMax)) {
-      const merged: KeyedRecord[] = []
+      const merged: PageChange[] = []
       for (const [fullKey, record] of page) {
         const key = userKeyOf(fullKey)
         let isReplaced = false
         while (changes.length > 0 && compareKeys(changes.at(-1)!.key, key) <= 0) {
           const change = changes.pop()!
           isReplaced = compareKeys(change.key, key) === 0
-          if (exists(change)) merged.push(change)
+          merged.push(change)
         }
-        if (!isReplaced) merged.push({ key, ...decodeValue(fullKey, record) })
+        if (!isReplaced) merged.push(changeOf(fullKey, record))
       }
       yield merged
     }
-    yield changes.reverse().filter(exists)
+    yield changes.reverse()
   }
 
   async #track<Result>(read: Promise<Result>): Promise<Result> {
@@ -258,9 +254,8 @@ export class Pin {
     }
   }
 
-  /** Waits for the reads in progress, whose callers receive their errors. No read may start afterwards. */
-  async close(): Promise<void> {
+  /** Waits for the reads in progress, whose callers receive their errors. */
+  async idle(): Promise<void> {
     await Promise.allSettled([...this.#reads])
-    await this.#snapshot?.close()
   }
 }

@@ -3,7 +3,7 @@
  *
  * Owns: its lock on the disk.
  */
-import { AbstractIterator, AbstractLevel, AbstractSnapshot, type AbstractDatabaseOptions } from 'abstract-level'
+import { AbstractIterator, AbstractLevel, type AbstractDatabaseOptions } from 'abstract-level'
 import type { Disk, DiskOperation } from './disk.ts'
 import type { EventOwner } from './event-queue.ts'
 import { compareBytes, type MapEntry, type SortedMap } from './sorted-map.ts'
@@ -13,7 +13,6 @@ const MANIFEST = Object.freeze({
   encodings: { view: true },
   seek: true,
   has: true,
-  explicitSnapshots: true,
   permanence: true,
   createIfMissing: false,
   errorIfExists: false
@@ -24,31 +23,16 @@ const MANIFEST_WITH_GET_SYNC = Object.freeze({ ...MANIFEST, getSync: true })
 /** `clear` deletes this many keys per batch. As in LevelDB, it is not atomic. */
 const CLEAR_KEYS_PER_BATCH = 100
 
-interface SimulatedReadOptions {
-  readonly snapshot?: SimulatedSnapshot
-}
 interface WriteOptions {
   readonly sync?: boolean
 }
-interface RangeOptions extends SimulatedReadOptions {
+interface RangeOptions {
   readonly gt?: Uint8Array
   readonly gte?: Uint8Array
   readonly lt?: Uint8Array
   readonly lte?: Uint8Array
   readonly reverse: boolean
   readonly limit: number
-}
-
-/** The declared constructor takes no arguments, but the real constructor needs the snapshot's owner. */
-const SnapshotBase = AbstractSnapshot as unknown as new (options: object) => AbstractSnapshot
-
-class SimulatedSnapshot extends SnapshotBase {
-  readonly content: SortedMap
-
-  constructor(content: SortedMap, options: object) {
-    super(options)
-    this.content = content
-  }
 }
 
 class LevelError extends Error {
@@ -144,10 +128,6 @@ export class SimulatedLevel extends AbstractLevel<string | Buffer | Uint8Array, 
     return this.#disk.read(this.#owner, reader)
   }
 
-  #content(options: SimulatedReadOptions): SortedMap {
-    return options.snapshot?.content ?? this.#disk.content
-  }
-
   async _open(): Promise<void> {
     if (!this.#disk.lock(this.#owner)) throw new LevelError('LEVEL_LOCKED', `${this.#disk.name} is already open`)
   }
@@ -157,29 +137,29 @@ export class SimulatedLevel extends AbstractLevel<string | Buffer | Uint8Array, 
     this.#disk.unlock()
   }
 
-  #copyOfValue(key: Uint8Array, content: SortedMap): Uint8Array | undefined {
-    const value = content.get(key)
+  #copyOfValue(key: Uint8Array): Uint8Array | undefined {
+    const value = this.#disk.content.get(key)
     return value === undefined ? undefined : copyOf(value)
   }
 
-  _get(key: Uint8Array, options: SimulatedReadOptions): Promise<Uint8Array | undefined> {
-    return this.read(() => this.#copyOfValue(key, this.#content(options)))
+  _get(key: Uint8Array): Promise<Uint8Array | undefined> {
+    return this.read(() => this.#copyOfValue(key))
   }
 
-  _getSync(key: Uint8Array, options: SimulatedReadOptions): Uint8Array | undefined {
-    return this.#disk.readNow(() => this.#copyOfValue(key, this.#content(options)))
+  _getSync(key: Uint8Array): Uint8Array | undefined {
+    return this.#disk.readNow(() => this.#copyOfValue(key))
   }
 
-  _getMany(keys: Uint8Array[], options: SimulatedReadOptions): Promise<(Uint8Array | undefined)[]> {
-    return this.read(() => keys.map(key => this.#copyOfValue(key, this.#content(options))))
+  _getMany(keys: Uint8Array[]): Promise<(Uint8Array | undefined)[]> {
+    return this.read(() => keys.map(key => this.#copyOfValue(key)))
   }
 
-  _has(key: Uint8Array, options: SimulatedReadOptions): Promise<boolean> {
-    return this.read(() => this.#content(options).get(key) !== undefined)
+  _has(key: Uint8Array): Promise<boolean> {
+    return this.read(() => this.#disk.content.get(key) !== undefined)
   }
 
-  _hasMany(keys: Uint8Array[], options: SimulatedReadOptions): Promise<boolean[]> {
-    return this.read(() => keys.map(key => this.#content(options).get(key) !== undefined))
+  _hasMany(keys: Uint8Array[]): Promise<boolean[]> {
+    return this.read(() => keys.map(key => this.#disk.content.get(key) !== undefined))
   }
 
   _put(key: Uint8Array, value: Uint8Array, options: WriteOptions): Promise<void> {
@@ -208,7 +188,7 @@ export class SimulatedLevel extends AbstractLevel<string | Buffer | Uint8Array, 
   async _clear(options: RangeOptions & WriteOptions): Promise<void> {
     let left = options.limit < 0 ? Infinity : options.limit
     let batch: DiskOperation[] = []
-    for (const [key] of range(this.#content(options), options)) {
+    for (const [key] of range(this.#disk.content, options)) {
       if (left-- <= 0) break
       batch.push({ type: 'del', key })
       if (batch.length === CLEAR_KEYS_PER_BATCH) {
@@ -220,10 +200,6 @@ export class SimulatedLevel extends AbstractLevel<string | Buffer | Uint8Array, 
   }
 
   _iterator(options: RangeOptions): SimulatedIterator {
-    return new SimulatedIterator(this, this.#content(options), options)
-  }
-
-  _snapshot(options: object): SimulatedSnapshot {
-    return new SimulatedSnapshot(this.#disk.content, options)
+    return new SimulatedIterator(this, this.#disk.content, options)
   }
 }

@@ -1,8 +1,13 @@
-/** Mutants of snapshots. The rules are in store/docs/internals/snapshots.md. */
+/** Mutants of snapshots. The rules are in store/docs/internals/snapshots.md, and S39 in storage.md beside it. */
 import type { Mutant } from './mutant.ts'
 
 const SIMULATED = 'test/sim/store/snapshots.test.ts'
 const PINS = 'test/unit/store/storage/reads/pin.test.ts'
+const UNDO = 'test/unit/store/storage/reads/undo-log.test.ts'
+const GUARDED = 'test/unit/store/storage/leveldb/snapshot-guard.test.ts'
+const GUARD = 'store/storage/leveldb/snapshot-guard.ts'
+const UNDO_LOG = 'store/storage/reads/undo-log.ts'
+const UNDO_LAYER = 'store/storage/reads/undo-layer.ts'
 const HOLDS = 'store/partitions/snapshots/holds.ts'
 const SERVER = 'store/partitions/snapshots/snapshot-server.ts'
 const PINNED = 'store/partitions/snapshots/pinned-partitions.ts'
@@ -48,18 +53,38 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
   mutant(
     'B3',
     'a pin reads the current database after its replica has moved',
-    'store/storage/reads/pin.ts',
-    'recordsOf(database, this.#snapshot)',
-    'recordsOf(database)'
+    'store/storage/reads/pins.ts',
+    'replicas, view)',
+    'replicas, recordsOf(this.#components.database))'
   ),
   mutant(
     'B3',
     'the undo log misses new keys',
-    'store/storage/reads/pins.ts',
-    'if (pin.mayRead(key)) pin.undo!',
-    'if (pin.mayRead(key) && records[index] !== undefined) pin.undo!',
+    UNDO_LOG,
+    'newest?.remember(name',
+    'if (records[index] !== undefined) newest?.remember(name',
     PINS
   ),
+  mutant(
+    'B3',
+    'a spill overwrites earlier states',
+    UNDO_LAYER,
+    'isFirst ? states : await this.#notStored(states)',
+    'states',
+    UNDO
+  ),
+  mutant('B3', 'a closed layer is dropped under earlier pins', UNDO_LOG, 'previous?.absorb(layer)', '', UNDO),
+  mutant(
+    'B3',
+    'the undo log never spills',
+    UNDO_LOG,
+    'while (this.memoryBytes > this.#memoryBytesMax)',
+    'while (false)',
+    UNDO
+  ),
+  mutant('S39', 'LevelDB takes explicit snapshots', GUARD, 'refuseSnapshots(database, hooks)', '', GUARDED),
+  mutant('S39', 'an iterator keeps its snapshot', GUARD, 'releaseSnapshotsOfIterators(hooks)', '', GUARDED),
+  mutant('S39', 'writes overtake a lookup', GUARD, 'call => gate.lookUp(call)', 'call => call()', GUARDED),
   mutant(
     'B3',
     'the collector deletes a pinned segment',

@@ -44,11 +44,6 @@ export interface StoreClusterOptions extends SimulationOptions {
    */
   readonly segmentFiles?: boolean
   /**
-   * Whether the databases have explicit snapshots.
-   * @default true
-   */
-  readonly engineSnapshots?: boolean
-  /**
    * The maximum drift between two nodes' clocks. Each host's rate is drawn once.
    * @default 2
    */
@@ -77,15 +72,6 @@ export interface ClusterObserver {
 
 /** A node's address, unless it has moved. */
 export const addressOf = (index: number): string => `10.1.0.${index + 1}:7000`
-
-const withoutSnapshots = (environment: Environment): Environment => ({
-  ...environment,
-  storage: directory => {
-    const database = environment.storage(directory)
-    Object.assign(database.supports, { explicitSnapshots: false })
-    return database
-  }
-})
 
 function onClockRead(environment: Environment, listener: () => void): Environment {
   const now = (): number => {
@@ -205,11 +191,7 @@ export class StoreCluster {
     }
     const diskGauge = (): Promise<DiskGauge | undefined> => Promise.resolve(gauge?.(index))
     const components = {
-      environment: this.#wiretap.tap(
-        this.options.engineSnapshots === false ? withoutSnapshots(environment) : environment,
-        this.addressOf(index),
-        heard
-      ),
+      environment: this.#wiretap.tap(environment, this.addressOf(index), heard),
       bootId: host.bootId,
       commands: BANK_COMMANDS,
       levels: this.levels.get(index) ?? this.options.levels ?? LEVELS,

@@ -201,10 +201,9 @@ describe('holds', () => {
 })
 
 describe('pins', () => {
-  test.each([true, false])('outlive their replicas and segments (engine snapshots: %s)', async engineSnapshots => {
+  test('outlive their replicas and segments', async () => {
     const { cluster, simulation, settle, reader, writer, leaderOf, taken } = await formed({
       size: 4,
-      engineSnapshots,
       segmentFiles: true,
       replication: { logDiskBytes: 1024 }
     })

@@ -73,7 +73,6 @@ class TransactionScenario {
       ...this.#disks.options,
       durability,
       segmentFiles: seed % 7 < 5,
-      engineSnapshots: seed % 11 < 6,
       disk: { rotationProbability: durability === 'sync' ? 0.05 : 0, readsAtOnce: seed % 4 === 1 },
       logLengths: logLengthsOf(seed, 24),
       // Small limits, so that records travel in snapshots and deltas, and finishes leave the dedup window.

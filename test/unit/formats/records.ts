@@ -76,8 +76,8 @@ const group: Required<Group> = {
 }
 const positions = { compactedIndex: 41, time: 42, applied: 43 }
 
-/** Layout 2's log is only ever read, from the fixtures of that layout. */
-const DATABASE: Readonly<Record<Exclude<keyof typeof layout.TAG, 'oldLog'>, Sample>> = {
+/** Layout 2's log is only ever read, from the fixtures of that layout. undo-log.test.ts has the bytes of the undo log. */
+const DATABASE: Readonly<Record<Exclude<keyof typeof layout.TAG, 'oldLog' | 'undo'>, Sample>> = {
   // The hint `home` is newer than the fixtures of level 3.
   identity: record<Required<Omit<layout.Identity, 'home'>>>(
     layout.identityKey,

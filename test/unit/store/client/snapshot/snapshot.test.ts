@@ -3,7 +3,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
-import { type Database, silentLog, type StorageFactory } from '../../../../../membership/environment/index.ts'
+import { silentLog, type StorageFactory } from '../../../../../membership/environment/index.ts'
 import { lmdbStorage } from '../../../../../store/engines/lmdb.ts'
 import { sqliteStorage } from '../../../../../store/engines/sqlite.ts'
 import { type Client, connect, type CoterieNode, startNode } from '../../../../../store/index.ts'
@@ -12,25 +12,11 @@ import { memoryDatabase } from '../../storage/store-harness.ts'
 
 const withCode = (code: string): Error => expect.objectContaining({ code }) as Error
 
-function withoutSnapshots(): Database {
-  const database = memoryDatabase()
-  Object.assign(database.supports, { explicitSnapshots: false })
-  return database
-}
-
-/** Declares explicit snapshots, but ignores them in iterators. */
-function withBrokenSnapshots(): Database {
-  const database = memoryDatabase()
-  const iterator = database.iterator.bind(database)
-  return Object.assign(database, { iterator: (options: object) => iterator({ ...options, snapshot: undefined }) })
-}
-
 const ENGINES: Record<string, StorageFactory> = {
   LevelDB: levelStorage,
   SQLite: sqliteStorage,
   LMDB: lmdbStorage,
-  'an engine without snapshots': withoutSnapshots,
-  'an engine whose snapshots do not work': withBrokenSnapshots
+  'memory-level': memoryDatabase
 }
 
 test.each(Object.keys(ENGINES))('keeps old values after the database has changed, with %s', async name => {

@@ -1,10 +1,9 @@
-/** Pins of a storage engine, compared with a sorted map while the data changes, with and without engine snapshots. */
+/** Pins of a storage engine, compared with a sorted map while the data changes. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { BodyBytes } from '../../../../../store/log/body-bytes.ts'
 import { isEmpty, isWithin, rest } from '../../../../../store/protocol/key-range.ts'
 import type { StorageEngine } from '../../../../../store/storage/engine.ts'
-import { PINS_BYTES_MAX } from '../../../../../store/storage/reads/pins.ts'
 import { scaled } from '../../../../effort.ts'
 import { unpackPage } from './page-harness.ts'
 import { memoryDatabase, opened } from '../store-harness.ts'
@@ -16,11 +15,7 @@ const text = (given: Uint8Array): string => Buffer.from(given).toString('latin1'
 const partitionOf = (key: string): number => key.length % 2
 const REPLICAS = [0, 1].map(partition => ({ partition, dataId: 1, unapplied: [] }))
 
-async function open(explicitSnapshots: boolean): Promise<StorageEngine> {
-  const database = memoryDatabase()
-  Object.assign(database.supports, { explicitSnapshots })
-  return (await opened(database, { logDiskBytes: 2 ** 30 })).engine
-}
+const open = async (): Promise<StorageEngine> => (await opened(memoryDatabase(), { logDiskBytes: 2 ** 30 })).engine
 
 async function write(engine: StorageEngine, writes: readonly Write[], checkpoint = true): Promise<void> {
   for (const [key, value] of writes) {
@@ -37,7 +32,7 @@ async function write(engine: StorageEngine, writes: readonly Write[], checkpoint
   if (checkpoint) await engine.checkpoint()
 }
 
-test.each([true, false])('a pin keeps its state while the data changes (engine snapshots: %s)', async explicit => {
+test('a pin keeps its state while the data changes', async () => {
   const key = fc.string({ unit: fc.constantFrom('a', 'b', '\0', '\xff'), maxLength: 3 })
   const writes = fc.array(fc.tuple(key, fc.option(fc.constantFrom('', '1', '22'), { freq: 3 })), {
     maxLength: 25,
@@ -53,7 +48,7 @@ test.each([true, false])('a pin keeps its state while the data changes (engine s
   const property = fc.asyncProperty(layers, request, fc.boolean(), async (given, range, isSingle) => {
     fc.pre(!isEmpty(range))
     const [stored, buffered, unapplied, later, meanwhile] = given
-    const engine = await open(explicit)
+    const engine = await open()
     await write(engine, stored)
     await write(engine, buffered, false)
     const changesOf = (partition: number) =>
@@ -99,11 +94,11 @@ test.each([true, false])('a pin keeps its state while the data changes (engine s
     expect(values.map(item => item && text(item.value))).toEqual(names.map(name => state.get(name) ?? null))
     await engine.close(false)
   })
-  await fc.assert(property, { numRuns: scaled(explicit ? 25 : 60) })
+  await fc.assert(property, { numRuns: scaled(80) })
 })
 
 test('an undo log restores a range that spans many pages of the database', async () => {
-  const engine = await open(false)
+  const engine = await open()
   const keys = Array.from({ length: 900 }, (_, index) => String(1000 + index))
   const pinned = keys.filter((_, index) => index % 3 > 0)
   await write(
@@ -122,19 +117,8 @@ test('an undo log restores a range that spans many pages of the database', async
   }
 })
 
-test('revokes a pin whose undo log exceeds the memory limit', async () => {
-  const engine = await open(false)
-  await write(engine, [['key', 'old']])
-  const reasons: string[] = []
-  const [large] = [0, 1].map(index => engine.pins.open(REPLICAS, reason => reasons.push(`${index}: ${reason}`)))
-  // The pages of an untouched buffer take no memory.
-  large!.undo!.add(bytes('large'), new Uint8Array(PINS_BYTES_MAX))
-  await write(engine, [['key', 'new']])
-  expect(reasons).toEqual([expect.stringMatching(/^0: too much data has changed/)])
-})
-
 test('revokes the pins when the disk becomes full, but lets a full node be read', async () => {
-  const engine = await open(true)
+  const engine = await open()
   const revoked: string[] = []
   engine.pins.open(REPLICAS, () => revoked.push('before'))
   engine.limitGarbage(0)
