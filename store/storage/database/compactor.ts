@@ -109,17 +109,17 @@ async function flushFirstTable(database: Compactable): Promise<void> {
 }
 
 /** Returns undefined unless the database has both methods. */
-export function compactable(database: Database & Partial<Omit<Compactable, 'batch'>>): Compactable | undefined {
+export function compactable(database: Pick<Database, 'batch'> & Partial<Compactable>): Compactable | undefined {
   return typeof database.compactRange === 'function' && typeof database.approximateSize === 'function'
     ? (database as Compactable)
     : undefined
 }
 
 /**
- * Reclaims the space of a range whose records have all been deleted by a migration. It needs no credit: the range is
- * empty afterwards, so the next start does not compact it again.
+ * Reclaims the space of a range whose records have all been deleted. It needs no credit: the range is empty
+ * afterwards, so it is not compacted again.
  */
-export async function compactIfLarge(database: Database, { gte, lt }: RecordRange): Promise<void> {
+export async function compactIfLarge(database: Pick<Database, 'batch'>, { gte, lt }: RecordRange): Promise<void> {
   const able = compactable(database)
   if (able !== undefined && (await able.approximateSize(gte, lt, VIEW)) >= BYTES_MIN)
     await able.compactRange(gte, lt, VIEW)
@@ -129,6 +129,8 @@ export class Compactor {
   readonly #database: Compactable | undefined
   /** Deletions stay here until their range is compacted, so that a slow trickle adds up. */
   readonly #deleted = new Map<string, Deleted>()
+  /** The ranges that the next run compacts without credit. */
+  readonly #emptied = new Set<RecordRange>()
   /** Deletions since the last run. */
   #count = 0
   #bytes = 0
@@ -194,6 +196,17 @@ export class Compactor {
     this.deleted(now, key, key, INDEX_SAMPLE)
   }
 
+  /** Like `compactIfLarge`, in the next run. The range's deletions then earn no further compaction. */
+  emptied(range: RecordRange): void {
+    if (this.#database === undefined) return
+    this.#emptied.add(range)
+    for (const [group, { first, bytes }] of this.#deleted) {
+      if (Buffer.compare(first, range.gte) < 0 || Buffer.compare(first, range.lt) >= 0) continue
+      this.#deleted.delete(group)
+      this.#garbageBytes -= bytes
+    }
+  }
+
   /** Records a batch, which the next compaction will have to flush. */
   wrote(bytes: number): void {
     this.#memtableBytes = Math.min(LOG_BYTES, this.#memtableBytes + bytes)
@@ -234,6 +247,7 @@ export class Compactor {
 
   due(now: number): boolean {
     if (this.#running || this.#stopped) return false
+    if (this.#emptied.size > 0) return true
     const isNewlyUrgent = this.#isUrgent && !this.#wasUrgent
     if (this.#count < DELETIONS_MIN && this.#bytes < BYTES_MIN && !isNewlyUrgent) return false
     const isQuiet = now - this.#deletedAt >= QUIET_MS
@@ -256,6 +270,10 @@ export class Compactor {
     this.#running = true
     const startedAt = clock()
     try {
+      for (const range of this.#emptied) {
+        this.#emptied.delete(range)
+        await compactIfLarge(database, range)
+      }
       this.#tableBytes = await sizeOf(database, ALL_KEYS)
       if (creditOf(groups) < this.#costOf(0)) return
       let span: Span | undefined

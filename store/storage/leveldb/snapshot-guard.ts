@@ -38,7 +38,8 @@ interface Hooks extends Record<(typeof LOOKUPS | typeof WRITES)[number] | 'compa
 /** abstract-level counts the references to an iterator's snapshot at each step, which a closed snapshot refuses. */
 const UNCOUNTED = Object.freeze({ ref: { value: () => {} }, unref: { value: () => {} } })
 
-const guarded = new WeakSet<Database>()
+/** Marks a guarded database. A process may have several copies of this module, such as the ES and the CommonJS build. */
+const GUARDED = Symbol.for('coterie.guardedLevelDb')
 
 function wrap<Name extends string>(
   owner: Record<Name, Hook>,
@@ -102,7 +103,7 @@ function clearInBatches(database: Database, hooks: Hooks): void {
 /** Guards an instance of classic-level 3, whether it is open or not. */
 export function guardSnapshots(database: Database): Database {
   const hooks = database as unknown as Hooks
-  guarded.add(database)
+  Object.assign(database, { [GUARDED]: true })
   gateLookups(hooks)
   releaseSnapshotsOfIterators(hooks)
   refuseSnapshots(database, hooks)
@@ -125,7 +126,7 @@ function isLevelDb(database: Database & { getProperty?(name: string): unknown })
  */
 export function guardIfLevelDb(database: Database, directory: string): void {
   const root = ('prefix' in database && 'db' in database ? database.db : database) as Database
-  if (guarded.has(root) || !isLevelDb(root) || !('_iterator' in root)) return
+  if (GUARDED in root || !isLevelDb(root) || !('_iterator' in root)) return
   if (!root.supports.explicitSnapshots) {
     throw new StoreError(
       'STORE_INVALID_OPTIONS',

@@ -22,6 +22,7 @@ const STEP_BYTES = 4 * 1024 * 1024
 /** Stands for a key without a record. No record is empty. */
 const ABSENT = ''
 
+const memoryOf = (name: string, state: string): number => STATE_OVERHEAD_BYTES + name.length + state.length
 const bytesOf = (text: string): Buffer => Buffer.from(text, 'latin1')
 const recordOf = (text: string): Buffer | null => (text === ABSENT ? null : bytesOf(text))
 
@@ -29,7 +30,7 @@ export interface UndoComponents {
   readonly database: Database
   readonly records: RecordSource
   readonly clock: Clock
-  readonly compactor: Pick<Compactor, 'deleted' | 'wrote'>
+  readonly compactor: Pick<Compactor, 'deleted' | 'emptied' | 'wrote'>
   /** How many records of unknown size one request to the database may ask for. */
   readonly keysPerRequest: number
   /** Returns a number that no stored layer has. */
@@ -57,8 +58,8 @@ export class UndoLayer {
   pins = 0
   readonly #components: UndoComponents
   #memory = new Map<string, string>()
-  /** The keys of `#memory`, which are sorted when a range is read. */
-  #keys: string[] = []
+  /** The keys of `#memory`, which are sorted when a range is read. Undefined until then. */
+  #sorted: string[] | undefined
   #isSorted = true
   #memoryBytes = 0
   /** Undefined while the database has no record of this layer. `rest` is the range that draining has not reached. */
@@ -95,9 +96,9 @@ export class UndoLayer {
   #add(name: string, state: string): void {
     if (this.#memory.has(name)) return
     this.#memory.set(name, state)
-    this.#keys.push(name)
+    this.#sorted?.push(name)
     this.#isSorted = false
-    this.#memoryBytes += STATE_OVERHEAD_BYTES + name.length + state.length
+    this.#memoryBytes += memoryOf(name, state)
   }
 
   /** Takes over the memory of the next layer, which has nothing stored. */
@@ -107,7 +108,7 @@ export class UndoLayer {
 
   clearMemory(): void {
     this.#memory = new Map()
-    this.#keys = []
+    this.#sorted = undefined
     this.#memoryBytes = 0
   }
 
@@ -144,9 +145,9 @@ export class UndoLayer {
   }
 
   #sortedKeys(): readonly string[] {
-    if (!this.#isSorted) this.#keys.sort()
+    if (this.#sorted === undefined || !this.#isSorted) this.#sorted = (this.#sorted ?? [...this.#memory.keys()]).sort()
     this.#isSorted = true
-    return this.#keys
+    return this.#sorted
   }
 
   /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
@@ -157,18 +158,25 @@ export class UndoLayer {
     return { states: records.map(([key, record]) => [keyOfUndo(key), decodeUndo(key, record)]), isCut }
   }
 
-  /** Moves the memory into the database. Nothing may be added meanwhile. */
-  async spill(): Promise<void> {
+  /** Moves the oldest states into the database, until that has freed more than `bytes`. Nothing may be added meanwhile. */
+  async spill(bytes: number): Promise<void> {
+    const names: string[] = []
+    let freed = 0
+    for (const [name, state] of this.#memory) {
+      names.push(name)
+      if ((freed += memoryOf(name, state)) > bytes) break
+    }
     // LevelDB inserts sorted keys faster.
-    const keys = this.#sortedKeys()
-    const isFirst = !this.isStored
-    for (let from = 0; from < keys.length; from += SLICE_RECORDS) {
-      const states = keys
+    names.sort()
+    for (let from = 0; from < names.length; from += SLICE_RECORDS) {
+      const states = names
         .slice(from, from + SLICE_RECORDS)
         .map((name): DatabaseChange => [bytesOf(name), recordOf(this.#memory.get(name)!)])
-      await this.#store(isFirst ? states : await this.#notStored(states))
+      await this.#store(await this.#notStored(states))
     }
-    this.clearMemory()
+    for (const name of names) this.#memory.delete(name)
+    this.#memoryBytes -= freed
+    this.#sorted = undefined
   }
 
   async #notStored(states: readonly DatabaseChange[]): Promise<DatabaseChange[]> {

@@ -22,10 +22,23 @@ import { type StatePage, type UndoComponents, UndoLayer, type Window } from './u
 /** The memory of all layers, in bytes, above which the largest spills into the database. */
 export const UNDO_MEMORY_BYTES = 32 * 1024 * 1024
 
+/** Checkpoints wait for a spill, so it moves only a part of the memory. */
+const SPILLS_PER_MEMORY = 16
+/** How many gaps a view remembers, which is one for each range that is being read. */
+const GAPS_MAX = 64
+
 /** The database as it was at one moment. */
 export interface UndoView extends RecordSource {
   /** Resolves when the states that only this view needed are gone. No read may be in progress. */
   close(): Promise<void>
+}
+
+type Gap = Pick<Window, 'from' | 'to'>
+
+interface View {
+  readonly layer: UndoLayer
+  /** Ranges in which the database had no record, most recent first. Whatever it has gained there is in the layers. */
+  readonly gaps: Gap[]
 }
 
 export class UndoLog {
@@ -35,6 +48,8 @@ export class UndoLog {
   readonly #reads = new Set<Promise<unknown>>()
   /** Settles when the last step that moves states has ended. */
   #moves: Promise<unknown> = Promise.resolve()
+  /** Set while layers without pins are being merged or deleted. */
+  #tidying: Promise<void> | undefined
   #nextNumber = 0
   #stopped = false
 
@@ -64,10 +79,11 @@ export class UndoLog {
     if (this.#layers.at(-1)?.isEmpty !== true) this.#layers.push(new UndoLayer(this.#components))
     const layer = this.#layers.at(-1)!
     layer.pins++
+    const view: View = { layer, gaps: [] }
     return {
       getSync: undefined,
       getMany: keys => this.#read(() => this.#getMany(layer, keys)),
-      pages: (range, bytesMax) => this.#pages(layer, range, bytesMax),
+      pages: (range, bytesMax) => this.#pages(view, range, bytesMax),
       close: () => {
         layer.pins--
         return this.#tidy()
@@ -105,15 +121,27 @@ export class UndoLog {
 
   async #spillLargest(): Promise<void> {
     if (this.memoryBytes > this.#memoryBytesMax)
-      await this.#layers.reduce((a, b) => (b.memoryBytes > a.memoryBytes ? b : a)).spill()
+      await this.#layers
+        .reduce((a, b) => (b.memoryBytes > a.memoryBytes ? b : a))
+        .spill(this.#memoryBytesMax / SPILLS_PER_MEMORY)
   }
 
-  /** Merges or deletes the layers without pins. */
-  async #tidy(): Promise<void> {
-    while (!this.#stopped && this.#layers.some(({ pins }) => pins === 0)) await this.#move(() => this.#tidyStep())
+  /** Merges or deletes the layers without pins. All callers share one loop, so that a read waits for one step at most. */
+  #tidy(): Promise<void> {
+    return (this.#tidying ??= this.#tidyAll())
+  }
+
+  async #tidyAll(): Promise<void> {
+    try {
+      do await this.#move(() => this.#tidyStep())
+      while (!this.#stopped && this.#layers.some(({ pins }) => pins === 0))
+    } finally {
+      this.#tidying = undefined
+    }
   }
 
   async #tidyStep(): Promise<void> {
+    if (this.#stopped) return
     const layers = this.#layers
     const previousOf = (index: number): UndoLayer | undefined =>
       layers.slice(0, index).some(({ pins }) => pins > 0) ? layers[index - 1] : undefined
@@ -127,7 +155,9 @@ export class UndoLog {
       layers.splice(index, 1)
     }
     const index = layers.findIndex(({ pins }) => pins === 0)
-    await layers[index]?.drainStep(previousOf(index))
+    if (index < 0) return
+    await layers[index]!.drainStep(previousOf(index))
+    if (!layers.some(({ isStored }) => isStored)) this.#components.compactor.emptied(ranges.undo)
   }
 
   #read<Result>(read: () => Promise<Result>): Promise<Result> {
@@ -171,12 +201,12 @@ export class UndoLog {
     return Array.from(found, record => record ?? undefined)
   }
 
-  async *#pages(first: UndoLayer, range: KeyBounds & ReadBounds, bytesMax: number): AsyncGenerator<DatabaseChange[]> {
+  async *#pages(view: View, range: KeyBounds & ReadBounds, bytesMax: number): AsyncGenerator<DatabaseChange[]> {
     const { reverse = false } = range
     let [from, to] = ['gte' in range ? range.gte : successor(range.gt), range.lt]
     for (let left = range.limit ?? Infinity; left > 0; ) {
       const window = { from, to, reverse, limit: Math.min(left, SLICE_RECORDS), bytesMax }
-      const { states, isCut } = await this.#read(() => this.#page(first, window, range))
+      const { states, isCut } = await this.#read(() => this.#page(view, window, range))
       if (states.length === 0) return
       yield states.slice(0, left)
       if (!isCut) return
@@ -187,10 +217,10 @@ export class UndoLog {
   }
 
   /**
-   * Merges the first pages of the layers and of the database. Each page that is cut narrows the window. The database is
-   * read only within what the layers leave, or each page would step through all tombstones of a cleared range.
+   * Merges the first pages of the layers and of the database. Each page that is cut narrows the window.
    */
-  async #page(first: UndoLayer, whole: Window, { values, fillCache }: ReadBounds): Promise<StatePage> {
+  async #page(view: View, whole: Window, bounds: ReadBounds): Promise<StatePage> {
+    const first = view.layer
     let window = whole
     const { reverse } = window
     const narrow = (page: StatePage): StatePage => {
@@ -203,10 +233,7 @@ export class UndoLog {
       if (layer.isStored) stored.set(layer, narrow(await layer.pageOfStore(window)))
       narrow(layer.pageOfMemory(window))
     }
-    const range = { gte: window.from, lt: window.to, reverse, limit: window.limit }
-    const options = { ...range, values: values ?? true, fillCache: fillCache ?? false }
-    const { records, isCut } = await firstPage(this.#components.database, options, window.bytesMax)
-    const current = narrow({ states: records, isCut })
+    const current = narrow(await this.#pageOfDatabase(view, window, whole, bounds))
     const pages = this.#layersFrom(first).flatMap(layer =>
       [stored.get(layer) ?? [], narrow(layer.pageOfMemory(window))].flat()
     )
@@ -218,6 +245,30 @@ export class UndoLog {
     const isWithin = ([key]: DatabaseChange): boolean =>
       reverse ? compareKeys(key, window.from) >= 0 : compareKeys(key, window.to) < 0
     return { states: states.slice(0, states.findLastIndex(isWithin) + 1), isCut: window !== whole }
+  }
+
+  /**
+   * LevelDB steps through all tombstones up to the next record, even beyond the end of a range. So that a deleted range
+   * is not traversed once per page, the view remembers how far it reaches.
+   */
+  async #pageOfDatabase({ gaps }: View, window: Window, whole: Window, bounds: ReadBounds): Promise<StatePage> {
+    const { database } = this.#components
+    const { from, to, reverse, limit, bytesMax } = window
+    if (gaps.some(gap => compareKeys(gap.from, from) <= 0 && compareKeys(to, gap.to) <= 0))
+      return { states: [], isCut: false }
+    const { values = true, fillCache = false } = bounds
+    const { records, isCut } = await firstPage(
+      database,
+      { gte: from, lt: to, reverse, limit, values, fillCache },
+      bytesMax
+    )
+    if (records.length === 0 && window !== whole) {
+      const range = { gte: whole.from, lt: whole.to, reverse, limit: 1, values: false }
+      const next = (await firstPage(database, range, bytesMax)).records[0]?.[0]
+      gaps.unshift(next === undefined ? whole : reverse ? { from: successor(next), to } : { from, to: next })
+      gaps.splice(GAPS_MAX)
+    }
+    return { states: records, isCut }
   }
 
   /** Ends the deletion of layers. The next start finishes it. */

@@ -69,8 +69,8 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     'B3',
     'a spill overwrites earlier states',
     UNDO_LAYER,
-    'isFirst ? states : await this.#notStored(states)',
-    'states',
+    'this.#store(await this.#notStored(states))',
+    'this.#store(states)',
     UNDO
   ),
   mutant('B3', 'a closed layer is dropped under earlier pins', UNDO_LOG, 'previous?.absorb(layer)', '', UNDO),

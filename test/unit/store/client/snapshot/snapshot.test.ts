@@ -3,11 +3,20 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
-import { silentLog, type StorageFactory } from '../../../../../membership/environment/index.ts'
+import {
+  type Database,
+  SeededRandom,
+  silentLog,
+  type StorageFactory
+} from '../../../../../membership/environment/index.ts'
+import { usingDirectory } from '../../../../../store/base/files.ts'
 import { lmdbStorage } from '../../../../../store/engines/lmdb.ts'
 import { sqliteStorage } from '../../../../../store/engines/sqlite.ts'
 import { type Client, connect, type CoterieNode, startNode } from '../../../../../store/index.ts'
+import { compactable } from '../../../../../store/storage/database/compactor.ts'
+import { BINARY, ranges } from '../../../../../store/storage/database/layout.ts'
 import { levelStorage } from '../../../../../store/storage/leveldb/level-storage.ts'
+import { UNDO_MEMORY_BYTES } from '../../../../../store/storage/reads/undo-log.ts'
 import { memoryDatabase } from '../../storage/store-harness.ts'
 
 const withCode = (code: string): Error => expect.objectContaining({ code }) as Error
@@ -52,6 +61,44 @@ test.each(Object.keys(ENGINES))('keeps old values after the database has changed
   expect(await db.getMany(keys.slice(0, 100), { snapshot })).toEqual(expected.slice(0, 100))
   expect(await db.keys({ snapshot, reverse: true, limit: 2 }).all()).toEqual(keys.slice(-2).reverse())
   expect(await db.count()).toBe(501)
+})
+
+test.each(['LevelDB', 'SQLite', 'LMDB'])('keeps old values on the disk only while it is open, with %s', async name => {
+  const directory = await mkdtemp(join(tmpdir(), 'coterie-snapshot-'))
+  let database!: Database
+  const node = await startNode(
+    { directory, found: true, partitions: 4, replicas: 1 },
+    { log: silentLog, storage: usingDirectory(path => (database = ENGINES[name]!(path))) }
+  )
+  const db = await connect([node.address], { deadlineMs: 60_000 })
+  onTestFinished(async () => {
+    await db.close()
+    await node.close()
+    await rm(directory, { recursive: true })
+  })
+  // Random keys do not compress, and keys are never moved into segments.
+  const random = new SeededRandom(1)
+  const keyOf = (): string => Array.from({ length: 100 }, () => random.id()).join('')
+  const keys = Array.from({ length: Math.ceil((1.5 * UNDO_MEMORY_BYTES) / keyOf().length) }, keyOf).sort()
+  const write = (value: string): Promise<void> =>
+    db.batch(
+      keys.map(key => ({ type: 'put', key, value })),
+      { atomic: false }
+    )
+  await write('old')
+  const snapshot = db.snapshot()
+  await write('new')
+  const stored = async (): Promise<number> => (await database.keys({ ...ranges.undo, ...BINARY }).all()).length
+  const patience = { timeout: 60_000, interval: 200 }
+  await expect.poll(stored, patience).toBeGreaterThan(keys.length / 4)
+  expect(await db.values({ snapshot }).all()).toEqual(keys.map(() => 'old'))
+  await snapshot.close()
+  await expect.poll(stored, patience).toBe(0)
+  const tables = compactable(database)
+  if (tables !== undefined) {
+    const { gte, lt } = ranges.undo
+    await expect.poll(() => tables.approximateSize(gte, lt, BINARY), patience).toBeLessThan(UNDO_MEMORY_BYTES / 10)
+  }
 })
 
 describe('a snapshot', () => {

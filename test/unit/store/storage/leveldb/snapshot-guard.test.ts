@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto'
 import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { ClassicLevel } from 'classic-level'
 import { describe, expect, onTestFinished, test } from 'vitest'
@@ -137,6 +137,13 @@ test('the LevelDB behind a sublevel is guarded', async () => {
   await open(directory => (root = plugin(directory)).sublevel('outer').sublevel('inner'))
   onTestFinished(() => root.close())
   expect(await undoneWrites(root, iterator, 'new')).toBe(0)
+})
+
+test('the default storage of the CommonJS build is accepted by the ES build', async () => {
+  const commonjs = createRequire(import.meta.url)(resolve('dist/commonjs/store.cjs')) as {
+    levelStorage: typeof levelStorage
+  }
+  expect(await undoneWrites(await open(commonjs.levelStorage), iterator, 'new')).toBe(0)
 })
 
 test('a LevelDB without explicit snapshots is refused, because its iterators cannot be guarded', async () => {

@@ -1,7 +1,7 @@
 /** The undo log (rule B3), compared with copies of a map, while views open and close and layers spill and merge. */
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { type Database, SeededRandom } from '../../../../../membership/environment/index.ts'
-import { type DatabaseChange, writeBatch } from '../../../../../store/storage/database/batches.ts'
+import { type DatabaseChange, SLICE_RECORDS, writeBatch } from '../../../../../store/storage/database/batches.ts'
 import { BINARY, decodeUndo, encodeUndo, ranges, undoKey } from '../../../../../store/storage/database/layout.ts'
 import { recordsOf } from '../../../../../store/storage/reads/record-source.ts'
 import { UndoLog, type UndoView } from '../../../../../store/storage/reads/undo-log.ts'
@@ -18,11 +18,13 @@ class Subject {
   readonly state = new Map<string, string>()
   /** The deletions that the compactor was told about. */
   reported = 0
+  readonly emptied = vi.fn()
 
   constructor(memoryBytesMax: number, database = memoryDatabase()) {
     this.database = database
     const compactor = {
       wrote: () => {},
+      emptied: this.emptied,
       deleted: (_now: number, _first: Uint8Array, _last?: Uint8Array, count = 1) => void (this.reported += count)
     }
     const records = recordsOf(database)
@@ -117,12 +119,40 @@ test('keeps one state per key for a long view, however many short views have com
   expect(await subject.storedCount()).toBe(100)
 })
 
-test('reports its deletions to the compactor', async () => {
-  const subject = new Subject(0)
+test.each([false, true])('does not read a deleted range once per page (reverse: %s)', async reverse => {
+  const subject = new Subject(Infinity)
+  await subject.writeAll(100, 'old')
   const view = subject.log.open()
-  await subject.writeAll(100, 'new')
-  await view.close()
-  expect(subject.reported).toBe(100)
+  await subject.write(Array.from({ length: 98 }, (_, index) => [keyOf(1 + index), null]))
+  const iterator = vi.spyOn(subject.database, 'iterator')
+  const pages = []
+  for await (const page of view.pages({ ...ranges.data, reverse }, 30)) pages.push(page)
+  expect(pages.flat()).toHaveLength(100)
+  expect(pages.length).toBeGreaterThan(20)
+  expect(iterator.mock.calls.length).toBeLessThan(8)
+})
+
+test('a read waits for one step of a deletion, however many views close meanwhile', async () => {
+  const subject = new Subject(0)
+  const long = subject.log.open()
+  await subject.writeAll(3 * SLICE_RECORDS, 'new')
+  const [view, ...short] = Array.from({ length: 10 }, () => subject.log.open())
+  const closed = [long, ...short].map(other => other.close())
+  await view!.getMany([bytes(keyOf(0))])
+  expect(subject.reported).toBe(SLICE_RECORDS)
+  await Promise.all(closed)
+})
+
+test('tells the compactor about its deletions, and when nothing is left', async () => {
+  const subject = new Subject(0)
+  const first = subject.log.open()
+  await subject.writeAll(100, 'first')
+  const second = subject.log.open()
+  await subject.writeAll(10, 'second')
+  await first.close()
+  expect([subject.reported, subject.emptied.mock.calls]).toEqual([100, []])
+  await second.close()
+  expect([subject.reported, subject.emptied.mock.calls]).toEqual([110, [[ranges.undo]]])
 })
 
 test('deletes the layers of an earlier run, and does not mistake them for new ones', async () => {
