@@ -34,10 +34,10 @@ export const LONG_FILES = [
 ].map(pattern => `${pattern}.test.ts`)
 
 /**
- * The tests of the benchmark programs, and those with a real release, which needs the git history and minutes to
- * build. Only `npm run test:extended` runs them, and CI does not.
+ * The tests of the benchmark programs and of the model test, and those with a real release, which needs the git history
+ * and minutes to build. Only `npm run test:extended` runs them, and CI does not.
  */
 export const EXTENDED_FILES = [
-  'test/process/{bench,bench-large,released-rollback,released-upgrade}',
+  'test/process/{bench,bench-large,model-unguarded,released-rollback,released-upgrade}',
   'test/unit/bench/membership-bench'
 ].map(pattern => `${pattern}.test.ts`)

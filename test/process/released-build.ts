@@ -13,6 +13,8 @@ export const COMMIT_0_4_0 = '90276e326dca4070fde3f28021ab7b14d8dc4088'
 export const COMMIT_0_5_0 = '0686d0dc6d220bfc7502734f86777f9e8a4cf68d'
 /** The commit of release 0.6.0, which supports the levels up to 4. */
 export const COMMIT_0_6_0 = '95c9b828bc55ee63b36ca72e9501e8ec4faaf6f4'
+/** The commit of release 0.7.0, the last in which a read of LevelDB can undo writes. */
+export const COMMIT_0_7_0 = '8dba06be4b899acda21182e519b851e4852a91da'
 
 const run = promisify(execFile)
 

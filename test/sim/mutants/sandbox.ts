@@ -33,6 +33,18 @@ export interface Detection {
   readonly error: string
 }
 
+/**
+ * Replaces a module of the package in `directory`, which `buildSeparateModules` has made, with its mutated source.
+ * @returns a function that restores the module
+ */
+export function writeMutated(directory: string, mutant: Mutant): () => void {
+  const built = join(directory, 'dist', mutant.file.replace(/\.ts$/, '.js'))
+  const original = readFileSync(built)
+  const source = applyMutant(mutant, readFileSync(mutant.file, 'utf8'))
+  writeFileSync(built, ts.transpileModule(source, { compilerOptions: COMPILER_OPTIONS }).outputText)
+  return () => writeFileSync(built, original)
+}
+
 export class Sandbox {
   readonly #directory: string
   /** Kills the processes of the mutant that is being tested. */
@@ -51,15 +63,12 @@ export class Sandbox {
    * @returns undefined if the mutant survived
    */
   async test(mutant: Mutant, seedsMax: number): Promise<Detection | undefined> {
-    const built = join(this.#directory, 'dist', mutant.file.replace(/\.ts$/, '.js'))
-    const original = readFileSync(built)
-    const source = applyMutant(mutant, readFileSync(mutant.file, 'utf8'))
-    writeFileSync(built, ts.transpileModule(source, { compilerOptions: COMPILER_OPTIONS }).outputText)
+    const undo = writeMutated(this.#directory, mutant)
     try {
       return await (mutant.test === undefined ? this.#runSeeds(seedsMax) : this.#runTest(mutant.test))
     } finally {
       this.#kill = undefined
-      writeFileSync(built, original)
+      undo()
     }
   }
 
