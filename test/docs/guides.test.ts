@@ -109,12 +109,9 @@ test.each([
   expect(phrases.filter(phrase => !text.includes(phrase))).toEqual([])
 })
 
-test('of the guides and operations pages, only those on upgrades name releases', () => {
+test('of the guides and operations pages, only the one on upgrades names releases', () => {
   const pages = paths.filter(path => /^store\/docs\/(guides|operations)\/.*\.md$/.test(path))
-  expect(pages.filter(path => /\s0\.\d+\.\d+(?!\.?\d)/.test(read(path)))).toEqual([
-    'store/docs/operations/upgrade-from-0.1.0.md',
-    'store/docs/operations/upgrade.md'
-  ])
+  expect(pages.filter(path => /\s0\.\d+\.\d+(?!\.?\d)/.test(read(path)))).toEqual(['store/docs/operations/upgrade.md'])
 })
 
 test('the tutorial shows the current version', () => {

@@ -281,7 +281,7 @@ describe('the manual lists exactly', () => {
 
   test('the cluster levels', () => {
     const levels = rowsOf('operations/upgrade', 'Level').map(([level]) => Number(level))
-    expect(levels).toEqual(Array.from({ length: LEVELS.max }, (_, index) => index + 1))
+    expect(levels).toEqual(Array.from({ length: LEVELS.max - LEVELS.min + 1 }, (_, index) => LEVELS.min + index))
   })
 
   test('the severity and the duration of each alert', () => {
