@@ -7,6 +7,7 @@
 import type { Readable } from 'node:stream'
 import { parseArgs } from 'node:util'
 import { parseDuration, type DEFAULT_UNIT_MS } from '../../membership/base/index.ts'
+import { replacementOf } from './removed-options.ts'
 import { nearest } from './text.ts'
 
 /** Process exit codes. Scripts rely on these values. */
@@ -184,7 +185,7 @@ export class Arguments {
         : { name, values: [value].flat().map(String), source: 'command line' }
     this.settings = [...typed.map(settingOf), ...settings]
     if (this.flag('help')) return
-    for (const token of tokens) if (token.kind === 'option') checkOption(command, specs, token)
+    for (const token of tokens) if (token.kind === 'option') checkOption(command, specs, token, all[token.index + 1])
     const [minimum, maximum] = command.positionals
     if (positionals.length >= minimum && positionals.length <= maximum) return
     const given = positionals.length === 1 ? '1 argument was given' : `${positionals.length} arguments were given`
@@ -230,15 +231,11 @@ export class Arguments {
 
   /**
    * Parses a duration into whole milliseconds. A value without a unit uses the unit that the option declares.
-   * @param names the option and its aliases, of which at most one may be set
    * @throws {UsageError}
    */
-  time(...names: readonly string[]): number | undefined {
-    const [name, other] = names.filter(name => this.text(name) !== undefined)
-    if (name === undefined) return undefined
-    if (other !== undefined)
-      throw new UsageError(`--${name} and --${other} are the same option`, 'use only one of them')
-    const text = this.text(name)!
+  time(name: string): number | undefined {
+    const text = this.text(name)
+    if (text === undefined) return undefined
     const { time = 'milliseconds' } = this.#command.options[name]!
     const ms = parseDuration(text, time)
     if (ms === undefined) {
@@ -251,14 +248,28 @@ export class Arguments {
   }
 }
 
-/** @throws {UsageError} */
+/** Says how to write an option's value. Returns an empty string unless the option is a duration. */
+export const unitAdvice = (spec: OptionSpec | undefined): string =>
+  spec?.time === undefined
+    ? ''
+    : `; write its value with a unit, such as 500ms or 90s: a plain number means ${spec.time}`
+
+/** @param following the argument after the option @throws {UsageError} */
 function checkOption(
   command: CliCommand,
   specs: OptionSpecs,
-  { name, rawName, value, inlineValue }: OptionToken
+  { name, rawName, value, inlineValue }: OptionToken,
+  following: string | undefined
 ): void {
   const spec = Object.hasOwn(specs, name) ? specs[name] : undefined
   if (spec === undefined) {
+    const instead = replacementOf(name, value ?? following)
+    if (instead !== undefined && Object.hasOwn(specs, instead.name)) {
+      throw new UsageError(
+        `${rawName} was removed; use --${instead.name}`,
+        `write --${instead.name} ${instead.value}${instead.note}`
+      )
+    }
     const meant = nearest(name, Object.keys(specs))
     const key =
       command.positionals[1] > 0
@@ -266,7 +277,7 @@ function checkOption(
         : ''
     throw new UsageError(
       `unknown option '${rawName}'${meant === undefined ? '' : `; did you mean --${meant}?`}`,
-      `see coterie ${command.name} --help${key}`
+      `see coterie ${command.name} --help${meant === undefined ? '' : unitAdvice(specs[meant])}${key}`
     )
   }
   if (spec.type === 'boolean') {
@@ -315,7 +326,6 @@ export const CLIENT_OPTIONS: OptionSpecs = Object.freeze({
       'timeout for each request, such as 500ms or 30s (default 10s). ' +
       'It includes waiting for a node that is not listening yet'
   },
-  'deadline-ms': { type: 'string', value: 'time', time: 'milliseconds', help: 'alias of --deadline' },
   token: {
     type: 'string',
     value: 'token',

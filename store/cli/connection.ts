@@ -54,7 +54,7 @@ export interface ClusterTarget {
 export function parseTarget(given: Arguments, terminal: Terminal): ClusterTarget {
   const nodes = given.texts('node').length === 0 ? [DEFAULT_ADDRESS] : given.texts('node')
   for (const node of nodes) checkAddress('--node', node)
-  const deadlineMs = given.time('deadline', 'deadline-ms')
+  const deadlineMs = given.time('deadline')
   return {
     nodes,
     named: nodes,

@@ -24,8 +24,7 @@ export const LOG_OPTIONS = Object.freeze({
     value: 'level',
     choices: LEVELS,
     help: 'minimum log level: debug, info, warn or error (default info)'
-  },
-  'json-log': { type: 'boolean', help: 'alias of --log json' }
+  }
 } satisfies OptionSpecs)
 
 function text(value: unknown): string {
@@ -95,9 +94,7 @@ export function createLog(
   terminal: Pick<Terminal, 'error' | 'interactiveErrors'>
 ): { readonly log: Log; readonly logsLifecycle: boolean } {
   const level = choice(given, 'log-level', LEVELS) as LogLevel | undefined
-  const format =
-    choice(given, 'log', FORMATS) ??
-    (given.flag('json-log') ? 'json' : terminal.interactiveErrors === true ? 'text' : undefined)
+  const format = choice(given, 'log', FORMATS) ?? (terminal.interactiveErrors === true ? 'text' : undefined)
   const write = (line: string): void => {
     terminal.error(line)
   }

@@ -178,7 +178,7 @@ export async function run(args: readonly string[], terminal: Terminal): Promise<
       return await afterOutput(EXIT.ok, terminal)
     }
     command = commandOf(name)
-    const given = configuredArguments(command, rest, terminal.environment ?? {})
+    const given = configuredArguments(command, rest, terminal.environment ?? {}, startCommand.options)
     if (given.flag('help')) {
       printHelp(command, terminal)
       return await afterOutput(EXIT.ok, terminal)

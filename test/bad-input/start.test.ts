@@ -280,7 +280,7 @@ describe('the command line', () => {
   })
 
   test('no node responds: exit code 1 and STORE_NO_SEED', async () => {
-    const result = await runCli(['get', 'a', '--node', await freeAddress(), '--deadline-ms', '300'])
+    const result = await runCli(['get', 'a', '--node', await freeAddress(), '--deadline', '300ms'])
     expect(result).toMatchObject({ code: 1, signal: null, stdout: '' })
     expect(result.stderr).toMatch(/^STORE_NO_SEED: /)
   })

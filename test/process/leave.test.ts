@@ -57,7 +57,7 @@ test('every command succeeds when all nodes leave at once', async () => {
 
 test.runIf(POSIX)('the command fails if the node exits in the middle of its drain', async () => {
   // A missing node's replicas are not replaced during the grace period, so the data stays unsettled for the whole test.
-  const cluster = await formCluster({ nodes: 5, partitions: 32, args: ['--rereplicate-after-ms', '600000'] })
+  const cluster = await formCluster({ nodes: 5, partitions: 32, args: ['--rereplicate-after', '10m'] })
   const client = await connected([cluster.address(1)])
   await load(client)
   // With this node paused, some of the data cannot move.
@@ -76,7 +76,7 @@ test.runIf(POSIX).each([
   ['restarted', 1, 'was restarted before it reported that it left: keep its directory'],
   ['replaced', 0, 'may have crashed while draining, but the other nodes have all its data']
 ])('the command says so if the node is killed in the middle of its drain, and %s', async (outcome, code, text) => {
-  const cluster = await formCluster({ nodes: 4, partitions: 8, args: ['--rereplicate-after-ms', '100'] })
+  const cluster = await formCluster({ nodes: 4, partitions: 8, args: ['--rereplicate-after', '100ms'] })
   const client = await connected([cluster.address(0)])
   const rebalance = (action: string) => runCli(['rebalance', action, '--node', cluster.address(0)])
   expect((await rebalance('pause')).code).toBe(0)

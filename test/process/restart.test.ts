@@ -30,7 +30,7 @@ function moved(statuses: readonly NodeStatus[]): {
 }
 
 test.runIf(POSIX)('a rolling restart under traffic fails no operation and sends no snapshot', async () => {
-  const cluster = await formCluster({ nodes: 4, args: ['--rereplicate-after-ms', '60000'] })
+  const cluster = await formCluster({ nodes: 4, args: ['--rereplicate-after', '60s'] })
   const client = await connected(cluster.addresses)
   await load(client)
   const traffic = startTraffic([client], 1)
@@ -92,7 +92,7 @@ test('killing all nodes and restarting them on new ports with one seed moves and
 })
 
 test('after all nodes are killed and one stays down, the rest serve all keys, and it catches up when it returns', async () => {
-  const cluster = await formCluster({ nodes: 4, args: ['--rereplicate-after-ms', '60000'] })
+  const cluster = await formCluster({ nodes: 4, args: ['--rereplicate-after', '60s'] })
   const client = await connected(cluster.addresses)
   await load(client)
   await cluster.settled(client)

@@ -51,7 +51,7 @@ const founder = (): string[] => [
 const addressIn = (line: string): string => (JSON.parse(line) as { address: string }).address
 
 test.runIf(POSIX)('a node keeps running when its output is closed, and shuts down cleanly', async () => {
-  const { child, exit, lines } = shell('exec "$@"', [...founder(), '--json-log'])
+  const { child, exit, lines } = shell('exec "$@"', [...founder(), '--log', 'json'])
   const address = addressIn(await lines())
   child.stdout!.destroy()
   child.stderr!.destroy()

@@ -306,7 +306,7 @@ const sharedOptions = (
   given: Arguments,
   terminal: Terminal
 ): { deadlineMs: number | undefined; bytesPerSecond: number | undefined } => ({
-  deadlineMs: given.time('deadline', 'deadline-ms'),
+  deadlineMs: given.time('deadline'),
   bytesPerSecond: parseRate(given.text('rate'), terminal)
 })
 

@@ -71,7 +71,7 @@ export const importCommand: CliCommand = {
   async run(given, terminal) {
     const [file = '-'] = given.positionals
     const target = parseTarget(given, terminal)
-    const deadlineMs = given.time('deadline', 'deadline-ms') ?? BATCH_DEADLINE_MS
+    const deadlineMs = given.time('deadline') ?? BATCH_DEADLINE_MS
     const notes: string[] = []
     let bar: ProgressBar | undefined
     const read = { fileBytes: 0, recordBytes: 0 }

@@ -357,12 +357,6 @@ export const startCommand: CliCommand = {
       time: 'seconds',
       help: 'how long a node may be missing before its data is re-replicated to other nodes, such as 10m (default 60s)'
     },
-    'rereplicate-after-ms': {
-      type: 'string',
-      value: 'time',
-      time: 'milliseconds',
-      help: 'alias of --rereplicate-after'
-    },
     'scrub-interval': {
       type: 'string',
       value: 'time',
@@ -380,7 +374,6 @@ export const startCommand: CliCommand = {
       time: 'seconds',
       help: 'timeout for joining the cluster, such as 90s (default 60s; with --expect, none until a cluster exists)'
     },
-    'join-timeout-ms': { type: 'string', value: 'time', time: 'milliseconds', help: 'alias of --join-timeout' },
     preset: {
       type: 'string',
       value: 'name',

@@ -344,7 +344,7 @@ export const statusCommand: CliCommand = {
       await watchCluster(target, terminal, given.flag('json'))
       return EXIT.ok
     }
-    const timeoutMs = given.time('deadline', 'deadline-ms') ?? WAIT_MS
+    const timeoutMs = given.time('deadline') ?? WAIT_MS
     const whole = given.flag('json') ? { ...target, rebalancesSince: 0 } : target
     let found = await (goal === undefined ? inspectCluster(whole) : waitFor(goal, target, timeoutMs, terminal))
     if (given.flag('json')) found = await withAllRebalances(found, target)

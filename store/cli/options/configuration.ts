@@ -12,12 +12,11 @@ import { homedir } from 'node:os'
 import { Arguments, type CliCommand, type OptionSpecs, type Setting, UsageError } from '../command.ts'
 import { fileSettings } from './file.ts'
 import { cleanSetting, type ValueContext, type Warn } from './values.ts'
-import { clientVariables, nodeVariables } from './variables.ts'
+import { clientVariables, nodeVariables, readsVariables, refuseNearMisses } from './variables.ts'
 
-/** Whether a higher-precedence setting overrides the option `other`, which may be an alias or a related option. */
+/** Whether a higher-precedence setting overrides the option `other`, which may be a related option. */
 function overrides({ name, isOff = false }: Setting, other: string): boolean {
-  if (name.replace(/-ms$/, '') === other.replace(/-ms$/, '')) return true
-  return isOff ? name === 'stand-in' && other === 'stand-in-port' : name === 'json-log' && other === 'log'
+  return name === other || (isOff && name === 'stand-in' && other === 'stand-in-port')
 }
 
 /**
@@ -44,12 +43,14 @@ function nodeSettings(
 
 /**
  * Parses a command's arguments and adds the settings from the environment and the configuration file.
+ * @param nodeSpecs the options of a node, whose variables other commands must recognize too
  * @throws {UsageError}
  */
 export function configuredArguments(
   command: CliCommand,
   args: readonly string[],
-  environment: NodeJS.ProcessEnv
+  environment: NodeJS.ProcessEnv,
+  nodeSpecs: OptionSpecs
 ): Arguments {
   const typed = new Arguments(command, args)
   if (typed.flag('help')) return typed
@@ -60,6 +61,7 @@ export function configuredArguments(
   const context = { home: homedir, exists: existsSync, warn }
   const specs = command.options
   const given = typed.settings.filter(({ name }) => name !== 'help')
+  if (readsVariables(command)) refuseNearMisses(nodeSpecs, environment)
   if (command.configurable === true)
     return new Arguments(command, [], nodeSettings(specs, given, environment, context), warnings)
   const names = given.map(({ name }) => name)

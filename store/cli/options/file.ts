@@ -5,8 +5,9 @@
  * Pure: the caller supplies the function that reads the file.
  */
 import { decodeText, parseJsonError, splitLines } from '../../../membership/base/index.ts'
-import { type OptionSpec, type OptionSpecs, type Setting, UsageError } from '../command.ts'
+import { type OptionSpec, type OptionSpecs, type Setting, unitAdvice, UsageError } from '../command.ts'
 import { containsCredential } from '../../../membership/transport/index.ts'
+import { replacementOf } from '../removed-options.ts'
 import { suggestOption } from './names.ts'
 import { parseBoolean, type Warn } from './values.ts'
 
@@ -99,10 +100,17 @@ export function fileSettings(specs: OptionSpecs, path: string, read: (path: stri
   return Object.entries(content).flatMap(([name, value]: [string, unknown]): Setting[] => {
     if (COMMENT_KEY.test(name)) return []
     if (!names.includes(name)) {
+      const instead = replacementOf(name, isScalar(value) ? String(value) : undefined)
+      if (instead !== undefined && names.includes(instead.name)) {
+        return fail(
+          `has the option '${name}', which was removed; use '${instead.name}'`,
+          `write "${instead.name}": "${instead.value}"${instead.note}`
+        )
+      }
       const meant = suggestOption(name.replace(/^coterie_/i, ''), names)
       return fail(
         `has the unknown option '${name}'${meant === undefined ? '' : `; did you mean '${meant}'?`}`,
-        'use the option names from coterie start --help, without the leading dashes'
+        `use the option names from coterie start --help, without the leading dashes${meant === undefined ? '' : unitAdvice(specs[meant])}`
       )
     }
     const spec = specs[name]!

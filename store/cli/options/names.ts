@@ -55,19 +55,41 @@ const wordsOf = (name: string): string[] =>
     .filter(word => word !== '')
     .map(word => (word === 'ssl' ? 'tls' : word))
 
-/** Compares a name with the known options, ignoring case, separators and filler words. */
-export function suggestOption(name: string, known: readonly string[]): string | undefined {
+/** The spellings of a name without case and separators, and also without filler words and plural endings. */
+function formsOf(name: string): string[] {
   const words = wordsOf(name)
-  const whole = words.join('')
-  for (const form of [whole, words.filter(word => !FILLERS.has(word)).join('')].flatMap(form => [
+  return [words.join(''), words.filter(word => !FILLERS.has(word)).join('')].flatMap(form => [
     form,
     form.replace(/e?s$/, ''),
     form.replace(/s$/, '')
-  ])) {
-    const found =
-      known.find(option => option.replaceAll('-', '') === form) ??
-      known.find(option => SYNONYMS[option]?.includes(form))
+  ])
+}
+
+const spelledAs = (form: string, known: readonly string[]): string | undefined =>
+  known.find(option => option.replaceAll('-', '') === form)
+
+/** With another first letter, a name of up to this length is another word: `mode` and `node`, `rev` and `dev`. */
+const SHORT_NAME_MAX = 5
+
+/**
+ * Returns the option whose own name `name` nearly is: it differs by case, separators, filler words, a plural ending or
+ * a typo. A synonym is not a near miss.
+ */
+export function nearMissOf(name: string, known: readonly string[]): string | undefined {
+  for (const form of formsOf(name)) {
+    const found = spelledAs(form, known)
     if (found !== undefined) return found
   }
-  return nearest(words.join('-'), known)
+  const word = wordsOf(name).join('-')
+  const found = nearest(word, known)
+  return found !== undefined && found.length <= SHORT_NAME_MAX && found.slice(1) === word.slice(1) ? undefined : found
+}
+
+/** Returns the option of which `name` is a near miss or a synonym. */
+export function suggestOption(name: string, known: readonly string[]): string | undefined {
+  for (const form of formsOf(name)) {
+    const found = spelledAs(form, known) ?? known.find(option => SYNONYMS[option]?.includes(form))
+    if (found !== undefined) return found
+  }
+  return nearest(wordsOf(name).join('-'), known)
 }

@@ -44,11 +44,11 @@ function read(given: Arguments): StartOptions {
     http: given.text('http') === 'off' ? false : given.text('http') === 'on' ? true : (given.text('http') ?? true),
     replication: present<NonNullable<NodeOptions['replication']>>({
       scrubIntervalMs: given.time('scrub-interval'),
-      rereplicateAfterMs: given.time('rereplicate-after', 'rereplicate-after-ms')
+      rereplicateAfterMs: given.time('rereplicate-after')
     }),
     membership: present<NonNullable<NodeOptions['membership']>>({
       preset: given.text('preset') as 'lan' | undefined,
-      joinTimeoutMs: given.time('join-timeout', 'join-timeout-ms')
+      joinTimeoutMs: given.time('join-timeout')
     }),
     ...present<
       Pick<

@@ -3,11 +3,11 @@
  *
  * Pure.
  */
-import { type OptionSpecs, type Setting, UsageError } from '../command.ts'
+import { type CliCommand, type OptionSpecs, type Setting, unitAdvice, UsageError } from '../command.ts'
+import { REMOVED_OPTIONS, replacementOf } from '../removed-options.ts'
 import { CREDENTIAL_OPTIONS } from './access.ts'
-import { suggestOption } from './names.ts'
+import { nearMissOf, suggestOption } from './names.ts'
 import { parseBoolean, unquote, type Warn } from './values.ts'
-import { nearest } from '../text.ts'
 
 const PREFIX = 'COTERIE_'
 /** Also matches near misses: lower case, another separator, or a byte order mark left by an environment file. */
@@ -17,6 +17,8 @@ const LOOSE_PREFIX = /^\W*coterie[_.-]/i
 const CLIENT_VARIABLES: readonly string[] = ['node', ...CREDENTIAL_OPTIONS, 'tls-ca', 'tls-cert', 'tls-key', 'tls-name']
 
 const variableOf = (name: string): string => PREFIX + name.toUpperCase().replaceAll('-', '_')
+
+const SECRET_ADVICE = `write the secret to a file, set ${variableOf('secret-file')} to its path, and unset this variable`
 
 /** True for the variables that Kubernetes and Docker links define for a service whose name begins with `coterie`. */
 function isInjected(variable: string, text: string): boolean {
@@ -60,12 +62,49 @@ function settingOf(name: string, specs: OptionSpecs, variable: string, text: str
   return values.length === 0 ? [] : [{ ...setting, values }]
 }
 
-/** Wrapper scripts may have their own `COTERIE_DEV` or `COTERIE_REV`, which must not keep a node from starting. */
+/** Whether a command reads any variable. */
+export const readsVariables = ({ configurable, options }: CliCommand): boolean =>
+  configurable === true || CLIENT_VARIABLES.some(name => Object.hasOwn(options, name))
+
+/**
+ * Refuses a variable that names a removed option, or is a near miss of a variable that any command reads. Nodes and
+ * client commands often share an environment, so the rule is the same for both. An empty variable counts as unset.
+ * @throws {UsageError}
+ */
+export function refuseNearMisses(nodeSpecs: OptionSpecs, environment: NodeJS.ProcessEnv): void {
+  const names = [...new Set([...Object.keys(nodeSpecs), ...CLIENT_VARIABLES])]
+  for (const [variable, text] of ownVariables(environment)) {
+    if (unquote(text) === '' || names.some(name => variableOf(name) === variable)) continue
+    const written = variable.replace(LOOSE_PREFIX, '')
+    const instead = replacementOf(written.toLowerCase().replaceAll('_', '-'), unquote(text))
+    if (instead !== undefined) {
+      const { name, value, note } = instead
+      const [use, example] = names.includes(name)
+        ? [variableOf(name), `set ${variableOf(name)}=${value}`]
+        : [`the flag --${name}`, `pass --${name} ${value}`]
+      throw new UsageError(
+        `${variable} names an option that was removed; use ${use}`,
+        `unset it, and ${example}${note}`
+      )
+    }
+    const misspelt = nearMissOf(written, [...names, ...REMOVED_OPTIONS])
+    const meant = misspelt === undefined ? undefined : (replacementOf(misspelt)?.name ?? misspelt)
+    if (meant === undefined || !names.includes(meant)) continue
+    throw new UsageError(
+      `unknown variable ${variable}; did you mean ${variableOf(meant)}?`,
+      meant === 'secret-file'
+        ? SECRET_ADVICE
+        : `rename it to ${variableOf(meant)}, or unset it${unitAdvice(nodeSpecs[meant])}`
+    )
+  }
+}
+
+/** Wrapper scripts may have their own `COTERIE_DEV`, which must not keep a node from starting. */
 const LENIENT_OPTION = 'dev'
 
 /**
- * Reads a node's options. An empty variable counts as unset. A misspelt option is an error, but any other unknown
- * variable only causes a warning, because it may belong to a wrapper script.
+ * Reads a node's options. An empty variable counts as unset. An unknown variable that `refuseNearMisses` has let
+ * pass only causes a warning, because it may belong to a wrapper script.
  * @throws {UsageError}
  */
 export function nodeVariables(specs: OptionSpecs, environment: NodeJS.ProcessEnv, warn: Warn): Setting[] {
@@ -88,19 +127,7 @@ export function nodeVariables(specs: OptionSpecs, environment: NodeJS.ProcessEnv
     if (CLIENT_VARIABLES.some(client => variableOf(client) === variable)) return []
     const meant = suggestOption(variable.replace(LOOSE_PREFIX, ''), names)
     if (meant === 'secret-file' && environment[variableOf('secret-file')] === undefined) {
-      throw new UsageError(
-        `unknown variable ${variable}; did you mean ${variableOf('secret-file')}?`,
-        `write the secret to a file, and set ${variableOf('secret-file')} to its path`
-      )
-    }
-    const misspelt = variable.startsWith(PREFIX)
-      ? nearest(variable.slice(PREFIX.length).toLowerCase().replaceAll('_', '-'), names)
-      : undefined
-    if (misspelt !== undefined && misspelt !== LENIENT_OPTION) {
-      throw new UsageError(
-        `unknown variable ${variable}; did you mean ${variableOf(misspelt)}?`,
-        `unset it, or use the name of an option: --join-timeout is ${variableOf('join-timeout')}`
-      )
+      throw new UsageError(`unknown variable ${variable}; did you mean ${variableOf('secret-file')}?`, SECRET_ADVICE)
     }
     warn(
       `the variable ${variable} is not an option and was ignored${meant === undefined ? '' : `; did you mean ${variableOf(meant)}?`}`

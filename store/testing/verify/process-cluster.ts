@@ -59,7 +59,7 @@ export class ProcessCluster {
     const { args = [], nodeArgs = [], directories = new Map(), cli = CLI, waitsForMissingNodes = false } = options
     this.root = root
     this.#cli = cli
-    this.#args = waitsForMissingNodes ? args : ['--rereplicate-after-ms', '0', ...args]
+    this.#args = waitsForMissingNodes ? args : ['--rereplicate-after', '0s', ...args]
     this.#zones = options.zones
     this.#nodeArgs = nodeArgs
     this.#directories = directories

@@ -50,7 +50,7 @@ export class CoterieSubject implements Subject {
   /** Starts three nodes with default options, except for the partition count. */
   static async start(partitions = PARTITIONS): Promise<CoterieSubject> {
     // ProcessCluster shortens this delay for tests.
-    const args = ['--rereplicate-after-ms', String(REPLICATION_DEFAULTS.rereplicateAfterMs)]
+    const args = ['--rereplicate-after', `${REPLICATION_DEFAULTS.rereplicateAfterMs}ms`]
     const cluster = await ProcessCluster.form({ nodes: REPLICAS, partitions, args })
     let client: Client<string, Uint8Array> | undefined
     try {

@@ -31,11 +31,6 @@ describe('usage errors', () => {
       /--ttl must be a duration, not 'soon'$/,
       /500ms, 30s, 10m, 12h or 7d, or a plain number of seconds$/
     ],
-    [
-      ['get', 'a', '--deadline', '1s', '--deadline-ms', '5'],
-      /--deadline and --deadline-ms are the same option$/,
-      /use only one of them$/
-    ],
     [['scan', '--limit', '-1'], /--limit must not be negative$/, /omit it/],
     [
       ['run'],
@@ -132,7 +127,8 @@ describe('durations', () => {
       minutes: { type: 'string', time: 'minutes', help: '' }
     }
   }
-  const time = (...args: string[]): number | undefined => new Arguments(command, args).time('ttl', 'ttl-ms', 'minutes')
+  const time = (...args: string[]): number | undefined =>
+    new Arguments(command, args).time(/\w[\w-]*/.exec(args[0] ?? 'ttl')![0])
 
   test("accept any unit, and use the option's default unit for a plain number", () => {
     for (const name of ['--ttl', '--ttl-ms', '--minutes']) {
@@ -154,11 +150,11 @@ describe('durations', () => {
       expect(() => time(`--ttl=${text}`), text).toThrow(UsageError)
   })
 
-  test('document their default unit in the help, and keep their -ms aliases', async () => {
+  test('document their default unit in the help', async () => {
     for (const [command, options] of [
-      ['get', ['deadline', 'deadline-ms']],
+      ['get', ['deadline']],
       ['put', ['ttl']],
-      ['start', ['join-timeout-ms', 'rereplicate-after-ms']],
+      ['start', ['join-timeout', 'rereplicate-after']],
       ['verify', ['minutes']]
     ] as const) {
       const help = (await coterie(command, '--help')).out.join('\n').replace(/\n {4,}/g, ' ')

@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { afterAll, describe, expect, test } from 'vitest'
 import { configuredArguments } from '../../../../store/cli/options/configuration.ts'
 import { getCommand } from '../../../../store/cli/commands/data.ts'
+import { startCommand } from '../../../../store/cli/commands/start.ts'
 import { runInTerminal } from './terminal.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'coterie-options-'))
@@ -56,8 +57,8 @@ describe('precedence', () => {
       { args: ['--listen', 'y:1'], env: { COTERIE_SEED: 'b:2' }, file: { seed: ['c:3'], expect: 3, listen: 'x:1' } },
       { listen: 'y:1', seed: 'b:2', expect: '3' }
     ],
-    [{ env: { COTERIE_JOIN_TIMEOUT_MS: '90000' }, file: { 'join-timeout': '10s' } }, { 'join-timeout-ms': '90000' }],
-    [{ args: ['--join-timeout', '1s'], env: { COTERIE_JOIN_TIMEOUT_MS: '90000' } }, { 'join-timeout': '1s' }],
+    [{ env: { COTERIE_JOIN_TIMEOUT: '90s' }, file: { 'join-timeout': '10s' } }, { 'join-timeout': '90s' }],
+    [{ args: ['--join-timeout', '1s'], env: { COTERIE_JOIN_TIMEOUT: '90s' } }, { 'join-timeout': '1s' }],
     [{ env: { COTERIE_FOUND: 'false' }, file: { found: true } }, { found: false }],
     [{ args: ['--found=false'], env: { COTERIE_FOUND: 'true' } }, { found: false }],
     [{ args: ['--found=true'], env: { COTERIE_FOUND: '0' } }, { found: true }],
@@ -66,7 +67,6 @@ describe('precedence', () => {
       { args: ['--stand-in'], file: { 'stand-in-port': 7001 } },
       { 'stand-in': true, 'stand-in-port': '7001' }
     ],
-    [{ args: ['--json-log'], env: { COTERIE_LOG: 'text' } }, { 'json-log': true }],
     [
       {
         env: { COTERIE_FOUND: '', COTERIE_ZONE: '""', COTERIE_SEED: ',' },
@@ -160,17 +160,10 @@ describe('values as people and templates write them', () => {
 
 describe('warnings', () => {
   test.each([
-    ['COTERIE_CLUSTER_NAME', 'CLUSTER'],
-    ['COTERIE_TLS_CERT_FILE', 'TLS_CERT'],
-    ['COTERIE_SSL_KEY_PATH', 'TLS_KEY'],
     ['COTERIE_TLS_VERIFY_CLIENT', 'TLS_VERIFY'],
     ['COTERIE_PORT', 'LISTEN'],
     ['COTERIE_DATA_DIR', 'DIRECTORY'],
     ['COTERIE_PEERS', 'SEED'],
-    ['COTERIE_CONFIG_FILE', 'CONFIG'],
-    ['coterie_zone', 'ZONE'],
-    ['\uFEFFCOTERIE_ZONE', 'ZONE'],
-    ['COTERIE_ADVERTISE_ADDRESS', 'ADVERTISE'],
     ['COTERIE_REPLICATION_FACTOR', 'REPLICAS']
   ])('for %s suggest COTERIE_%s', async (variable, meant) => {
     expect(await configured({ env: { [variable]: '8000' } })).toEqual({
@@ -224,18 +217,23 @@ describe('warnings', () => {
 
   test('from client commands cover only unset node and TLS options', () => {
     const env = {
-      COTERIE_NODES: 'a:1',
-      COTERIE_TLS_CA_FILE: 'ca.pem',
+      COTERIE_ENDPOINT: 'a:1',
+      COTERIE_CA_CERT: 'ca.pem',
       COTERIE_SEED: 'a:1',
       COTERIE_LISTEN: 'a:1',
       COTERIE_PORT: 'tcp://10.0.0.1:7000'
     }
-    expect(configuredArguments(getCommand, ['key'], env).warnings).toEqual([
-      'the variable COTERIE_NODES is ignored; did you mean COTERIE_NODE?',
-      'the variable COTERIE_TLS_CA_FILE is ignored; did you mean COTERIE_TLS_CA?'
+    expect(configuredArguments(getCommand, ['key'], env, startCommand.options).warnings).toEqual([
+      'the variable COTERIE_ENDPOINT is ignored; did you mean COTERIE_NODE?',
+      'the variable COTERIE_CA_CERT is ignored; did you mean COTERIE_TLS_CA?'
     ])
     expect(
-      configuredArguments(getCommand, ['key', '--node', 'a:1'], { ...env, COTERIE_TLS_CA: 'ca.pem' }).warnings
+      configuredArguments(
+        getCommand,
+        ['key', '--node', 'a:1'],
+        { ...env, COTERIE_TLS_CA: 'ca.pem' },
+        startCommand.options
+      ).warnings
     ).toEqual([])
   })
 })

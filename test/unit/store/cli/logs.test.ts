@@ -73,16 +73,16 @@ describe('coterie start', () => {
     ])
   })
 
-  test.each([['--log', 'json'], ['--json-log'], ['--log-level', 'info']])(
-    'logs JSON with %s %s, and one line per view change',
-    async (...args) => {
-      const { errors } = await started(args, false, errors => errors.some(line => line.includes('view change')))
-      const changes = errors
-        .map(line => JSON.parse(line) as { message: string })
-        .filter(({ message }) => message === 'view change')
-      expect(changes).toEqual([expect.objectContaining({ level: 'info', epoch: 1, members: 1, joined: 1, removed: 0 })])
-    }
-  )
+  test.each([
+    ['--log', 'json'],
+    ['--log-level', 'info']
+  ])('logs JSON with %s %s, and one line per view change', async (...args) => {
+    const { errors } = await started(args, false, errors => errors.some(line => line.includes('view change')))
+    const changes = errors
+      .map(line => JSON.parse(line) as { message: string })
+      .filter(({ message }) => message === 'view change')
+    expect(changes).toEqual([expect.objectContaining({ level: 'info', epoch: 1, members: 1, joined: 1, removed: 0 })])
+  })
 
   test.each([[['--log', 'off']], [['--log-level', 'error']]])(
     'logs nothing with %j when nothing is wrong',

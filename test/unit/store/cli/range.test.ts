@@ -37,10 +37,7 @@ interface Run {
 function run(command: CliCommand, args: readonly string[]): Run {
   const controller = new AbortController()
   const { terminal, out: lines, errors } = fakeTerminal({ interruption: () => controller.signal })
-  const code = command.run(
-    new Arguments(command, [...args, '--node', node.address, '--deadline-ms', '50000']),
-    terminal
-  )
+  const code = command.run(new Arguments(command, [...args, '--node', node.address, '--deadline', '50s']), terminal)
   return {
     lines,
     errors,

@@ -77,12 +77,12 @@ test('formats numbers, durations and lists', () => {
 })
 
 test('suggests the intended word for a typo', () => {
-  const known = ['json', 'node', 'deadline', 'deadline-ms', 'if-version']
+  const known = ['json', 'node', 'deadline', 'token-file', 'if-version']
   const meant = {
     jsn: 'json',
     ndoe: 'node',
     JSON: 'json',
-    'deadline-m': 'deadline-ms',
+    'token-fil': 'token-file',
     ifversion: 'if-version',
     'if-v': 'if-version',
     x: undefined,
