@@ -246,6 +246,11 @@ describe('a node', () => {
       /^the plugin detector must be a function/
     ],
     [
+      'a StoreNode with the removed component standIn',
+      () => new StoreNode(wrong({ environment: { ...system, storage, transport: transport() }, standIn: {} }), node),
+      /^unknown \w+ '(components\.)?standIn'/
+    ],
+    [
       'a service of undefined',
       () => createService(wrong(undefined), { name: 'x', acquire: () => {} }),
       /^the first argument must be a node or a membership/
@@ -273,6 +278,11 @@ describe('the testing kit', () => {
       'a cluster of null nodes',
       () => startTestCluster({ nodes: wrong(null) }),
       /^nodes must be an integer from 1 to 100, not null/
+    ],
+    [
+      'a cluster with the removed option parts',
+      () => startTestCluster(wrong({ parts: {} })),
+      /^unknown option 'parts'/
     ],
     ['a node with a name alone', () => cluster.startNode(wrong('n2')), /^options must be an object, not 'n2'/],
     ['a world with a misspelt option', () => createTestWorld(1, wrong({ netwrok: {} })), /did you mean 'network'/],

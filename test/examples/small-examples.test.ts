@@ -7,11 +7,9 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { startCounters } from '../../examples/counters/counters.ts'
 import { ENGINES } from '../../examples/engines/index.ts'
-import { faultOfRocksdb, rocksdbStorage } from '../../examples/engines/rocksdb.ts'
+import { rocksdbStorage } from '../../examples/engines/rocksdb.ts'
 import { freePorts } from '../../examples/hundred-nodes/ports.ts'
-import * as formerCounters from '../../examples/own-data-store/counters.ts'
 import { POSIX } from '../platform.ts'
 import { findProgram } from '../programs.ts'
 import { built, copyExamples, runCopy, runNode, runProgram } from './run-program.ts'
@@ -63,8 +61,7 @@ const EXAMPLES: Readonly<Record<string, readonly (string | RegExp)[]>> = {
     /c left: \d+ moves \(minimum 16\); all 500 rows are correct/,
     'the file of c has 0 rows left'
   ],
-  // The former path of counters/main.ts, which it runs.
-  'own-data-store': [
+  'counters/main': [
     'd has joined: a owns 16',
     /b hangs: a owns \d+, c owns/,
     'b has resumed',
@@ -91,11 +88,6 @@ describe('the examples', () => {
     expect(run.stderr).toBe('')
     for (const text of expected) expect(run.stdout).toMatch(text)
     expect(run).toMatchObject({ code: 0, leftBehind: [], alive: [] })
-  })
-
-  test('keep the names that release 0.6 exported', () => {
-    expect(formerCounters.startCounters).toBe(startCounters)
-    expect(faultOfRocksdb() === undefined).toBe('rocksdb' in ENGINES)
   })
 
   test.each([
@@ -139,8 +131,7 @@ describe('the examples', () => {
   test('can be run by name', async () => {
     const unknown = await runProgram('run.js', ['no-such-example'])
     expect(unknown.code).toBe(2)
-    for (const name of [...Object.keys(EXAMPLES), 'counters'])
-      expect(unknown.stderr).toContain(name.replace('/main', ''))
+    for (const name of Object.keys(EXAMPLES)) expect(unknown.stderr).toContain(name.replace('/main', ''))
     const help = await runProgram('run.js', ['hundred-nodes', '--help'])
     expect(help).toMatchObject({ code: 0, stdout: expect.stringContaining('--processes') as unknown })
   })

@@ -15,7 +15,7 @@ import {
   Membership,
   silentLog
 } from 'coterie/membership'
-import type { Tenure } from 'coterie/store'
+import type { OwnershipContext } from 'coterie'
 
 const [file = '', seed = ''] = process.argv.slice(2)
 const ACT_MS = 10
@@ -34,7 +34,7 @@ await membership.start()
 /**
  * All processes share this clock. Read it before checking the signal, so that the recorded time is within the lease.
  */
-function act(partition: number, { token, signal }: Tenure): void {
+function act(partition: number, { token, signal }: OwnershipContext): void {
   const now = process.hrtime.bigint()
   if (signal.aborted) return
   appendFileSync(file, `${now} ${partition} ${token}\n`)

@@ -1,8 +1,16 @@
 // Typical TypeScript usage. This file is compiled but not run.
-import { type Client, connect, createService, type Service, startNode, StoreError, type StoreNode } from 'coterie'
+import {
+  type Client,
+  connect,
+  createService,
+  type NodeOptions,
+  type Service,
+  startNode,
+  StoreError,
+  type StoreNode
+} from 'coterie'
 import { type Configuration, Membership } from 'coterie/membership'
 import { foldPlacement, partitionOf, type Placement } from 'coterie/ring'
-import { type NodeOptions } from 'coterie/store'
 import { checkStorage, createTestWorld, startTestCluster } from 'coterie/testing'
 
 const options: NodeOptions = { directory: 'data', found: true, zone: process.env.ZONE }

@@ -1,7 +1,7 @@
 /** A load balancer must keep its other targets while one node is deployed. */
 import { expect, test } from 'vitest'
 import { seedsToRun } from '../../effort.ts'
-import { createTestWorld } from '../../kit/index.ts'
+import { createTestWorld } from '../../../store/testing/index.ts'
 
 const NAMES = ['a', 'b', 'c']
 

@@ -123,7 +123,7 @@ describe('the suites of synchronous plugins', () => {
       throw Object.create(null)
     }
     const error = await checkPlacement({ ...foldPlacement, first }).catch((thrown: unknown) => thrown)
-    expect(error).toMatchObject({ name: 'PartError', code: 'PART_BREAKS_RULES' })
+    expect(error).toMatchObject({ name: 'ConformanceError', code: 'PART_BREAKS_RULES' })
     for (const text of [String(error), inspect(error)]) expect(text).toMatch(/^ConformanceError: /)
   })
 
