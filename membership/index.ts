@@ -14,19 +14,16 @@ export {
 } from './metrics.ts'
 export { formatExplanation, type Explanation, type TallyExplanation, type ViewChange } from './protocol/view-change.ts'
 export {
-  cutDigest,
   foundingConfiguration,
   isVoter,
   memberIndex,
   nextConfiguration,
-  normalizeCut,
   roleOf,
   type ClusterId,
   type Configuration,
   type ConfigurationId,
   type Cut,
   type FencedStore,
-  type CutDigest,
   type Member,
   type MemberId,
   type Metadata,
@@ -66,8 +63,6 @@ export { type TlsFiles, tlsFromFiles } from './transport/tls/files.ts'
 export { decodeMessage, encodeMessage } from './transport/framing/message-codec.ts'
 export { createMemoryHub, type MemoryHub, type MemoryTransport } from './transport/memory.ts'
 export { type Detector, type DetectorFactory, type LinkEvidence } from './detection/detector.ts'
-export { HardEvidence } from './detection/hard-evidence.ts'
-export { LocalClock } from './detection/local-clock.ts'
 export { WindowedPing, windowedPing } from './detection/windowed-ping.ts'
 export { PhiAccrual, phiAccrual, type PhiAccrualOptions } from './detection/phi-accrual.ts'
 export { StandIn, type StandInComponents, type StandInOptions } from './detection/stand-in/stand-in.ts'
@@ -80,9 +75,4 @@ export {
 } from './dissemination/broadcaster.ts'
 export { gossip, GossipBroadcaster } from './dissemination/gossip.ts'
 export { View } from './model/view.ts'
-export { Overlay } from './model/overlay.ts'
-export { CutDetector, type CutDetectorOptions } from './cut-detection/cut-detector.ts'
-export { Consensus } from './consensus/consensus.ts'
-export { type Decision } from './consensus/decision.ts'
-export { type ConsensusOptions } from './consensus/schedule.ts'
 export { fastQuorum, majorityOf as classicQuorum } from './model/voters.ts'

@@ -18,7 +18,6 @@ export const seedOf = (text: string): number => Number(h64(text) & 0xffff_ffffn)
 /**
  * Mixes two 32-bit integers with the MurmurHash3 finalizer. Integer arithmetic guarantees that every process breaks
  * ties the same way.
- * @internal
  */
 export function mix(a: number, b: number): number {
   let hash = (a ^ Math.imul(b + 0x7f4a_7c15, 0x9e37_79b1)) | 0

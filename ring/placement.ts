@@ -145,7 +145,6 @@ export interface PlacementStrategy<S extends Placement> {
 /**
  * Fills in the defaults and validates the options.
  * @throws {RingError} RING_INVALID_OPTIONS
- * @internal
  */
 export function completeOptions(options: PlacementOptions = {}): Filled<PlacementOptions> {
   optionChecks.names(options, Object.keys(PLACEMENT_DEFAULTS))

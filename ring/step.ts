@@ -40,7 +40,6 @@ export interface Step {
 /**
  * A placement without stores, from which the first placement is computed like any other.
  * @throws {RingError} RING_INVALID_OPTIONS
- * @internal
  */
 export function emptyTable(strategy: string, version: number, partitions: number, replicas: number): TableData {
   checkPartitionCount(partitions)

@@ -38,10 +38,7 @@ export interface StoreRecord {
   readonly seed: number
 }
 
-/**
- * Whether a store can be assigned replicas, because it is present and has a positive weight.
- * @internal
- */
+/** Whether a store can be assigned replicas, because it is present and has a positive weight. */
 export const isActive = (record: StoreRecord): boolean => record.departedEpoch === 0 && record.weight > 0
 
 function checkRoster(roster: Roster): void {

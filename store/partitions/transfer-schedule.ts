@@ -15,7 +15,8 @@
  * Pure.
  */
 import type { StoreId } from '../../membership/model/index.ts'
-import { keepOrder, type PartitionIndex, type Placement, REPLICAS_MAX } from '../../ring/index.ts'
+import { type PartitionIndex, type Placement, REPLICAS_MAX } from '../../ring/index.ts'
+import { keepOrder } from '../../ring/internal.ts'
 import type { Controls } from '../protocol/cluster-change.ts'
 import { TransferRate, type TransferRateStatus, workOf } from './transfer-rate.ts'
 

@@ -9,11 +9,9 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import {
   classicQuorum,
   type ClusterId,
-  Consensus,
   createMemoryHub,
   createSystemClock,
   createSystemRandom,
-  CutDetector,
   fastQuorum,
   formatExplanation,
   formatMetrics,
@@ -25,8 +23,6 @@ import {
   type MembershipComponents,
   type MembershipOptions,
   nextConfiguration,
-  normalizeCut,
-  Overlay,
   phiAccrual,
   silentLog,
   StandIn,
@@ -36,6 +32,10 @@ import {
   View,
   WindowedPing
 } from '../../membership/index.ts'
+import { Consensus } from '../../membership/consensus/consensus.ts'
+import { CutDetector } from '../../membership/cut-detection/cut-detector.ts'
+import { normalizeCut } from '../../membership/model/configuration.ts'
+import { Overlay } from '../../membership/model/overlay.ts'
 import { refusal } from './nodes.ts'
 
 const FOUNDER: MembershipOptions = { clusterName: 'shop', found: true, preset: 'test' }

@@ -11,7 +11,6 @@ import {
   choosingPlacement,
   emptyTable,
   foldPlacement,
-  identify,
   partitionOf,
   placementFold,
   plan,
@@ -19,10 +18,10 @@ import {
   type Roster,
   routingKey,
   Sharder,
-  strategyOf,
   tokenRing,
   whatIf
 } from '../../ring/index.ts'
+import { identify, strategyOf } from '../../ring/strategy-trial.ts'
 import { refusal } from './nodes.ts'
 
 const member = (storeId: unknown, fields: object = {}, metadata: object = {}): object => ({

@@ -21,7 +21,7 @@ const ENTRY_POINTS: Readonly<Record<string, Readonly<Record<string, string>>>> =
   engines: { 'coterie/engines/sqlite': 'store/engines/sqlite', 'coterie/engines/lmdb': 'store/engines/lmdb' }
 }
 
-/** Exports that few programs need. They keep the compatibility promise, but the reference lists only their names. */
+/** Exports that few programs need. They are public like the others, but the reference lists only their names. */
 const ADVANCED: ReadonlySet<string> = new Set([
   // Nodes and clients in an environment of your own, and the wire.
   'AgreedState',

@@ -13,11 +13,11 @@ import {
   createSystemClock,
   createSystemRandom,
   createWebSocketTransport,
-  LocalClock,
   Membership,
   StandIn,
   windowedPing
 } from 'coterie/membership'
+import { LocalClock } from '../../membership/detection/local-clock.ts'
 
 export interface WorkerNodeArguments {
   readonly name: string

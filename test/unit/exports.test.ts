@@ -1,6 +1,6 @@
 /**
- * Programs import names from the entry points of package.json, so no name may disappear, not even an internal one.
- * test/fixtures/exports.txt lists them all. Add a line for each new export, and never remove one.
+ * Pins the public surface: test/fixtures/exports.txt lists every name that the entry points of package.json export
+ * today. Add a line for each new export. To remove one, delete its line and give the upgrade step in CHANGELOG.md.
  */
 import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
@@ -22,7 +22,10 @@ const isValue = (line: string): boolean => line.includes(' value ')
 function expectSame(actual: readonly string[], recorded: readonly string[]): void {
   const without = (lines: readonly string[], others: readonly string[]): string[] =>
     lines.filter(line => !others.includes(line))
-  expect(without(recorded, actual), 'removed names: restore them, as deprecated aliases if need be').toEqual([])
+  expect(
+    without(recorded, actual),
+    'removed names: delete them from test/fixtures/exports.txt, and give the upgrade step in CHANGELOG.md'
+  ).toEqual([])
   expect(without(actual, recorded), 'new names: add them to test/fixtures/exports.txt').toEqual([])
 }
 

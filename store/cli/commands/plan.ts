@@ -4,7 +4,8 @@
  * The estimate is computed locally from the current placement and node status. The cluster is not modified.
  */
 import type { StoreId } from '../../../membership/model/index.ts'
-import { type RosterEntry, strategyOf, WEIGHT_MAX } from '../../../ring/index.ts'
+import { type RosterEntry, WEIGHT_MAX } from '../../../ring/index.ts'
+import { strategyOf } from '../../../ring/internal.ts'
 import { previewChange } from '../../admin/preview.ts'
 import { STATUS_TIMEOUT_MS } from '../../admin/cluster-report.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'

@@ -9,7 +9,6 @@ import {
   choosingPlacement,
   type ChoosingOptions,
   foldPlacement,
-  identify,
   type PartitionIndex,
   PlacementTable,
   plan,
@@ -17,6 +16,7 @@ import {
   type RosterEntry,
   tokenRing
 } from '../../../ring/index.ts'
+import { identify } from '../../../ring/strategy-trial.ts'
 import { placementConformance } from '../conformance.ts'
 import { counts, flat, partitionIndexes, racks, roster, storeId } from '../../../store/testing/plugins/rosters.ts'
 

@@ -6,14 +6,8 @@
  * is replaced first; former holders are never forgotten; the latest incarnation is used instead of the highest.
  */
 import { describe, expect, test } from 'vitest'
-import {
-  foldPlacement,
-  type FoldState,
-  FORMER_EPOCHS_MAX,
-  type PartitionIndex,
-  plan,
-  type RosterEntry
-} from '../../../ring/index.ts'
+import { foldPlacement, type FoldState, type PartitionIndex, plan, type RosterEntry } from '../../../ring/index.ts'
+import { FORMER_EPOCHS_MAX } from '../../../ring/table-data.ts'
 import { entry, flat, partitionIndexes, roster, storeId } from '../../../store/testing/plugins/rosters.ts'
 import { expectRules, expectStep } from './model.ts'
 

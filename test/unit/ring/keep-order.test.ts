@@ -1,7 +1,8 @@
 /** The default strategy takes replicas from the end of a store's keep order. */
 import { expect, test } from 'vitest'
 import type { StoreId } from '../../../membership/model/index.ts'
-import { foldPlacement, keepOrder, plan } from '../../../ring/index.ts'
+import { foldPlacement, plan } from '../../../ring/index.ts'
+import { keepOrder } from '../../../ring/keep-order.ts'
 
 test.each([
   [3, 2, 0],

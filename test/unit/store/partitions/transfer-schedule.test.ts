@@ -6,7 +6,8 @@
  */
 import { describe, expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/index.ts'
-import { foldPlacement, keepOrder } from '../../../../ring/index.ts'
+import { foldPlacement } from '../../../../ring/index.ts'
+import { keepOrder } from '../../../../ring/keep-order.ts'
 import type { Controls } from '../../../../store/protocol/cluster-change.ts'
 import { TransferSchedule } from '../../../../store/partitions/transfer-schedule.ts'
 
