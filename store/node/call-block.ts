@@ -1,6 +1,6 @@
 /**
  * Encodes and decodes call blocks: the two-phase calls and responses that a node has for one peer in one turn, as a
- * single message on the client channel. Nodes send them from cluster level 2 on.
+ * single message on the client channel.
  *
  *     { kind: 'calls', cluster, items }      `items` is a sequence of <tag:1> <call number:8> <body>
  *

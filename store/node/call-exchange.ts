@@ -8,9 +8,8 @@
  *
  * A slow call is followed by probes in its stream. A probe is a `resolve` without an attempt, and has the number after
  * that of its call. The peer's exchange responds whether it is serving the call. All responses share a stream, so "no"
- * proves a loss. An older release passes the probe to the replica, where it changes nothing, and responds "aborted" or
- * with an error. The call then gets one more timeout. In a "yes", `seq` is the time in milliseconds for which the
- * attempt's prepares have made no progress at the peer.
+ * proves a loss. In a "yes", `seq` is the time in milliseconds for which the attempt's prepares have made no progress
+ * at the peer.
  *
  * A peer's silence does not include the time in which this process was paused.
  *
@@ -66,8 +65,6 @@ interface OpenCall {
   aliveAt: number
   /** The time without progress that the peer last reported. */
   idleMs: number
-  /** False once the peer has shown that it does not understand probes. */
-  canProbe: boolean
   /** When the next review is due. */
   dueAt: number
   /** `hasResponded` is false if this node gave up, and created the error itself. */
@@ -127,7 +124,6 @@ export class CallExchange {
       probedAt: now,
       aliveAt: now,
       idleMs: 0,
-      canProbe: true,
       dueAt,
       then: (response, hasResponded) => {
         untrack?.()
@@ -200,14 +196,15 @@ export class CallExchange {
   #onProbeResponse(number: number, from: Address, response: ReplicaResponse): void {
     const { environment, responder } = this.#components
     const open = this.#open.get(number)
-    if (open?.to !== from || !open.canProbe) return
+    if (open?.to !== from) return
     if (response.kind === NOT_SERVING.kind) {
       this.#open.delete(number)
       return open.then(responder.error('NOT_READY', 'the call or its response was lost', false), false)
     }
+    // An error says nothing about the call, so it must not keep the call open.
+    if (response.kind !== SERVING.kind) return
     open.aliveAt = environment.clock.now()
-    open.canProbe = response.kind === SERVING.kind && !response.aborted
-    if (response.kind === SERVING.kind && open.canProbe) open.idleMs = response.seq
+    open.idleMs = response.seq
   }
 
   /** Ends the calls to a peer that is known to be silent. */
@@ -249,8 +246,8 @@ export class CallExchange {
     const behindData = new Map<Address, number>()
     for (const [number, call] of this.#open) {
       if (call.dueAt > now + REVIEW_SLACK_MS) continue
-      if (call.canProbe) this.#probeIfDue(now, number, call)
-      if (call.canProbe && call.stream !== 0) behindData.set(call.to, call.partition)
+      this.#probeIfDue(now, number, call)
+      if (call.stream !== 0) behindData.set(call.to, call.partition)
       call.dueAt = Math.min(now + REVIEW_MS, call.aliveAt + call.timeoutMs + this.#timer.pausedMs(call.aliveAt))
     }
     // If the transport reports no progress, a probe that belongs to no call and overtakes the data is the sign of life.

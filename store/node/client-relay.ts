@@ -33,8 +33,11 @@ import { isRenewal } from '../protocol/renewals.ts'
 import { StoreError } from '../base/errors.ts'
 import type { ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
 
-/** A request that concerns one partition. Only these can be relayed. */
-export type DataRequest = Extract<ClientRequest, { readonly partition: number }>
+/** A client's request that concerns one partition, or a node's two-phase call in the same form. */
+export type PartitionRequest = Extract<ClientRequest, { readonly partition: number }>
+
+/** A client's request that concerns one partition. Only these can be relayed. */
+export type DataRequest = Exclude<PartitionRequest, { readonly kind: 'twoPhase' }>
 
 type StatusRequest = Extract<ClientRequest, { readonly kind: 'status' }>
 

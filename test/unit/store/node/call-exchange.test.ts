@@ -204,19 +204,18 @@ test.each(['call', 'response'])('the first probe reveals a lost %s', async lost 
   expect(a.ended).toEqual(['NOT_READY!'])
 })
 
-test('a peer of an older release gets one more timeout after it has responded to a probe', async () => {
+test('a peer that refuses the probes does not keep a call open', async () => {
   const a = new Peer(1)
   a.call('b:1', finish(1))
   await a.sent()
   await a.clock.advance(500)
   const { number } = (await a.sent())[0]!.block.items[0]!
-  const response = { kind: 'resolved', seq: 3, aborted: true } as const
+  const response = { kind: 'error', code: 'NOT_OWNER', message: 'no member', definite: true, epoch: 1 } as const
   for (let round = 0; round < 2; round++) {
-    expect(a.ended).toEqual([])
     a.exchange.receive({ cluster: 7, items: [{ kind: 'response', number, response }] }, 'b:1')
     await a.clock.advance(500)
   }
-  expect([a.ended, await a.sent()]).toEqual([['NOT_LEADER!'], []])
+  expect(a.ended).toEqual(['NOT_LEADER!'])
 })
 
 test('no timer survives the node', () => {
