@@ -348,7 +348,7 @@ export function slowNodes(statuses: readonly StatusReport[], aside: readonly str
     }
     if (slow.state === 'probation') {
       const message = `${node} was slow, and resumes leading partitions in ${duration(slow.probationLeftMs)}`
-      return [note('slow', [node], slow.cause === undefined ? message : `${message} (cause: ${cause})`)]
+      return [note('slow', [node], `${message} (cause: ${cause})`)]
     }
     const next = `${advice}; other nodes lead its partitions meanwhile, where they can`
     if (cause !== 'cpu' || isAside) return [{ ...note('slow', [node], `${node} is slow: ${symptom}`), next }]

@@ -139,16 +139,12 @@ export class LeaveCheck {
   }
 
   /**
-   * Counts what normally resolves within seconds, but need not: silent members, which may be dead; leadership and
-   * replicas that are about to move away; and groups that rely on a member with weight 0 and no tag, which may be
-   * leaving with an earlier release.
+   * Counts what normally resolves within seconds, but need not: silent members, which may be dead, and leadership
+   * and replicas that are about to move away.
    */
-  #countLooseEnds({ configuration, placement, controls, silent }: LeaveView): number {
-    const leavers = leavingStores(configuration)
-    const reliable = new Set(placement.stores.filter(store => placement.weightOf(store) > 0 || leavers.has(store)))
+  #countLooseEnds({ controls, silent }: LeaveView): number {
     const isLoose = (replica: Replica): boolean => {
       const { slots, live } = replica.view!
-      if (this.#isNeededBy(replica, reliable)) return true
       if (replica.leader !== undefined && slots.find(store => live.has(store)) !== this.#self) return true
       const hasData = replica.data !== undefined || replica.receiver.active
       return controls.isRebalancePaused !== true && (slots.includes(this.#self) ? !replica.isMember : hasData)

@@ -44,7 +44,7 @@ const TransfersReport = wire.object({
     space: handovers,
     rate: handovers,
     copying: handovers,
-    comparing: wire.optional(handovers),
+    comparing: handovers,
     ending: handovers
   }),
   standsStill: wire.optional(wire.unknown),
@@ -52,7 +52,7 @@ const TransfersReport = wire.object({
 })
 export type TransfersReport = wire.Infer<typeof TransfersReport>
 
-/** Reads that part from the status of any release since 0.2.0. */
+/** Reads that part from a member's status. */
 export const { decode: decodeStatus } = wire.codec(
   wire.object({ transfers: TransfersReport }),
   problem => new StoreError('STORE_INVALID_MESSAGE', problem)
@@ -124,7 +124,7 @@ export class StopCheck {
     const { pending, standsStill, graceLeftMs = Infinity } = transfers
     const isMoving =
       standsStill === undefined &&
-      [pending.copying, pending.rate, pending.comparing ?? 0, pending.ending].some(left => left > 0)
+      [pending.copying, pending.rate, pending.comparing, pending.ending].some(left => left > 0)
     this.expectsProgress(now, now + graceLeftMs)
     // On a slow link, a transfer looks stalled until its chunk has arrived.
     if (pending.copying > 0) this.expectsProgress(now, now)

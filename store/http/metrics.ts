@@ -522,7 +522,7 @@ const FAMILIES: readonly Family[] = [
     name: 'coterie_copies_moved_on_total',
     type: 'counter',
     help: 'Replicas copied to this node that an overlapping view change then assigned to another node.',
-    read: ({ movedOnTotal }) => ifKnown(movedOnTotal)
+    read: ({ movedOnTotal }) => one(movedOnTotal)
   },
   {
     name: 'coterie_burst_copies',
@@ -555,7 +555,7 @@ const FAMILIES: readonly Family[] = [
     name: 'coterie_resent_bytes_total',
     type: 'counter',
     help: 'Bytes of payload that this node sent to another node more than once.',
-    read: ({ bytesResent }) => ifKnown(bytesResent)
+    read: ({ bytesResent }) => one(bytesResent)
   },
   {
     name: 'coterie_stores_missing',

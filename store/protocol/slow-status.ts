@@ -27,8 +27,8 @@ export const HOT_PARTITION_ADVICE =
 export interface SlowStatus {
   /** `slow`: the node is much slower than its peers. `probation`: the node has recovered, but does not lead yet. */
   readonly state: 'slow' | 'probation'
-  /** Absent before release 0.6, which knew only `cpu`. Later releases may add causes. */
-  readonly cause?: 'cpu' | 'pauses' | 'disk' | 'network' | 'removals'
+  /** Why the node is slow. Later releases may add causes. */
+  readonly cause: 'cpu' | 'pauses' | 'disk' | 'network' | 'removals'
   /**
    * The mean wait for the event loop or the disk on this node and on its peers when it was last found slow, in
    * milliseconds. Each wait counts with at most 250 ms.
@@ -36,7 +36,7 @@ export interface SlowStatus {
   readonly delayMs: number
   readonly peersDelayMs: number
   /** For how many milliseconds of the minute before then the node was stalled. */
-  readonly stalledMs?: number
+  readonly stalledMs: number
   /** Milliseconds until the node leads again, unless it is found slow before then. */
   readonly probationLeftMs: number
   /** Set if the node leads all the same, because its option `whenSlow` is `'report'`. */

@@ -29,10 +29,10 @@ const EQUAL_RATIO = 1.25
 /** For this long, a node reports how much CPU time it got under load. Peers with the same limit are then not slow. */
 const CAPACITY_MS = 3_600_000
 const RESEND_MS = 1000
-/** Releases before 0.6 measure for 3 s before they respond. */
+/** A round that has some reports ends after this long. By then, a silent peer has been asked four times. */
 const RESPONSE_MS_MAX = 4000
 
-export type Finding = Required<Omit<SlowStatus, 'state' | 'probationLeftMs' | 'isReportOnly'>>
+export type Finding = Omit<SlowStatus, 'state' | 'probationLeftMs' | 'isReportOnly'>
 
 export interface ComparisonComponents {
   readonly meter: DelayMeter

@@ -3,7 +3,7 @@
  *
  * The cluster starts on the old release. Half of the nodes are upgraded, killed and rolled back. Then all are upgraded,
  * and `coterie upgrade` runs. If that raises the level, the old release must be refused as a joiner and on a member's
- * directory. After each step, every replica that was copied must be accounted for (restart-moves.ts).
+ * directory. No step may copy a replica (restart-moves.ts).
  */
 import { RELEASE_VERSION } from '../../../membership/base/index.ts'
 import { isCatchingUp, type NodeStatus } from '../../admin/status.ts'
@@ -18,7 +18,7 @@ export interface UpgradeReport {
   readonly from: { readonly version: string; readonly level: number }
   readonly to: { readonly version: string; readonly level: number }
   readonly restarts: number
-  /** The replicas that were copied to a node. Unless a problem is reported, each was a restarted node's extra one. */
+  /** The replicas that were copied to a node. A restart copies none, so each is also reported as a problem. */
   readonly moves: number
 }
 
@@ -118,15 +118,13 @@ export class RollingUpgrade {
    * @param restarted the node that was restarted in between, if any
    */
   async #healthy(restarted?: number): Promise<NodeStatus[]> {
-    const { cluster, client, progress, problem } = this.#components
+    const { cluster, client, problem } = this.#components
     const statuses = await cluster.settled(client, undefined, WAIT_TIMEOUT_MS, statuses =>
       statuses.some(isIncomplete) ? 'a node is catching up' : undefined
     )
-    const { moves, heir, problems } = restartMoves(this.#statuses ?? statuses, statuses, restarted)
+    const { moves, problems } = restartMoves(this.#statuses ?? statuses, statuses)
     this.#statuses = statuses
     this.#moves += moves
-    if (heir !== undefined)
-      progress(`the replicas do not divide evenly, and the extra one of node ${restarted!} moved to node ${heir}`)
     const when = restarted === undefined ? 'without a restart' : `in restart ${this.#restarts}, of node ${restarted}`
     for (const sentence of problems) problem(`${when}, ${sentence}`)
     return statuses

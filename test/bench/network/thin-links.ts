@@ -59,7 +59,7 @@ function measure(
       seconds: rounded(tookMs / 1000),
       sentRatio: rounded(carried() / needed),
       usefulShare: rounded(needed / bytesPerMs / tookMs),
-      bytesResent: nodes.reduce((sum, node) => sum + (node.status().bytesResent ?? 0), 0),
+      bytesResent: nodes.reduce((sum, node) => sum + node.status().bytesResent, 0),
       ...load
     }
   })

@@ -160,16 +160,6 @@ test('a node can leave beside a member that stays with weight 0', async () => {
   await expectAvailable()
 })
 
-test('a node does not count on a member that leaves without taking turns, as in release 0.3.0', async () => {
-  const { cluster, simulation, third, leave } = await formed(3)
-  const old = cluster.nodes.get(third)!
-  const refused = expect(leave()).rejects.toMatchObject(REFUSED)
-  await simulation.settle(old.update({ weight: 0 }))
-  await simulation.runFor(3000)
-  await simulation.settle(old.leave({ drain: false }))
-  await simulation.settle(refused)
-})
-
 test.each([3, 4, 6])('all of %i nodes can leave together, and start again with their data', async size => {
   const { cluster, simulation, leave, expectAvailable } = await formed(size)
   const all = [...cluster.nodes.keys()]
