@@ -1,6 +1,6 @@
 /** Common values for the `next` field of a warning or error in the log, which tells the operator what to do. */
 export const ADVICE = Object.freeze({
   reportBug: 'this is a bug in Coterie: please report it and include this log line',
-  matchVersions: 'check that the sender is a node or client of this cluster, and runs Coterie 0.2.0 or later',
+  matchVersions: 'check that the sender is a node or client of this cluster, and runs Coterie 0.7.0 or later',
   overloaded: 'no action needed unless this recurs, in which case the network or the peer is overloaded'
 })

@@ -3,7 +3,7 @@
  * has no field for it. `parseRefusal` is the only code that reads this text.
  */
 
-/** Nodes of earlier releases send and recognize these phrases too, so they must not change. */
+/** Nodes of other releases send and recognize these phrases too, so they must not change. */
 export const REFUSAL_PHRASES = Object.freeze({
   otherVersion: 'on every node and client, then start the nodes on their directories',
   revokedToken: 'has been revoked',

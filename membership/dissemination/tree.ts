@@ -8,8 +8,7 @@
  *
  * Anything else hands the rest of the configuration to gossip: a removal, an update, a ballot, a vote for another cut,
  * a message from outside the tree, or silence. Gossip has been given every message, so it continues as if it had been
- * delayed. Its own messages come from outside the tree, which makes the other members follow. A member of an earlier
- * release always gossips, with the same effect.
+ * delayed. Its own messages come from outside the tree, which makes the other members follow.
  *
  * The tree only routes and delays messages, so no guarantee depends on it.
  *

@@ -27,7 +27,7 @@ export interface Fold<State> {
   objection?(state: State, joiner: Member): string | undefined
   /**
    * Whether a failed voter keeps its vote if its removal leaves fewer than three voters. Any two of the three can then
-   * continue the cluster. Return true only if every process has storage and runs release 0.6.0 or later. Without this
+   * continue the cluster. Return true only if every process has storage. Without this
    * method, a removed voter loses its vote.
    */
   keepsVote?(state: State, voter: Member): boolean
@@ -38,7 +38,7 @@ export interface Fold<State> {
   canRemove?(state: State, members: readonly Member[]): boolean
   /**
    * Whether members relay a join request to a member that cannot reach the joiner, so that a process can join beside a
-   * broken link. Return true only if every member runs release 0.7.0 or later. Without this method, a joiner needs
+   * broken link. Without this method, a joiner needs
    * a link to every member of a cluster of up to nine.
    */
   relaysJoins?(state: State): boolean

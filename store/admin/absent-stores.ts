@@ -18,7 +18,7 @@ import type { PartitionState } from './partition-states.ts'
 export interface AbsentStore {
   /** The ID of its data directory. */
   readonly storeId: string
-  /** Its last address. Unknown if it left before the cluster reached level 5. */
+  /** Its last address. Unknown if it left before the cluster reached level 5, because the stored state lacks it. */
   readonly address?: string
   /** Its zone, or an empty string. */
   readonly zone: string

@@ -87,10 +87,7 @@ export interface Health {
     readonly underReplicated: number
     readonly replicas: number
   }
-  /**
-   * What can fail now. Absent while the state is `waiting` or `unknown`, and in a report that a node of release 0.5 or
-   * earlier has made.
-   */
+  /** What can fail now. Absent while the state is `waiting` or `unknown`. */
   readonly faultTolerance?: FaultTolerance
   /** The stores that are not members, but still own slots, starting with the earliest to leave. Present if there are any. */
   readonly absent?: readonly AbsentStore[]

@@ -339,7 +339,7 @@ export function slowNodes(statuses: readonly StatusReport[], aside: readonly str
       return [problem('slow', [node], message, `${SLOW_CAUSES.disk.advice}; do not stop another node meanwhile`)]
     }
     if (slow === undefined) return []
-    const { cause = 'cpu' } = slow
+    const { cause } = slow
     // A later release may report a cause that this one does not know.
     const { symptom, advice } = SLOW_CAUSES[cause] ?? { symptom: cause, advice: 'check its log' }
     if (slow.isReportOnly === true) {

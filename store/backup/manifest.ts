@@ -3,8 +3,7 @@
  * (../docs/reference/backup-format.md).
  *
  * Rule B5. The manifest is written after the data files, so a directory has a finished backup if and only if it has a
- * manifest. No data file can be used without it, so it is stored twice. Releases up to 0.3.0 neither write nor read the
- * copy.
+ * manifest. No data file can be used without it, so it is stored twice. Backups of releases up to 0.3.0 lack the copy.
  */
 import { createHash } from 'node:crypto'
 import { readdir, readFile, stat } from 'node:fs/promises'

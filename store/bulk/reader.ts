@@ -143,7 +143,7 @@ async function* recordsOf(
     const record = prefix.length === 0 ? plain : { ...plain, key: Buffer.concat([prefix, plain.key]) }
     checkSize(record)
     hasTtls ||= record.ttlMs !== undefined
-    // Scans of earlier versions included internal keys. Importing a lock without its TTL would hold it forever.
+    // Reads stored data: old scans included internal keys. Importing a lock without its TTL would hold it forever.
     if (isInternalKey(record.key)) internal++
     else yield row.isShort === true ? { ...record, isShort: true } : record
   }

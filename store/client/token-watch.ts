@@ -45,7 +45,7 @@ export class TokenWatch {
     if (latest?.expiresAt === undefined) return Infinity
     const [expiresAt, now] = [latest.expiresAt, this.#clock.wallNow()]
     if (this.#seen?.expiresAt !== expiresAt) this.#seen = { expiresAt, at: now, warnedAt: -Infinity }
-    // Tokens of release 0.6 and earlier do not say when they were created.
+    // Reads stored data: tokens of release 0.6 and earlier do not say when they were created.
     const { issuedAt = kind === 'text' ? -Infinity : this.#seen.at } = latest
     // A function may cache a short-lived token until its last moment.
     if (kind === 'function' && expiresAt - issuedAt <= DAY_MS) return Infinity

@@ -16,7 +16,7 @@ interface ClaimRecord {
 const CLOCK_SKEW_MS_MAX = 24 * 3_600_000
 
 /**
- * Converts a record from an earlier release, which stored only the period number, assuming the caller's period length.
+ * Reads stored data: converts an old record, which has only the period number, assuming the caller's period length.
  * If the result lies further in the future than clock skew can explain, the old periods were shorter, and the record is
  * ignored.
  */

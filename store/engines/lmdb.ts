@@ -86,7 +86,8 @@ class LmdbLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
   async _open(): Promise<void> {
     const path = `${this.#directory}/data.lmdb`
     for (const file of [path, `${path}-lock`]) createFile(file)
-    // Earlier releases overlapped syncs, and only that mode discards their unsynced transactions after a reboot.
+    // Reads stored data: earlier releases overlapped syncs, and only that mode discards their unsynced transactions
+    // after a reboot.
     await this.#library.open({ path, ...OPEN_OPTIONS }).close()
     // An overlapping sync starts after its transaction is visible. If it fails, later transactions build on pages that
     // never reach the disk.

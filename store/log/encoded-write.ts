@@ -8,7 +8,7 @@
  * The leading 1 is `ORDINARY`. Client, number and base are the `OperationId`. Kind 1 is a put. Kind 2 is a deletion and
  * has no value. Sizes are in bytes, and integers are big-endian.
  *
- * From level 5, the write of a command is ordinary too. It starts with 3 (`WITH_OUTCOME`), and its changes are followed
+ * The write of a command is ordinary too. It starts with 3 (`WITH_OUTCOME`), and its changes are followed
  * by `<outcome length:4> <outcome>`.
  *
  * Nearly all entries are ordinary writes, and the log keeps only their bytes (entry-list.ts). `EncodedWrite` is a

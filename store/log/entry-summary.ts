@@ -15,7 +15,7 @@
  *
  * This form can be built from an encoded write, and read at startup, without decoding. A key count of 0 means that the
  * keys were too large to keep. A summary that keeps the outcome of its write starts with 4, and ends with
- * `<outcome length:2> <outcome>`. Like those writes, it exists only from level 5.
+ * `<outcome length:2> <outcome>`.
  *
  * Pure.
  */

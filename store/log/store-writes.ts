@@ -25,9 +25,9 @@ export interface DurableState {
   readonly compactedIndex: number
   /** The latest partition time in the entries up to `compactedIndex`, or 0 (see ../replication/leader/expiry.ts). */
   readonly time: number
-  /** Who wrote the entries up to `compactedIndex` (past-writers.ts). A hint, which releases up to 0.5.0 drop. */
+  /** Who wrote the entries up to `compactedIndex` (past-writers.ts). A hint, which stored data may lack. */
   readonly writers?: Uint8Array | undefined
-  /** The last entries up to `compactedIndex`, if they change no key. A hint, which releases up to 0.6.0 drop. */
+  /** The last entries up to `compactedIndex`, if they change no key. A hint, which stored data may lack. */
   readonly keyless?: KeylessRange | undefined
   /** The entries up to this index are applied. */
   readonly applied: number

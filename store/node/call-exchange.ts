@@ -2,9 +2,9 @@
  * Exchanges two-phase calls and their responses with other nodes, in one block per peer and turn (call-block.ts).
  *
  * A call ends exactly once: with its response, with NOT_READY if it or its response was lost, or with NOT_LEADER when
- * its peer is silent, loses the connection or leaves the cluster. Nothing is resent here, and a response that matches
- * no open call is ignored. Responses are addressed to a node and not to a connection, so they can reach the caller's
- * next process. Each process therefore numbers its calls from a random start.
+ * its peer is silent, refuses a probe, loses the connection or leaves the cluster. Nothing is resent here, and a
+ * response that matches no open call is ignored. Responses are addressed to a node and not to a connection, so they can
+ * reach the caller's next process. Each process therefore numbers its calls from a random start.
  *
  * A slow call is followed by probes in its stream. A probe is a `resolve` without an attempt, and has the number after
  * that of its call. The peer's exchange responds whether it is serving the call. All responses share a stream, so "no"
@@ -197,14 +197,18 @@ export class CallExchange {
     const { environment, responder } = this.#components
     const open = this.#open.get(number)
     if (open?.to !== from) return
-    if (response.kind === NOT_SERVING.kind) {
-      this.#open.delete(number)
-      return open.then(responder.error('NOT_READY', 'the call or its response was lost', false), false)
+    if (response.kind === SERVING.kind) {
+      open.aliveAt = environment.clock.now()
+      open.idleMs = response.seq
+      return
     }
-    // An error says nothing about the call, so it must not keep the call open.
-    if (response.kind !== SERVING.kind) return
-    open.aliveAt = environment.clock.now()
-    open.idleMs = response.seq
+    this.#open.delete(number)
+    // A peer that does not know this node as a member responds to every probe with an error.
+    const error =
+      response.kind === NOT_SERVING.kind
+        ? responder.error('NOT_READY', 'the call or its response was lost', false)
+        : responder.error('NOT_LEADER', 'the leader refuses the calls of this node', false)
+    open.then(error, false)
   }
 
   /** Ends the calls to a peer that is known to be silent. */

@@ -62,8 +62,7 @@ export interface RelayLimits {
 }
 
 interface Forwarded {
-  /** `hasResponded` is false if the relay gave up, and created the error itself. */
-  readonly then: (response: ReplicaResponse, hasResponded: boolean) => void
+  readonly then: (response: ReplicaResponse) => void
   readonly to: Address
   readonly stream: number
   /** True for a write or a command that takes effect if the leader receives it. */
@@ -223,7 +222,7 @@ export class Relay {
     // A node of another cluster has taken over the leader's address, so the request had no effect.
     if (response.kind === 'error' && response.code === 'STORE_WRONG_CLUSTER')
       this.#giveUp(number, response.message, true)
-    else this.#complete(number, response as ReplicaResponse, true)
+    else this.#complete(number, response as ReplicaResponse)
   }
 
   #onProgress(message: unknown, from: Address): void {
@@ -271,16 +270,15 @@ export class Relay {
   #giveUp(number: number, message: string, definite: boolean): void {
     this.#complete(
       number,
-      { kind: 'error', code: 'NOT_LEADER', message, definite, epoch: this.#components.epoch() },
-      false
+      { kind: 'error', code: 'NOT_LEADER', message, definite, epoch: this.#components.epoch() }
     )
   }
 
-  #complete(number: number, response: ReplicaResponse, hasResponded: boolean): void {
+  #complete(number: number, response: ReplicaResponse): void {
     const { then, cancel } = this.#forwarded.get(number)!
     this.#forwarded.delete(number)
     cancel()
-    then(response, hasResponded)
+    then(response)
   }
 
   /** Drops all forwarded requests without responding. */

@@ -8,8 +8,8 @@
  * the count of operations. Each operation then adds the length of its key, the length of its value (-1 for a deletion)
  * and its TTL (0 for none). `bytes` has the keys and values.
  *
- * From cluster level 2, the writes of a batch that is not atomic travel in a `load` request (client-messages.ts). It has
- * the same `numbers` and `bytes`, but may be larger, and the node collects its responses into one bundle.
+ * The writes of a batch that is not atomic travel in a `load` request (client-messages.ts). It has the same `numbers`
+ * and `bytes`, but may be larger, and the node collects its responses into one bundle.
  *
  * Bundles and loads are only encodings. Each write in them is a separate request, which is admitted, committed,
  * cancelled and retried independently.

@@ -1,5 +1,5 @@
 /**
- * The stored form of a service's table of homes (../service/homes/table.ts), as JSON. It needs level 5.
+ * The stored form of a service's table of homes (../service/homes/table.ts), as JSON.
  *
  * Pure.
  */

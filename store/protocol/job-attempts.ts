@@ -100,7 +100,7 @@ export function lost(running: JobRecord, [, , reported]: HeldJob): Verdict {
   const stage = reported ?? STAGES.liable
   const isFatal = stage === STAGES.liable && spareAttempts(running) <= 0
   const failing = { ...running, error: LEASE_EXPIRED }
-  // Level 2 has no histories, so the loss is a failed attempt.
+  // Reads stored data: a job that was held at level 2 has no stage and no history, so the loss is a failed attempt.
   if (reported === undefined && running.history === undefined) return { job: failing, next: isFatal ? 'dead' : 'place' }
   const job: JobRecord = { ...count(failing, 'lost'), lapse: [running.delivery!, running.item!, running.attempt] }
   if (isFatal) return { job: { ...job, attempt: job.attempts }, next: 'dead' }

@@ -1,6 +1,5 @@
 /**
- * The tag with which a member says that it is leaving (rule C3). The agreed state does not depend on it, and release
- * 0.3.0 neither sets nor reads it.
+ * The tag with which a member says that it is leaving (rule C3). The agreed state does not depend on it.
  *
  * Pure.
  */
@@ -24,10 +23,7 @@ export function leavingStores({ members }: Pick<Configuration, 'members'>, stage
   return new Set(leaving.map(({ storeId }) => storeId))
 }
 
-/**
- * Marks a member whose process is about to end, whether or not it can leave first. Releases up to 0.4.0 neither set nor
- * read it.
- */
+/** Marks a member whose process is about to end, whether or not it can leave first. */
 export const STOP_TAG = `${RESERVED_TAGS}stop`
 
 export const stoppingStores = ({ members }: Pick<Configuration, 'members'>): Set<StoreId> =>

@@ -33,7 +33,7 @@ export interface LockRefusal {
   readonly value: string
 }
 
-/** The value of the lock's key. It always has a TTL. Records of earlier versions have only `holder` and `value`. */
+/** The value of the lock's key. It always has a TTL. Older stored records have only `holder` and `value`. */
 export interface LockRecord {
   /** Absent while the lock is held. */
   readonly phase?: 'offer' | 'roll-call'

@@ -1,5 +1,5 @@
 /**
- * The messages with which a service with data moves a partition (store/docs/internals/homes.md). They need level 5.
+ * The messages with which a service with data moves a partition (store/docs/internals/homes.md).
  *
  * The source sends one frame at a time. Frame 0 has no chunks, and only opens the move.
  *

@@ -12,7 +12,7 @@ import { WIRE_LIMITS } from './wire-limits.ts'
 
 const { bytes, flag, integer, list, natural, object, optional, refine, union } = wire
 
-/** Ends the message of a SNAPSHOT_LOST error. An export removes it, so it must match what 0.2.0 nodes send. */
+/** Ends the message of a SNAPSHOT_LOST error. An export removes it, so it must not change between releases. */
 export const SNAPSHOT_LOST_ADVICE = '. Take a new snapshot'
 
 /** Ends the message of an `outOfReach` error with the code SNAPSHOT_FAILED. */

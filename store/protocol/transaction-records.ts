@@ -13,7 +13,7 @@
  *                                  [1, key]                               delete
  *                                  [2, key]                               check of a key
  *                                  [3, from, to]                          check of a range
- *                                  [4, key, value, session]               put of an ephemeral key, from level 2
+ *                                  [4, key, value, session]               put of an ephemeral key
  *
  * Values are MessagePack. Conditions are not stored: they held when the part was prepared, and its locks keep them
  * true.

@@ -4,7 +4,7 @@
  *
  * Each partition has a record that says whether a state is saved, and holds the first epoch of the term that wrote it.
  * Every write is conditional on the version that was read, and a term never overwrites the record of a later term. Keys
- * and records are compatible with earlier releases, whose records have no epoch.
+ * and records are compatible with the stored data of earlier releases, whose records have no epoch.
  *
  * Owns the requests in flight and their retry timers.
  */

@@ -6,7 +6,7 @@
  * request detects the stall, no later than the responder would have. The messages in the frames play no part.
  *
  * Frames are not marked, so the receiver infers what a frame is. It takes a frame for a request only if the frame
- * cannot be a response. It is always safe to await an ack, as release 0.2.0 does for every frame.
+ * cannot be a response. It is always safe to await an ack.
  *
  * Pure.
  */

@@ -1,8 +1,8 @@
 /**
  * The peers that are about to connect, so that messages to them may wait instead of opening a second connection.
  *
- * Waiting pays only on a saturated machine, where a listener needs seconds to accept dozens of connections. A peer of
- * an earlier release never connects first. So the wait is a series of short timers, and ends once two in a row have
+ * Waiting pays only on a saturated machine, where a listener needs seconds to accept dozens of connections. The peer
+ * may also never connect. So the wait is a series of short timers, and ends once two in a row have
  * fired on time.
  *
  * Owns one timer, which runs while any peer is expected.

@@ -89,8 +89,7 @@ export function leaveWarning(
 
 /**
  * Checks that the named nodes can leave together, before any of them does. Each node checks only for itself, so some
- * would leave and the others be refused. Nodes of release 0.3.0 would all leave, so members that another command has
- * asked to leave count too.
+ * would leave and the others be refused. Members that another command has asked to leave count too.
  * @throws {StoreError} STORE_TOO_FEW_STORES
  */
 async function checkMajorities(

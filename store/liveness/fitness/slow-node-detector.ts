@@ -42,7 +42,7 @@ const VIEW_CHANGE_MS = 10_000
 /** The interval between announcements. It is shorter for a node that loses messages. */
 const ANNOUNCE_MS = 3000
 const LOSSY_ANNOUNCE_MS = 500
-/** How long an announcement stays valid if it was forwarded, or is from a release before 0.6. */
+/** How long an announcement stays valid if it was forwarded, or has no `forMs`. */
 const VALID_MS = 12_000
 /** A node counts as `slow` for this long after it was last found so, because stalls come and go. */
 const SLOW_MS = 10_000

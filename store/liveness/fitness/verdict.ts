@@ -71,7 +71,7 @@ export function verdictOn(it: Evidence): DelayCause | undefined {
   return FINDINGS.find(rule => rule.symptom(it) !== undefined && !isExcused(rule))?.symptom(it)?.cause
 }
 
-/** The peers' median. A figure that an earlier release does not report counts as infinite, so it makes no node slow. */
+/** The peers' median. A hint that a report lacks counts as infinite, so it makes no node slow. */
 export const ofPeers = ({ reports }: Evidence, field: Exclude<keyof DelayReport, 'kind'>): number =>
   median(reports.map(report => report[field] ?? Infinity))
 

@@ -136,8 +136,8 @@ export type ReplicaInput =
   /** Other partitions are logging their times (../../partitions/stamp-rounds.ts). */
   | { readonly kind: 'stampRound' }
   /**
-   * The end of a turn. A leader adds its new entries to `block`. Without a block, as at cluster level 1, it emits one
-   * append per follower and one disk batch.
+   * The end of a turn. A leader adds its new entries to `block`. Without a block, it emits one append per follower
+   * and one disk batch.
    */
   | { readonly kind: 'flush'; readonly block?: OpenBlock | undefined }
   /** A member has logged a run of this leader (see `PendingRun`). */

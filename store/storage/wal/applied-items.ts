@@ -1,6 +1,6 @@
 /**
- * Applies entries as cluster level 1 requires, whose write-ahead log has no `applied` record: every change is logged a
- * second time, as an item. Higher levels do so only for a large value that was logged before the last restart.
+ * Applies entries without an `applied` record: every change is logged a second time, as an item. The journal does so
+ * for a large value that was logged before the last restart, and until it knows the cluster's level.
  *
  * Pure.
  */

@@ -117,7 +117,7 @@ class VerifyRun {
     []
   readonly #problems: string[] = []
   readonly #coordination: CoordinationWorkload
-  /** Undefined without churn, and during an upgrade, whose cluster starts below the level that queues need. */
+  /** Undefined without churn, and during an upgrade, which has none. */
   readonly #workers: WorkerWorkload | undefined
 
   constructor(

@@ -7,7 +7,7 @@ import { LinkCluster } from './link-cluster.ts'
 const [JOINER, BLOCKER] = [addressOf(0), addressOf(1)]
 const WARNING = 'a process cannot join'
 
-/** Members of earlier releases do not explain why a join is blocked. */
+/** Loses the messages in which the members explain why a join is blocked. */
 const unexplained = (message: MembershipMessage): unknown => (message.kind === 'join-refused' ? undefined : message)
 
 describe.each([
@@ -43,7 +43,7 @@ describe.each([
     expect(cluster.at(2).membership.blockedJoins).toEqual([])
   })
 
-  test('is named by the joiner alone if the members run an earlier release', async () => {
+  test('is named by the joiner alone if no explanation arrives', async () => {
     const cluster = await broken()
     const { started } = cluster.launch(0, { joinTimeoutMs: 10_000 }, { incoming: unexplained })
     await expect(cluster.simulation.settle(started)).rejects.toThrow(`cannot reach the member ${BLOCKER}.`)

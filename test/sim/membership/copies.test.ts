@@ -112,7 +112,7 @@ describe.each(SHAPES)('clones of $name', ({ size, voters, cloned }) => {
   const startAll = (cluster: MembershipCluster): Clone[] =>
     cloned.map(index => startClone(cluster, snapshotOf(cluster, addressOf(index)), addressOf(100 + index), { seeds }))
 
-  test('stop before they send anything but probes, which protects earlier releases too', async () => {
+  test('stop before they send anything but probes', async () => {
     for (const seed of seedsToRun(2)) {
       const cluster = await formed(seed, size, voters)
       for (const { sent, error } of await expectRefused(cluster, () => startAll(cluster))) {
@@ -158,7 +158,7 @@ test('a clone checks the address in a configuration that it adopts', async () =>
   cluster.move(addressOf(0), addressOf(50))
   cluster.start(addressOf(50), {}, true)
   await cluster.converge(3)
-  // Members of earlier releases refuse nothing.
+  // No refusal arrives, so the clone has to find out by itself.
   const unrefused = (transport: Transport): Transport =>
     tampered(transport, { incoming: message => (message.kind === 'join-refused' ? undefined : message) })
   await expectRefused(cluster, () => [startClone(cluster, snapshot, addressOf(100), { incarnation: 9 }, unrefused)])
@@ -267,13 +267,6 @@ describe('an original that pauses is not replaced', () => {
     cluster.startInOrder(3, { durable: true, options: { metadata: { tags: { [STAND_IN_TAG]: 'somewhere' } } } })
     await cluster.converge(3)
     await pause(cluster, 3000)
-  })
-
-  test('among members of earlier releases, which make no check', async () => {
-    const incoming = (message: MembershipMessage): unknown =>
-      message.kind === 'probe-reply' ? { ...message, lost: undefined } : message
-    const { sent } = await pause(await formed(1, 3), 1500, transport => tampered(transport, { incoming }))
-    expect([...sent]).toEqual(['probe'])
   })
 })
 

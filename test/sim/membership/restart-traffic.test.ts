@@ -77,7 +77,7 @@ test.each([0, 5])('processes that wait for a quorum beside %i survivors get no f
   cluster.finish()
 })
 
-/** Earlier releases drop the hint. */
+/** A member is free to ignore the hint. */
 const withoutHint: Tampering = {
   incoming: message => {
     if (message.kind !== 'returned') return message

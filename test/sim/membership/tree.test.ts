@@ -11,12 +11,12 @@ import { View } from '../../../membership/model/view.ts'
 import { seedsToRun } from '../../effort.ts'
 import { addressOf, MembershipCluster } from './harness.ts'
 
-/** What releases up to 0.3.0 do. */
+/** A broadcaster plugin that knows nothing of the tree. */
 const alwaysGossip: BroadcasterFactory = (view, tuning, send) =>
   new GossipBroadcaster(view, tuning.gossipWindowMs, send)
 
 /** Forms a cluster whose members report each alert or consensus message just before they handle it. */
-async function formed(seed: number, size: number, isOld: (address: string) => boolean = () => false) {
+async function formed(seed: number, size: number, gossips: (address: string) => boolean = () => false) {
   const cluster = new MembershipCluster({ seed })
   const traffic = { count: 0, deaf: '', onMessage: (_to: string): void => {} }
   for (let index = 0; index < size; index++) {
@@ -30,7 +30,7 @@ async function formed(seed: number, size: number, isOld: (address: string) => bo
       }
     }
     const options = index === 0 ? { found: true, expect: size } : {}
-    cluster.start(address, options, false, tampering, isOld(address) ? { broadcaster: alwaysGossip } : {})
+    cluster.start(address, options, false, tampering, gossips(address) ? { broadcaster: alwaysGossip } : {})
   }
   await cluster.converge(size)
   await cluster.simulation.runFor(2000)
@@ -104,13 +104,13 @@ for (const place of ['root', 'inner'] as const) {
 }
 
 test.each(['root', 'inner', 'leaf', 'every other'] as const)(
-  'an earlier release on the %s node delays no join',
+  'plain gossip on the %s node delays no join',
   async place => {
     for (const seed of seedsToRun(2)) {
       const { places } = await formed(seed, SIZE)
-      const isOld = (address: string): boolean =>
+      const gossips = (address: string): boolean =>
         place === 'every other' ? /[02468]:/.test(address) : address === places[place]
-      const { cluster, join, epoch, ...mixed } = await formed(seed, SIZE, isOld)
+      const { cluster, join, epoch, ...mixed } = await formed(seed, SIZE, gossips)
       if (place !== 'every other') expect(mixed.places).toEqual(places)
       join(JOINERS)
       expect(await cluster.converge(), `seed ${seed}`).toBeLessThan(10 * LAN.batchWindowMs)

@@ -151,7 +151,7 @@ describe('a call', () => {
     expect(await hosts.simulation.settle(service!.call('a', undefined))).toBe(true)
   })
 
-  test('leaves the name data to a class that uses it for something else, as release 0.6.0 did', async () => {
+  test('leaves the name data to a class that uses it for something else', async () => {
     class Sized implements ServiceOptions<void> {
       readonly name = 'sized'
 

@@ -1,20 +1,18 @@
-/** A service on nodes, through a rolling upgrade to level 5 and the changes that follow it (rule T1). */
+/** A service on nodes, through joins, a drain, a close and a crash (rule T1). */
 import { expect, test } from 'vitest'
-import { LEVELS, OWNERSHIP_LEVEL } from '../../../store/protocol/levels.ts'
 import { createService } from '../../../store/service/create-service.ts'
 import { seedsToRun } from '../../effort.ts'
-import { UpgradingCluster } from '../store/upgrading.ts'
+import { StoreCluster } from '../store/cluster.ts'
 import { addToAll, type Counter, counting } from './hosts.ts'
 import { OwnerWatch } from './owner-checker.ts'
 
 const PARTITIONS = 64
-const EARLIER = Object.freeze({ min: 1, max: OWNERSHIP_LEVEL - 1 })
 
-test.each(seedsToRun(1))('the switch to level 5 moves nothing, and later changes the minimum: seed %i', async seed => {
-  const cluster = await UpgradingCluster.of([EARLIER, LEVELS, LEVELS, LEVELS], { seed, partitions: 2 })
+test.each(seedsToRun(1))('each change moves the fewest partitions: seed %i', async seed => {
+  const cluster = await StoreCluster.formed({ seed, size: 4, partitions: 2 })
   const { simulation, nodes } = cluster
   const services = new Map<number, Counter>()
-  const watch = new OwnerWatch(simulation, PARTITIONS, () =>
+  new OwnerWatch(simulation, PARTITIONS, () =>
     Array.from(services, ([index, service]) => ({ host: cluster.addressOf(index), service }))
   )
   const options = counting(PARTITIONS)
@@ -31,7 +29,10 @@ test.each(seedsToRun(1))('the switch to level 5 moves nothing, and later changes
     services.set(index, service)
   }
   const join = async (...indexes: number[]): Promise<void> => {
-    for (const index of indexes) expect(await simulation.settle(cluster.tryStart(index, LEVELS))).toBeUndefined()
+    for (const index of indexes) {
+      cluster.start(index)
+      await simulation.settle(cluster.starts.get(index)!)
+    }
     await simulation.settle(Promise.all(indexes.map(open)))
   }
   const owned = (index: number): number => services.get(index)!.owned.size
@@ -43,19 +44,11 @@ test.each(seedsToRun(1))('the switch to level 5 moves nothing, and later changes
     return moves
   }
 
-  const client = await cluster.connect()
+  const client = cluster.client()
   await simulation.settle(Promise.all([...nodes.keys()].map(open)))
   expect(await addToAll(simulation, services.get(1)!, PARTITIONS, 1)).toEqual([1])
-  await movesOf(async () => {
-    await cluster.stop(0)
-    await join(0)
-  })
-  expect(nodes.get(1)!.membership.state.services).toBeUndefined()
-
-  watch.resetGaps()
-  expect(await movesOf(() => simulation.settle(nodes.get(1)!.upgrade()))).toBe(0)
+  await simulation.runFor(5000)
   expect(nodes.get(1)!.membership.state.services?.has('counts')).toBe(true)
-  expect(watch.unownedMs).toBe(0)
 
   expect(await movesOf(() => join(4))).toBe(owned(4))
   expect(await movesOf(() => join(5, 6))).toBeLessThanOrEqual(1.25 * (owned(5) + owned(6)))

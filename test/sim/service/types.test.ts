@@ -4,7 +4,7 @@ import { createService, type ServiceNode } from '../../../store/service/create-s
 import type { AcquireContext, ReleaseContext, ServiceCall, ServiceOptions } from '../../../store/service/options.ts'
 import type { Service } from '../../../store/service/service.ts'
 
-test('a context needs only the fields of release 0.6.0', () => {
+test('a context needs only its required fields', () => {
   const ownership = { token: 1, signal: new AbortController().signal }
   const acquiring: AcquireContext = { ...ownership, from: undefined, state: 1 }
   const calling: ServiceCall<number> = { ...ownership, key: 'key', held: 2 }

@@ -33,7 +33,7 @@ test('the note says that a large cluster may have more broken links', () => {
   expect(message).toContain('more may be broken')
 })
 
-test('a node of an earlier release can be one end', () => {
+test('a node that reports no observations can be one end', () => {
   expect(noteOf({ a: '-c', c: '-' }, { c: { observed: undefined } })!.nodes).toEqual(['a', 'c'])
 })
 

@@ -7,17 +7,15 @@ import type { ServiceDataStatus, ServiceStatus } from '../../../../store/protoco
 import { createTestWorld } from '../../../../store/testing/index.ts'
 import { dataStatus, home, plan, reportService, serviceStatus } from './service-reports.ts'
 
-/** What a member does: it runs the service, only has its tag, has neither, or has the tag and reports nothing. */
-type Role = Partial<ServiceStatus> | 'tag' | 'none' | 'old'
+/** What a member does: it runs the service, only has its tag, or has neither. */
+type Role = Partial<ServiceStatus> | 'tag' | 'none'
 
 function reports(...roles: Role[]): ServiceReporter[] {
   const nodes = roles.filter(role => role !== 'none').length
   return roles.map((role, index) => ({
     address: `${'abcdefgh'[index]!}:7000`,
     epoch: 5,
-    ...(role !== 'old' && {
-      announcedServices: [{ name: 'users', partitions: 16, nodes, isOnThisNode: role !== 'none' }]
-    }),
+    announcedServices: [{ name: 'users', partitions: 16, nodes, isOnThisNode: role !== 'none' }],
     ...(typeof role === 'object' && { services: [serviceStatus(role)] })
   }))
 }
@@ -34,9 +32,6 @@ describe('the counts', () => {
     ['failures', [{ owned: 8 }, { owned: 3, failing: 5 }], [11, 0, 5, 0, 0], ['service-failing']],
     ['a tag without its service', [{ owned: 8 }, 'tag'], [8, 0, 0, 8, 0], ['service-unserved']],
     ['nothing but tags', ['tag', 'none'], [0, 0, 0, 16, 0], ['service-unserved']],
-    ['an instance on release 0.6', [{ owned: 8 }, 'old'], [8, 0, 0, 0, 8], []],
-    ['only instances on release 0.6', ['none', 'old'], [0, 0, 0, 0, 16], []],
-    ['failures beside release 0.6', [{ failing: 8 }, 'old'], [0, 0, 8, 0, 8], ['service-failing']],
     ['a home that is away', [withData({ away: [home('x', 6)] }, 10)], [10, 0, 0, 6, 0], ['service-away']],
     ['a switch that one home has yet to read', [withData({ revision: 2 }, 7), withData({}, 8)], [15, 1, 0, 0, 0], []],
     [
@@ -59,7 +54,7 @@ describe('the counts', () => {
   })
 
   test('there is no service without statuses or tags', () => {
-    expect([summarizeServices([]), summarizeServices(reports('old'))]).toEqual([[], []])
+    expect([summarizeServices([]), summarizeServices([{ address: 'a:7000', epoch: 5 }])]).toEqual([[], []])
   })
 })
 

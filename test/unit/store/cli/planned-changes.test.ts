@@ -2,7 +2,6 @@
 import { MemoryLevel } from 'memory-level'
 import { expect, onTestFinished, test } from 'vitest'
 import { list } from '../../../../membership/base/index.ts'
-import { causesOf, describeCauses } from '../../../../store/admin/rebalance-causes.ts'
 import type { Database } from '../../../../membership/environment/environment.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { parseRate } from '../../../../store/cli/commands/rebalance.ts'
@@ -308,15 +307,6 @@ test.each(['announce --nodes 6', 'rebalance pause'])('after %s, all nodes of the
   await joiners[1]!.waitFor('balanced')
   const cause = `${namesOf(joiners)} joined; ${drained.address} began to drain`
   await expectCause([first, joiners[1]!], `${cause}; ${heavy.address} changed weight`)
-
-  // Earlier releases report no causes, and the placement does not show a change of weight.
-  const statuses = [...nodes, earlier, ...joiners].map(node => node.status())
-  const old = statuses.map(status => ({
-    ...status,
-    rebalances: status.rebalances.map(({ since: _since, causes: _causes, ...counts }) => counts)
-  }))
-  const addresses = Object.fromEntries(statuses.map(({ storeId, address }) => [storeId, address]))
-  expect(describeCauses(causesOf(old[0]!.burst!.epoch, old, first.membership.state, addresses)!)).toBe(cause)
 
   await drained.update({ weight: 1 })
   await expectCause([drained], `${drained.address} changed weight`)

@@ -115,7 +115,7 @@ export async function entryTypes(db: Client<string, User>): Promise<void> {
   // @ts-expect-error there is no such consistency
   await users.getEntry('a', { consistency: 'weak', deadlineMs: 5 })
 
-  // With the types of 0.2.0, these calls could get a `consistency` only from a variable.
+  // These calls get a `consistency` of the type `string` from a variable.
   const options = { consistency: 'stale', deadlineMs: 5 }
   expectTypeOf(await db.getEntries(['a'], options)).toEqualTypeOf<Found[]>()
   expectTypeOf(await users.getEntry('a', options)).toEqualTypeOf<Found>()

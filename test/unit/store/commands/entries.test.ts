@@ -101,10 +101,9 @@ describe('what a command reads', () => {
   })
 })
 
-describe.each([4, 5])('at level %i, the result of a command (S9)', level => {
+describe('the result of a command (S9)', () => {
   test('is returned for every retry, and the command is applied once', () => {
     const net = formNet()
-    net.level = level
     const id = net.operation(1)
     const looked = look(net, 'A', ['x'], id)!
     const [first, other] = [write(net, 'A', looked, '1', id), write(net, 'A', looked, '2', id)]
@@ -123,7 +122,6 @@ describe.each([4, 5])('at level %i, the result of a command (S9)', level => {
     ['a handover, after the values were dropped', 'ABCD', 'DBC', 'D', { logBytesMax: 1 }]
   ])('is the same after %s', (_, live, seats, leader, options) => {
     const net = formNet('ABC', options)
-    net.level = level
     const id = net.operation(1)
     const first = write(net, 'A', look(net, 'A', ['x'], id)!, '1', id)
     net.settle()
@@ -139,7 +137,6 @@ describe.each([4, 5])('at level %i, the result of a command (S9)', level => {
 
   test('is read back when its entry has left memory', () => {
     const net = createNet('ABC')
-    net.level = level
     net.logMemoryBytesMax = 0
     net.view(1, 'ABC', 'ABC')
     net.settle()
@@ -154,7 +151,6 @@ describe.each([4, 5])('at level %i, the result of a command (S9)', level => {
 
   test('is not returned before the entry is committed', () => {
     const net = formNet()
-    net.level = level
     net.lost = of('append', 'A')
     const first = write(net, 'A', look(net, 'A', ['x'])!, '1')
     const second = write(net, 'A', look(net, 'A', ['x'])!, '2')
@@ -164,28 +160,19 @@ describe.each([4, 5])('at level %i, the result of a command (S9)', level => {
     net.pass(2000)
     expect([first, second].map(ticket => told(net, ticket))).toEqual(['wrote 1 at 2', 'wrote 2 at 3'])
   })
-})
 
-describe('the result of a command', () => {
-  test('keeps its layout when the level rises, and survives a restart of every store', () => {
+  test('has the layout of an ordinary write, and survives a restart of every store', () => {
     const net = formNet()
-    const ids = [4, 5].map(level => {
-      net.level = level
-      const id = net.operation(1)
-      write(net, 'A', look(net, 'A', ['x'], id)!, `at level ${level}`, id)
-      net.pass(500)
-      return id
-    })
-    expect([2, 3].map(seq => encodeBody(net.replica('A').data!.log.entry(seq)!.body)[0])).toEqual([0, 3])
+    const id = net.operation(1)
+    write(net, 'A', look(net, 'A', ['x'], id)!, '1', id)
+    net.pass(500)
+    expect(encodeBody(net.replica('A').data!.log.entry(2)!.body)[0]).toBe(3)
     for (const name of 'ABC') net.crash(name)
     for (const name of 'ABC') net.restart(name)
     net.view(2, 'ABC', 'ABC')
     net.pass(2000)
-    const retries = ids.map(id => {
-      look(net, net.leader!, ['x'], id)
-      return told(net, tickets)
-    })
-    expect(retries).toEqual(['wrote at level 4 at 2', 'wrote at level 5 at 3'])
+    look(net, net.leader!, ['x'], id)
+    expect(told(net, tickets)).toBe('wrote 1 at 2')
   })
 
   test('is dropped with the values if it is large, and from a full transfer if there are too many', async () => {

@@ -27,19 +27,14 @@ function setUp(names: string[]) {
     log: silentLog
   })
   /** Advances the clock, reads the report, and lets any count that this has started finish. */
-  const readAfter = async (ms: number, level = 2) => {
+  const readAfter = async (ms: number) => {
     now += ms
-    const report = reporter.latest(level)
+    const report = reporter.latest()
     await settled()
     return report
   }
   return { connect, probe, queues, counts, readAfter }
 }
-
-test('does not even connect below level 2', async () => {
-  const { connect, readAfter } = setUp([])
-  expect([await readAfter(0, 0), await readAfter(0, 1), connect.mock.calls]).toEqual([undefined, undefined, []])
-})
 
 test('without queues, only lists the names, at most every 5 seconds', async () => {
   const { queues, counts, readAfter } = setUp([])

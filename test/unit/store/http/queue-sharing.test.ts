@@ -4,7 +4,6 @@ import { delay, silentLog } from '../../../../membership/environment/index.ts'
 import { StoreError } from '../../../../store/base/errors.ts'
 import { QueueCounter } from '../../../../store/http/queue-report.ts'
 import { SharedQueueReport } from '../../../../store/http/queue-sharing.ts'
-import { LEVELS, levelTags } from '../../../../store/protocol/levels.ts'
 
 beforeEach(() => vi.useFakeTimers({ now: 0 }))
 afterEach(() => vi.useRealTimers())
@@ -19,7 +18,7 @@ const clock = {
 const ROUND_MS = 15_000
 const UNAVAILABLE = new StoreError('PARTITION_UNAVAILABLE', 'no quorum')
 
-type Fault = 'gone' | 'frozen' | 'without HTTP' | 'old' | 'garbled' | 'slow' | 'stuck' | 'cut off from a shard'
+type Fault = 'gone' | 'frozen' | 'without HTTP' | 'garbled' | 'slow' | 'stuck' | 'cut off from a shard'
 
 /** The cluster has one queue, whose count of waiting jobs is the time at which it was counted. */
 function cluster(size: number) {
@@ -39,17 +38,12 @@ function cluster(size: number) {
   })
   const ask = async (address: string): Promise<unknown> => {
     const fault = faults.get(Number(address))
-    expect.soft(fault).not.toBe('old')
     if (fault === 'frozen') await delay(clock, 2000)
     if (fault === 'frozen' || fault === 'gone') throw UNAVAILABLE
     if (fault === 'without HTTP') return { state: 'ready' }
     return { queueCount: fault === 'garbled' ? { latest: 1 } : counters[Number(address)]!.poll() }
   }
-  const members = () =>
-    indexes.map(index => {
-      const tags = levelTags(faults.get(index) === 'old' ? { min: 1, max: 4 } : LEVELS, 1)
-      return { address: String(index), metadata: { tags } as never }
-    })
+  const members = () => indexes.map(index => ({ address: String(index) }))
   const shared = { members, ask, clock, closing: new AbortController().signal, log: silentLog }
   const nodes = counters.map(
     (counter, index) => new SharedQueueReport({ ...shared, counter, ownAddress: () => String(index) })
@@ -59,7 +53,7 @@ function cluster(size: number) {
     counted.length = 0
     const ages = []
     for (const node of nodes.slice(first)) {
-      const countedAt = node.latest(LEVELS.max)?.queues[0]?.counts?.waiting
+      const countedAt = node.latest()?.queues[0]?.counts?.waiting
       ages.push(countedAt === undefined ? undefined : clock.now() - countedAt)
       await vi.advanceTimersByTimeAsync(ROUND_MS / (size - first))
     }
@@ -81,7 +75,7 @@ test.each([3, 100])('one of %i nodes counts, at most once per pause, and all sho
   }
 })
 
-test.each<Fault>(['gone', 'frozen', 'without HTTP', 'old', 'garbled', 'slow', 'stuck', 'cut off from a shard'])(
+test.each<Fault>(['gone', 'frozen', 'without HTTP', 'garbled', 'slow', 'stuck', 'cut off from a shard'])(
   'another node counts while the first two are %s',
   async fault => {
     const { faults, counted, round } = cluster(30)

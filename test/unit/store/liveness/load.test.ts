@@ -77,7 +77,7 @@ test('a real task ends after its promise callbacks, and before other work', asyn
 test.each<[string, Load, Partial<DelayReport>, string | undefined]>([
   ['runs costly requests', { requestMs: 950, cpuMs: 1000 }, { cpuMsPerSecond: 50 }, undefined],
   ['runs them with half of a CPU', { requestMs: 450, cpuMs: 500 }, { cpuMsPerSecond: 50 }, undefined],
-  ['runs them beside peers of an earlier release', { requestMs: 950, cpuMs: 1000 }, {}, undefined],
+  ['runs them beside peers that report no CPU time', { requestMs: 950, cpuMs: 1000 }, {}, undefined],
   ['runs them with a fifth of a CPU', { requestMs: 190, cpuMs: 200 }, { cpuMsPerSecond: 50 }, 'cpu'],
   ['runs them with a fifth, and a peer got a whole', { requestMs: 190, cpuMs: 200 }, { capacityMs: 950 }, 'cpu'],
   ['runs them with a fifth, and a peer got no more', { requestMs: 190, cpuMs: 200 }, { capacityMs: 200 }, undefined],

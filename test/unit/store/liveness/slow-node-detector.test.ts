@@ -250,7 +250,7 @@ test('a store that has not heard of the probation for its removals cannot end it
   expect([20_000, 15_000].map(ms => stores.run(ms).watches[1]!.stores.size)).toEqual([1, 0])
 })
 
-test('the announcement of an earlier release expires', () => {
+test('an announcement without a duration expires', () => {
   const stores = new Stores(3, () => 1)
   stores.watches[1]!.receive('0' as StoreId, { kind: 'slow' })
   expect([10_000, 10_000].map(ms => stores.run(ms).watches[1]!.stores.size)).toEqual([1, 0])

@@ -204,17 +204,12 @@ test.each(['call', 'response'])('the first probe reveals a lost %s', async lost 
   expect(a.ended).toEqual(['NOT_READY!'])
 })
 
-test('a peer that refuses the probes does not keep a call open', async () => {
-  const a = new Peer(1)
+test('a call ends if it is lost, and its peer refuses the probe of a stranger', async () => {
+  const [a, b] = [new Peer(1), new Peer(2)]
   a.call('b:1', finish(1))
   await a.sent()
   await a.clock.advance(500)
-  const { number } = (await a.sent())[0]!.block.items[0]!
-  const response = { kind: 'error', code: 'NOT_OWNER', message: 'no member', definite: true, epoch: 1 } as const
-  for (let round = 0; round < 2; round++) {
-    a.exchange.receive({ cluster: 7, items: [{ kind: 'response', number, response }] }, 'b:1')
-    await a.clock.advance(500)
-  }
+  a.exchange.receive(await b.answer(a, 'stranger:1'), 'b:1')
   expect(a.ended).toEqual(['NOT_LEADER!'])
 })
 

@@ -21,6 +21,7 @@ import { clusterNumber } from '../../../../store/protocol/cluster-number.ts'
 import { unpackResponses } from '../../../../store/protocol/bundles.ts'
 import { decodeResponse, requestNumberOf } from '../../../../store/protocol/client-codec.ts'
 import { CLIENT_PROTOCOL_VERSION } from '../../../../store/protocol/client-messages.ts'
+import { LEVELS } from '../../../../store/protocol/levels.ts'
 import type { ReplicaResponse } from '../../../../store/replication/protocol/effects.ts'
 
 interface Answered {
@@ -56,7 +57,7 @@ const cluster = clusterNumber('c1')
 const ANSWER_BYTES_MAX = 100_000
 
 /** A client handler whose partition responds when the test tells it to. */
-function service(bytesInFlightMax: number, answerBytesMax = 1000, level = 1): Service {
+function service(bytesInFlightMax: number, answerBytesMax = 1000): Service {
   let [queued, unwrittenBytes] = [0, 0]
   let receive: (message: unknown, remote: Remote) => void = () => {}
   let linkEvent: (event: LinkEvent) => void = () => {}
@@ -111,7 +112,7 @@ function service(bytesInFlightMax: number, answerBytesMax = 1000, level = 1): Se
   made.start()
   made.changeView(
     { epoch: 3, clusterId: 'c1', clusterName: 'test', members: [] } as unknown as Configuration,
-    { placement: {}, partitions: 1, controls: { level, revoked: [] } } as unknown as AgreedState
+    { placement: {}, partitions: 1, controls: { level: LEVELS.min, revoked: [] } } as unknown as AgreedState
   )
   return {
     put: (request, valueBytes) => {
@@ -391,7 +392,7 @@ const loadOf = (...requests: number[]): object => ({
 })
 
 test('each write of a load is admitted by itself; errors are sent at once, and successes together', async () => {
-  const { ask, answer, answers } = service(250, 1000, 2)
+  const { ask, answer, answers } = service(250)
   ask(loadOf(1, 2, 3))
   await Promise.resolve()
   expect(answers).toMatchObject([{ request: 3, code: 'STORE_OVERLOADED', definite: true }])
@@ -403,7 +404,7 @@ test('each write of a load is admitted by itself; errors are sent at once, and s
 })
 
 test('a node that stops sends the responses that it holds', () => {
-  const { ask, answer, answers, stop } = service(1000, 1000, 2)
+  const { ask, answer, answers, stop } = service(1000)
   ask(loadOf(1, 2))
   answer(1)
   stop()
@@ -411,14 +412,20 @@ test('a node that stops sends the responses that it holds', () => {
 })
 
 test.each([
-  ['at level 1', 1, loadOf(1, 2), [1, 2], 'STORE_UPGRADE_REQUIRED'],
-  ['for another cluster', 2, { ...loadOf(1, 2), cluster: cluster + 1 }, [1, 2], 'STORE_WRONG_CLUSTER'],
-  ['of a restore that is not running', 2, { ...loadOf(1, 2), restore: 1 }, [1, 2], 'STORE_CHANGE_REFUSED'],
-  ['without writes', 2, loadOf(), [9], 'STORE_INVALID_MESSAGE'],
-  ['with too few bytes', 2, { ...loadOf(1, 2), bytes: Buffer.alloc(201) }, [1], 'STORE_INVALID_MESSAGE']
-])('a load %s is refused', (_, level, load, requests, code) => {
-  const { ask, answers, taken } = service(1000, 1000, level)
+  ['for another cluster', { ...loadOf(1, 2), cluster: cluster + 1 }, [1, 2], 'STORE_WRONG_CLUSTER'],
+  ['of a restore that is not running', { ...loadOf(1, 2), restore: 1 }, [1, 2], 'STORE_CHANGE_REFUSED'],
+  ['without writes', loadOf(), [9], 'STORE_INVALID_MESSAGE'],
+  ['with too few bytes', { ...loadOf(1, 2), bytes: Buffer.alloc(201) }, [1], 'STORE_INVALID_MESSAGE']
+])('a load %s is refused', (_, load, requests, code) => {
+  const { ask, answers, taken } = service(1000)
   ask(load)
   expect(answers).toMatchObject(requests.map(request => ({ request, code, definite: true })))
+  expect(taken).toEqual([])
+})
+
+test('a two-phase call is refused as a request', () => {
+  const { ask, answers, taken } = service(1000)
+  ask({ kind: 'twoPhase', request: 1, cluster, partition: 0, message: { kind: 'abort', attempt: 'a' } })
+  expect(answers).toMatchObject([{ request: 1, code: 'STORE_INVALID_MESSAGE', definite: true }])
   expect(taken).toEqual([])
 })

@@ -1,5 +1,5 @@
 /**
- * A `ReplicaNet` at cluster level 2: each store has a real block sender and receiver. A block travels as the append that
+ * A `ReplicaNet` in which each store has a real block sender and receiver. A block travels as the append that
  * it stands for, and waits for the disk among the replica's batches. Its ack travels as the `appended` that
  * it stands for. The ack of a declined run stands for nothing, and is left out.
  */

@@ -172,8 +172,6 @@ export class ReplicaNet {
   readonly foundCrashed = new Map<string, Set<StoreId>>()
   /** The stores that should not lead, shared by all replicas. */
   readonly unfit = { stores: new Set<StoreId>() }
-  /** The cluster's level, as far as it decides the layout of entries. */
-  level = 1
   /** Called after each input, before its effects are performed. */
   onStep: ((name: string, effects: readonly Effect[]) => void) | undefined
   readonly #seatEpochs = new Map<string, number>()
@@ -302,7 +300,6 @@ export class ReplicaNet {
       crashed,
       closing,
       slow: this.unfit,
-      level: () => this.level,
       slowdown,
       quotas: { isFull: (store: StoreId) => this.full.has(store), refuses: () => false, admit: () => undefined },
       ...(leases === undefined ? {} : { leases })

@@ -1,6 +1,6 @@
 /**
- * Runs replica tests on both routes that a write can take to its followers. Appends carry all writes at cluster level 1.
- * At level 2 most travel in blocks, and appends remain for elections, large writes and catching up.
+ * Runs replica tests on both routes that a write can take to its followers. On a node, most writes travel in blocks.
+ * Appends remain for elections, large writes and catching up.
  *
  * Owns the route of the running test.
  */

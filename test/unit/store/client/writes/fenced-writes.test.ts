@@ -192,7 +192,7 @@ test('a condition keeps its index, and a mistaken lock is refused or reported', 
     ]
     for (const { reason } of (await Promise.allSettled(refused)) as PromiseRejectedResult[])
       expect(reason).toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
-    // Release 0.2.0 left these options to hooks.
+    // These values are left to hooks.
     for (const other of [false, 'name', lock.token, { token: lock.token, fence: 'wood' }, Promise.resolve(lock)]) {
       await db.put('a', '', { lock: other as never })
       await db.batch([operations[0]!], { lock: other as never })

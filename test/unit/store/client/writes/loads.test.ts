@@ -2,13 +2,11 @@
 import { expect, test } from 'vitest'
 import { ORDERED_STREAM } from '../../../../../store/protocol/bundles.ts'
 import type { ClientRequest } from '../../../../../store/protocol/client-messages.ts'
-import { BLOCK_LEVEL } from '../../../../../store/protocol/levels.ts'
 import { FakeCluster, Fixture, values, watch, write, written } from '../fixture.ts'
 
 /** A client of one node that has a base for the partitions of these keys, and a list of its messages. */
 async function open(keys: string[]): Promise<{ fixture: Fixture; messages: [kind: unknown, stream: unknown][] }> {
   const cluster = new FakeCluster(['a'], { replicas: 1 })
-  cluster.state = { ...cluster.state, controls: { ...cluster.state.controls, level: BLOCK_LEVEL } }
   const fixture = await Fixture.open(cluster)
   for (const key of keys) {
     watch(fixture.client.get(key))
@@ -85,13 +83,4 @@ test('keeps sending loads if a busy node has reported their writes as stalled', 
   watch(fixture.client.batch(operations, { atomic: false }))
   await fixture.turn()
   expect(messages.at(-1)).toEqual(['load', ORDERED_STREAM])
-})
-
-test('repeats a write without a load if the node is at a lower level', async () => {
-  const { fixture, messages } = await open(KEYS)
-  load(fixture)
-  const [first] = await fixture.take()
-  fixture.refuse(first!, 'STORE_UPGRADE_REQUIRED')
-  expect(write(await fixture.one('write')).id).toEqual(write(first!).id)
-  expect(messages.filter(([kind]) => kind === 'load')).toHaveLength(1)
 })
