@@ -268,10 +268,7 @@ export class Relay {
   }
 
   #giveUp(number: number, message: string, definite: boolean): void {
-    this.#complete(
-      number,
-      { kind: 'error', code: 'NOT_LEADER', message, definite, epoch: this.#components.epoch() }
-    )
+    this.#complete(number, { kind: 'error', code: 'NOT_LEADER', message, definite, epoch: this.#components.epoch() })
   }
 
   #complete(number: number, response: ReplicaResponse): void {

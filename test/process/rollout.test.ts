@@ -43,7 +43,7 @@ const TROUBLES = {
   none: status => status,
   cpu: status => ({
     ...status,
-    slow: { state: 'slow', cause: 'cpu', delayMs: 90, peersDelayMs: 1, probationLeftMs: 1 }
+    slow: { state: 'slow', cause: 'cpu', delayMs: 90, stalledMs: 0, peersDelayMs: 1, probationLeftMs: 1 }
   }),
   behind: ({ inventory, ...status }) => ({
     ...status,

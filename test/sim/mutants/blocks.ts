@@ -286,27 +286,11 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     test: SIM
   },
   {
-    name: 'blocks are sent at level 1',
-    rule: 'S17',
-    file: 'store/partitions/host.ts',
-    find: 'this.#level >= BLOCK_LEVEL ? this.#blockSender : undefined',
-    replace: 'this.#blockSender',
-    test: SIM
-  },
-  {
-    name: 'a node logs a block before it has recorded level 2',
-    rule: 'S17',
-    file: 'store/partitions/host.ts',
-    find: 'bytes => this.#level >= BLOCK_LEVEL &&',
-    replace: 'bytes =>',
-    test: SIM
-  },
-  {
     name: 'a node logs blocks however far its disk is behind',
     rule: 'S17',
     file: 'store/partitions/host.ts',
-    find: '&& !this.#isBacklogged && this.space',
-    replace: '&& this.space',
+    find: '!this.#isBacklogged && this.space',
+    replace: 'this.space',
     test: 'test/sim/store/slow-disk.test.ts'
   },
   {

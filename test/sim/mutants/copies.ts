@@ -55,12 +55,6 @@ export const COPY_MUTANTS: readonly Mutant[] = [
   ),
   mutant('a short pause counts as a crash', MONITOR, "'shielded' : 'observed'", "'shielded' : 'lost'"),
   mutant('a stand-in is no protection', MONITOR, "? 'shielded'", "? 'observed'"),
-  mutant(
-    'a clone relies on members of earlier releases',
-    JOINER,
-    'if (lost === undefined) return PATIENCE.unguarded',
-    ''
-  ),
   mutant('a closed connection is no evidence', MONITOR, 'if (hasClosed ||', 'if ('),
   mutant('a vanished predecessor is awaited forever', MEMBER, "if (standing === 'lost' || (", 'if (false && ('),
   mutant('any process may vote for a member', VOTES, 'voter.address === sender.address &&', ''),

@@ -253,8 +253,8 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     name: 'a load is sent although its deadline comes before the first check',
     rule: 'S9',
     file: 'store/client/calls/attempts.ts',
-    find: 'return hasTime && ',
-    replace: 'return ',
+    find: 'hasTime ? payload.load : undefined',
+    replace: 'payload.load',
     test: 'test/sim/store/loads.test.ts'
   },
   {
@@ -280,22 +280,6 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     find: '(item === turn ? [] : item)',
     replace: '(item ? [] : item)',
     test: 'test/unit/store/client/writes/loads.test.ts'
-  },
-  {
-    name: 'a load is sent at level 1',
-    rule: 'U2',
-    file: 'store/client/calls/attempts.ts',
-    find: ' && this.#router.level >= REQUEST_LEVELS.load!',
-    replace: '',
-    test: 'test/sim/store/loads.test.ts'
-  },
-  {
-    name: 'a load is accepted at level 1',
-    rule: 'U2',
-    file: 'store/node/client-handler.ts',
-    find: 'if (!this.#isAboveLevel(load.kind, write.request, bundled))',
-    replace: '',
-    test: 'test/unit/store/node/client-handler.test.ts'
   },
   {
     name: 'a relayed request can be relayed again',

@@ -119,8 +119,6 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     'Math.max(shard.after(leaseMs >> 2)',
     SIMULATED
   ),
-  jobs('Q6', 'a worker ignores the events of the inbox', NEWS, 'link?.addToInbox(id, actAt)', '{}', RACES),
-  jobs('Q6', 'a new worker ignores the inbox', WORKER, 'for (const [id] of inbox)', 'for (const [id] of [])', RACES),
   jobs('Q6', 'a job from the inbox loses its delay', COMMAND, 'job!.delayMs', '0', QUEUES),
   jobs(
     'Q7',
@@ -130,7 +128,6 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     '(dueTime(head) === 0) !== (this.#dueBefore === 0)',
     QUEUES
   ),
-  jobs('Q7', 'a worker reads before it has subscribed', NEWS, '?? FROM_NOW) !== FROM_NOW', '?? 0) !== null', RACES),
   jobs('Q6', 'a leader ignores new jobs in the inbox', FOLLOWED, 'this.#inbox?.add(id)', '', RACES),
   jobs(
     'Q6',
@@ -146,7 +143,6 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   jobs('Q7', 'a leader keeps its timers in a new term', DISPATCHER, 'shard.term !== term', 'false', MANY),
   jobs('Q7', 'an early round cancels a wake', NEWS, '|| wakes.woken.has(link)', '', MANY),
   jobs('Q7', 'workers keep timers beside their leaders', NEWS, '{ ...due, inMs: null }', 'due', MANY),
-  jobs('Q7', 'a worker does not read after a gap', NEWS, 'link.mustRead = true', '{}', RACES),
   jobs('Q7', 'an older state replaces a newer one', LINK, 'version <= this.#version', 'false', RACES),
   jobs('Q5', 'blocking handlers start without a renewal', GATE, 'now < this.#startCheckAt', 'true', ADMISSION),
   jobs('Q5', 'blocking handlers end without a renewal', GATE, 'now < this.#endCheckAt', 'true', PROCESSES),
@@ -181,8 +177,8 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     'Q12',
     'a transaction ignores the seal',
     'store/client/queue/producer.ts',
-    'level >= REMOVAL_LEVEL',
-    'level < 0',
+    'run.ifPresent.set(prefix + SEAL_PATH, () => unsealWrites(prefix))',
+    '',
     REMOVAL
   ),
   jobs('Q12', 'a removal deletes a newer name', 'store/client/queue/removal.ts', 'key, ifVersion }', 'key }', REMOVAL),

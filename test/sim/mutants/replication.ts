@@ -1001,14 +1001,6 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/log/outcome-layout.test.ts'
   },
   {
-    name: 'a command has the binary layout below level 5',
-    rule: 'U2',
-    file: 'store/partitions/host.ts',
-    find: 'level: () => this.#level,',
-    replace: 'level: () => 5,',
-    test: 'test/sim/store/outcomes-upgrade.test.ts'
-  },
-  {
     name: 'a store that gets a slot later starts the first generation with no data',
     rule: 'S1',
     file: 'store/replication/replica.ts',

@@ -35,7 +35,7 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/protocol/service-owners.test.ts'
   },
   {
-    name: 'folded owners: the agreed state has them beside earlier releases',
+    name: 'folded owners: the agreed state has them below level 5',
     rule: 'T1',
     file: 'store/protocol/agreed-state.ts',
     find: 'if (state.controls.level < OWNERSHIP_LEVEL) return state',

@@ -493,14 +493,6 @@ const MUTANTS: readonly Mutant[] = [
     test: BLOCKS
   },
   {
-    name: 'call blocks: they are sent at level 1',
-    rule: 'U2',
-    file: PARTITION_CALLS,
-    find: 'host.level >= BLOCK_LEVEL',
-    replace: 'host.level <= BLOCK_LEVEL',
-    test: BLOCKS
-  },
-  {
     name: 'call blocks: a relayed call is only redirected',
     rule: 'X10',
     file: PARTITION_CALLS,

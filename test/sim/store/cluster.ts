@@ -13,7 +13,7 @@ import { StoreNode } from '../../../store/node/node.ts'
 import type { NodeOptions } from '../../../store/node/options.ts'
 import type { NodeComponents } from '../../../store/node/plugins.ts'
 import type { DiskGauge } from '../../../store/partitions/disk-monitor.ts'
-import type { AgreedState } from '../../../store/protocol/agreed-state.ts'
+import type { AgreedState, AgreedStateFold } from '../../../store/protocol/agreed-state.ts'
 import { type LevelRange, LEVELS } from '../../../store/protocol/levels.ts'
 import type { Disk } from '../../../store/testing/world/disk.ts'
 import type { CrashOptions, SimulatedHost } from '../../../store/testing/world/host.ts'
@@ -33,6 +33,8 @@ export interface StoreClusterOptions extends SimulationOptions {
   readonly zones?: number
   /** The levels that the nodes offer. @default those of this release */
   readonly levels?: LevelRange | undefined
+  /** @default that of the default placement strategy */
+  readonly fold?: AgreedStateFold | undefined
   readonly replication?: NodeOptions['replication']
   /** Every start of a node draws its `logEntriesMax` from these, as in an upgrade or a rollback. */
   readonly logLengths?: readonly number[] | undefined
@@ -195,7 +197,8 @@ export class StoreCluster {
       bootId: host.bootId,
       commands: BANK_COMMANDS,
       levels: this.levels.get(index) ?? this.options.levels ?? LEVELS,
-      diskGauge
+      diskGauge,
+      ...(this.options.fold && { fold: this.options.fold })
     }
     const node: StoreNode = new StoreNode(
       this.options.segmentFiles === true ? this.#withSegmentFiles(components, host.disk('data')) : components,

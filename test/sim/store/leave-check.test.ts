@@ -1,19 +1,20 @@
 /** Leaving when too few nodes remain for a drain: a node takes its replicas along, but no majority (rule C3). */
 import { expect, test } from 'vitest'
-import { LEVELS } from '../../../store/protocol/levels.ts'
+import { tokenRing } from '../../../ring/index.ts'
+import { type AgreedStateFold, createAgreedStateFold } from '../../../store/protocol/agreed-state.ts'
 import { StoreCluster } from './cluster.ts'
 
 const REFUSED = { code: 'STORE_TOO_FEW_STORES', definite: false }
-/** At level 5 the spare node inherits the slot of the node that leaves, and so waits for no grace period. */
-const WITH_WAIT = { min: 1, max: 4 }
+/** With the default strategy, the spare node inherits the slot of the node that leaves, and waits for no grace period. */
+const WITH_WAIT = createAgreedStateFold(tokenRing)
 
 /** A cluster with one partition. A crashed member of its group is replaced after 20 s. */
-async function formed(size: number, levels = LEVELS) {
+async function formed(size: number, fold?: AgreedStateFold) {
   const cluster = await StoreCluster.formed({
     seed: 1,
     size,
     partitions: 1,
-    levels,
+    fold,
     replication: { rereplicateAfterMs: 20_000 }
   })
   const { simulation, nodes } = cluster

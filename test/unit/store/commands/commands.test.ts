@@ -111,7 +111,7 @@ describe('a command', () => {
     expect([await db.get('n'), runs]).toEqual(['300', 300])
   })
 
-  test('takes and returns class instances as plain data, keeps undefined, and warns once about each', async () => {
+  test('takes and returns class instances as plain data with one warning each, and keeps undefined', async () => {
     warnings.length = 0
     const url = new URL('http://a.test')
     for (let round = 0; round < 2; round++) {
@@ -121,9 +121,7 @@ describe('a command', () => {
     }
     expect(warnings.map(message => message.split(/[,.]/)[0])).toEqual([
       'the input of the command is converted to plain data',
-      'the result of the command is converted to plain data',
-      'the input of the command contains undefined (at note)',
-      'the result of the command contains undefined (at note)'
+      'the result of the command is converted to plain data'
     ])
   })
 

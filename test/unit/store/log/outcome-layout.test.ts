@@ -1,5 +1,5 @@
 /**
- * The binary layout of a command's entry. Its model is the same entry as MessagePack, which lower levels use.
+ * The binary layout of a command's entry. Its model is the same entry as MessagePack, as in the stored logs of levels 1 to 4.
  */
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
@@ -27,8 +27,8 @@ type Write = EntryBody & { readonly kind: 'write' }
 
 const ballot = { epoch: 1, attempt: 0, store: 'A' as StoreId }
 const entryWith = (body: EntryBody, seq = 2): Entry => ({ seq, ballot, body })
-const atLevel = (level: number, body: EntryBody): EntryBody => retainedBody(body, new BytePool(), level)
-const bytesAt = (level: number, body: EntryBody): Buffer => Buffer.from(encodeBody(atLevel(level, body)))
+const retained = (body: EntryBody): EntryBody => retainedBody(body, new BytePool())
+const loggedBytes = (body: EntryBody): Buffer => Buffer.from(encodeBody(retained(body)))
 const withOutcome = (length: number): Write => ({ ...(writeOf('k', 'v') as Write), outcome: new Uint8Array(length) })
 const refused = expect.objectContaining({ code: 'STORE_INVALID_MESSAGE' }) as Error
 
@@ -68,41 +68,36 @@ const command: fc.Arbitrary<Write> = fc.record(
 const RUNS = { numRuns: 60, seed: 1 }
 
 describe("a command's entry", () => {
-  test.each([1, 2, 3, 4])('U2: is MessagePack at level %i', level => {
-    expect(bytesAt(level, withOutcome(3))[0]).toBe(0)
-  })
-
   test.each<[string, Partial<Write>]>([
     ['changes no key', { operations: [] }],
     ['has a time', { time: 7 }],
     ['has an expiry', { operations: [{ kind: 'put', key: Buffer.of(1), value: Buffer.of(2), expires: 9 }] }]
-  ])('is MessagePack at level 5 if it %s', (_, fields) => {
+  ])('is MessagePack if it %s', (_, fields) => {
     const body = { ...withOutcome(3), ...fields }
-    expect(inHex(decodeBody(bytesAt(5, body)))).toEqual(inHex(body))
-    expect(bytesAt(5, body)[0]).toBe(0)
+    expect(inHex(decodeBody(loggedBytes(body)))).toEqual(inHex(body))
+    expect(loggedBytes(body)[0]).toBe(0)
   })
 
-  test.each<[number, Partial<Write>]>([
-    [4, {}],
-    [5, { operations: [] }],
-    [5, { time: 7 }]
-  ])('does not keep the buffer of its outcome alive at level %i with %o', (level, fields) => {
-    const outcome = Uint8Array.from({ length: 1000 }, (_, at) => at).subarray(1, 4)
-    const kept = (atLevel(level, { ...withOutcome(0), ...fields, outcome }) as Write).outcome!
-    expect(new Uint8Array(kept.buffer)).toEqual(Uint8Array.of(1, 2, 3))
-  })
+  test.each<Partial<Write>>([{ operations: [] }, { time: 7 }])(
+    'does not keep the buffer of its outcome alive with %o',
+    fields => {
+      const outcome = Uint8Array.from({ length: 1000 }, (_, at) => at).subarray(1, 4)
+      const kept = (retained({ ...withOutcome(0), ...fields, outcome }) as Write).outcome!
+      expect(new Uint8Array(kept.buffer)).toEqual(Uint8Array.of(1, 2, 3))
+    }
+  )
 
   test('has the same content, size and summary in both layouts', () => {
     fc.assert(
       fc.property(command, body => {
-        const [model, entry] = [entryWith(body), entryWith(atLevel(5, body))]
+        const [model, entry] = [entryWith(body), entryWith(retained(body))]
         expect(entry.body).toBeInstanceOf(EncodedWrite)
-        expect(inHex(decodeBody(bytesAt(5, body)))).toEqual(inHex(body))
-        // A leader that has not seen the level yet may propose it again.
-        expect(inHex(decodeBody(bytesAt(4, entry.body)))).toEqual(inHex(body))
+        expect(inHex(decodeBody(loggedBytes(body)))).toEqual(inHex(body))
+        // A new leader may propose it again.
+        expect(inHex(decodeBody(loggedBytes(entry.body)))).toEqual(inHex(body))
         for (const view of [entryBytes, keysOnlyBytes, fingerprintOf, withoutValues, compacted])
           expect(inHex(view(entry))).toEqual(inHex(view(model)))
-        const summary = summaryOf(bytesAt(5, body))
+        const summary = summaryOf(loggedBytes(body))
         expect(inHex(entryOf(summary))).toEqual(inHex(compacted(model)))
         expect(summary.lacksOutcome).toBe(body.outcome!.length > OUTCOME_KEPT_BYTES_MAX)
         const archive = new ArchivedLog(1, 0)
@@ -123,7 +118,11 @@ describe("a command's entry", () => {
     await commit(
       engine,
       0,
-      model.map(({ seq, body }) => ({ kind: 'entry', dataId: 1, entry: entryWith(atLevel(4 + (seq % 2), body), seq) }))
+      model.map(({ seq, body }) => ({
+        kind: 'entry',
+        dataId: 1,
+        entry: entryWith(seq % 2 === 0 ? body : retained(body), seq)
+      }))
     )
     const range = { from: 1, to: model.length }
     const read = (keysOnly: boolean) => engine.reader.entries(0, 1, { ...range, bytesMax: Infinity, keysOnly })
@@ -134,17 +133,17 @@ describe("a command's entry", () => {
   })
 
   test('keeps no view of its bytes once its values are dropped', () => {
-    const { body } = withoutValues(entryWith(atLevel(5, withOutcome(100))))
+    const { body } = withoutValues(entryWith(retained(withOutcome(100))))
     expect((body as Write).outcome!.buffer.byteLength).toBe(100)
   })
 })
 
 describe.each<[string, Buffer, (bytes: Buffer) => unknown]>([
-  ['entry', bytesAt(5, withOutcome(3)), decodeBody],
+  ['entry', loggedBytes(withOutcome(3)), decodeBody],
   [
     'summary',
-    summaryOf(bytesAt(5, withOutcome(3))).body,
-    body => entryOf({ ...summaryOf(bytesAt(5, withOutcome(3))), body })
+    summaryOf(loggedBytes(withOutcome(3))).body,
+    body => entryOf({ ...summaryOf(loggedBytes(withOutcome(3))), body })
   ]
 ])('a damaged %s is refused', (_, valid, decode) => {
   const changed = (at: number, byte: number): Buffer => Buffer.from(valid).fill(byte, at, at + 1)
@@ -164,10 +163,10 @@ describe.each<[string, Buffer, (bytes: Buffer) => unknown]>([
 })
 
 test('an outcome beyond the limit of an entry or of a summary is refused', () => {
-  const entry = Buffer.concat([bytesAt(5, withOutcome(WIRE_LIMITS.commandOutcomeBytesMax)), Buffer.of(0)])
+  const entry = Buffer.concat([loggedBytes(withOutcome(WIRE_LIMITS.commandOutcomeBytesMax)), Buffer.of(0)])
   entry.writeUInt32BE(WIRE_LIMITS.commandOutcomeBytesMax + 1, entry.length - WIRE_LIMITS.commandOutcomeBytesMax - 5)
   expect(() => decodeBody(entry)).toThrow('an outcome')
-  const summary = summaryOf(bytesAt(5, withOutcome(OUTCOME_KEPT_BYTES_MAX)))
+  const summary = summaryOf(loggedBytes(withOutcome(OUTCOME_KEPT_BYTES_MAX)))
   const body = Buffer.concat([summary.body, Buffer.of(0)])
   body.writeUInt16BE(OUTCOME_KEPT_BYTES_MAX + 1, body.length - OUTCOME_KEPT_BYTES_MAX - 3)
   expect(() => entryOf({ ...summary, body })).toThrow('an outcome')

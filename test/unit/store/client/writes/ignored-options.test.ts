@@ -90,19 +90,22 @@ test('options of the client, of LevelDB and of hooks, and options that are turne
   expect(await warningsOf(async db => db.batch([{ ...put, sublevel: db.sublevel('a') }], options))).toEqual([])
 })
 
-test.each(['put', 'batch', 'a chained write'])('%s warns once if a hook adds a put without its options', async name => {
-  for (const levelOf of [(db: Client) => db, sublevelOf]) {
-    const warnings = await warningsOf(async db => {
-      const level = await levelOf(db)
-      await db.clear()
-      db.hooks.prewrite.add((_op, batch) => batch.add({ type: 'put', key: 'index', value: '' }))
-      for (const options of [{ ifAbsent: true }, {}, { ttlMs: 60_000 }, { ttlMs: 60_000 }])
-        await WRITES[name]!(level, options as never)
-      expect(await db.getEntry('index')).not.toHaveProperty('ttlMs')
-    })
-    expect(warnings).toEqual(['ifAbsent: op.ifAbsent', 'ttlMs: op.ttlMs'].map(text => expect.stringContaining(text)))
+test.each(['put', 'batch', 'a chained write'])(
+  '%s does not pass its options on to a put that a hook adds',
+  async name => {
+    for (const levelOf of [(db: Client) => db, sublevelOf]) {
+      const warnings = await warningsOf(async db => {
+        const level = await levelOf(db)
+        await db.clear()
+        db.hooks.prewrite.add((_op, batch) => batch.add({ type: 'put', key: 'index', value: '' }))
+        for (const options of [{ ifAbsent: true }, {}, { ttlMs: 60_000 }, { ttlMs: 60_000 }])
+          await WRITES[name]!(level, options as never)
+        expect(await db.getEntry('index')).not.toHaveProperty('ttlMs')
+      })
+      expect(warnings).toEqual([])
+    }
   }
-})
+)
 
 test('a hook that passes the options on gets their effect, without a warning', async () => {
   const warnings = await warningsOf(async db => {

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { ORDERED_STREAM } from '../../../../../store/protocol/bundles.ts'
 import type { ClientRequest } from '../../../../../store/protocol/client-messages.ts'
-import { FakeCluster, Fixture, values, watch, write, written } from '../fixture.ts'
+import { FakeCluster, Fixture, values, watch, written } from '../fixture.ts'
 
 /** A client of one node that has a base for the partitions of these keys, and a list of its messages. */
 async function open(keys: string[]): Promise<{ fixture: Fixture; messages: [kind: unknown, stream: unknown][] }> {
