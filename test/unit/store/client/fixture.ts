@@ -16,6 +16,7 @@ import { partitionOf, type PartitionIndex } from '../../../../ring/index.ts'
 import { createAgreedStateFold, type AgreedState } from '../../../../store/protocol/agreed-state.ts'
 import type { ClientRequest, ClusterView } from '../../../../store/protocol/client-messages.ts'
 import { clusterNumber } from '../../../../store/protocol/cluster-number.ts'
+import { LEVELS, levelTags } from '../../../../store/protocol/levels.ts'
 import { isWatchRequest, type WatchRequest, watchRequests } from '../../../../store/protocol/watch-messages.ts'
 import { Client, type ClientOptions } from '../../../../store/client/client.ts'
 import { isWriteBundle, unpackLoad, unpackWrites } from '../../../../store/protocol/bundles.ts'
@@ -162,7 +163,7 @@ export const member = (name: string): Member => ({
   address: `${name}:1`,
   storeId: `store-${name}` as StoreId,
   incarnation: 1,
-  metadata: { zone: '', weight: 1, tags: {} },
+  metadata: { zone: '', weight: 1, tags: levelTags(LEVELS, LEVELS.max) },
   metadataVersion: 0
 })
 
