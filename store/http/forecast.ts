@@ -4,7 +4,7 @@
  * Pure.
  */
 import type { StoreId } from '../../membership/model/index.ts'
-import { type RosterEntry } from '../../ring/index.ts'
+import type { RosterEntry } from '../../ring/index.ts'
 import { strategyOf } from '../../ring/internal.ts'
 import { type FaultTolerance, toleranceAfter } from '../admin/fault-tolerance.ts'
 import { describeLoss, forecastLosses } from '../node/loss-forecast.ts'
