@@ -9,7 +9,7 @@ const PINS = { rule: 'S39', file: 'store/storage/reads/pins.ts' }
 
 /** A pin still reads from the undo log. Its engine snapshot is never read: being open is enough to do harm. */
 export const UNGUARDED = Object.freeze([
-  edit('the guard does nothing', GUARD, 'guarded.add(database)', 'return database'),
+  edit('the guard does nothing', GUARD, 'Object.assign(database, { [GUARDED]: true })', 'return database'),
   edit(
     'a pin holds an engine snapshot',
     PINS,
