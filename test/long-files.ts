@@ -19,7 +19,7 @@ export const LONG_FILES = [
   'test/sim/store/{scrub,seeds,slow-disk,small-records,snapshots,space,staggered-joins,steady-leaders,strangers}',
   'test/sim/store/{quiet-clients,thin-links,throttle,transactions,upgrade*,watches,write-order,write-waits}',
   'test/sim/store/{large-reads,many-workers,overdue,transaction-trips,two-of-three,waiting-clients,worker-values}',
-  'test/sim/store/{restarts,split-merge,unrelated-failure}',
+  'test/sim/store/{level-floor,restarts,split-merge,unrelated-failure}',
   'test/unit/membership/{consensus/absent-voters,consensus/consensus-safety,detection/detector-conformance}',
   'test/unit/membership/{dissemination/broadcaster-conformance,transport/websocket/migrations}',
   'test/unit/ring/{fold-balance,ownership}',
@@ -39,5 +39,6 @@ export const LONG_FILES = [
  */
 export const EXTENDED_FILES = [
   'test/process/{bench,bench-large,model-unguarded,released-rollback,released-upgrade}',
+  'test/sim/store/released-levels',
   'test/unit/bench/membership-bench'
 ].map(pattern => `${pattern}.test.ts`)

@@ -6,6 +6,7 @@
 /** Nodes of other releases send and recognize these phrases too, so they must not change. */
 export const REFUSAL_PHRASES = Object.freeze({
   otherVersion: 'on every node and client, then start the nodes on their directories',
+  olderCluster: 'first install a release that supports both',
   revokedToken: 'has been revoked',
   unknownSecret: 'was signed with the secret',
   abandonedStore: 'abandoned by a forced recovery',
@@ -52,7 +53,8 @@ export const rolledBackReason = (address: string): string =>
 
 /** Turns the reason for a refused join into sentences. The joiner adds the remedy, because members do not send it. */
 export function withRemedy(reason: string): string {
-  const { fixedSetting, copiedDirectory } = parseRefusal(reason)
+  const { fixedSetting, copiedDirectory, olderCluster } = parseRefusal(reason)
+  if (olderCluster) return `${reason}. Or stop all nodes, install this release on each, and start them.`
   if (fixedSetting)
     return `${reason}. That setting cannot change, so start this process again with the cluster's value.`
   return copiedDirectory ? `${reason}. ${COPY_REMEDY}` : `${reason}.`

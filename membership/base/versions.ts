@@ -19,7 +19,7 @@ export const WIRE_VERSIONS = Object.freeze({
   standIn: 3
 })
 
-/** How to get from an earlier build to this release. Later releases are installed one node at a time. */
+/** How to get to this release from a cluster that it cannot join. */
 export const FULL_STOP_STEPS = `stop all nodes, install ${RELEASE_VERSION} ${REFUSAL_PHRASES.otherVersion}`
 
 /**

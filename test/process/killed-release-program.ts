@@ -1,6 +1,6 @@
 /**
  * Generates a fixture of killed-release.test.ts with the nodes and the client of this checkout, or of the release at
- * COMMIT. From level 2 on, it includes jobs, an ephemeral key and a backup. After a build, run:
+ * COMMIT. It includes jobs, an ephemeral key and a backup. After a build, run:
  *
  *     node dist/test/process/killed-release-program.js test/fixtures/killed-VERSION.tar.gz [COMMIT]
  *
@@ -12,7 +12,6 @@ import { cp, writeFile } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import type * as Entries from '../../store/log/entries.ts'
-import { RECORDS_LEVEL } from '../../store/protocol/levels.ts'
 import { decodeRecord, isRecordKey, SLOT_COUNT_KEY } from '../../store/protocol/transaction-records.ts'
 import { loadRelease } from '../../store/testing/verify/installed-release.ts'
 import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'
@@ -54,11 +53,8 @@ async function generate(archive: string): Promise<boolean> {
   const cluster = await ProcessCluster.form({ nodes: NODES, partitions: PARTITIONS, cli, waitsForMissingNodes: true })
   try {
     const client = await connect([...cluster.addresses])
-    const { level = 0 } = await client.nodeStatus(cluster.address(0))
-    const extras = level >= RECORDS_LEVEL ? ['backup'] : []
     const settle = async (): Promise<void> => {
       await cluster.idle(client)
-      if (level < RECORDS_LEVEL) return
       await writeRecords(client)
       execFileSync(process.execPath, [cli, 'backup', join(cluster.root, 'backup'), '--node', cluster.address(0)])
     }
@@ -71,7 +67,7 @@ async function generate(archive: string): Promise<boolean> {
     console.log(found)
     if (found.some(counts => Object.values(counts).includes(0))) return false
     await writeFile(join(cluster.root, 'acknowledged.json'), JSON.stringify(acknowledged))
-    const members = ['acknowledged.json', ...names, ...extras]
+    const members = ['acknowledged.json', ...names, 'backup']
     // LevelDB's LOG names paths of the machine.
     execFileSync('tar', ['-czf', archive, '--exclude', 'LOG*', '-C', cluster.root, ...members])
     return true

@@ -45,7 +45,7 @@ export const fixedContents = (run: string): Record<string, string> => ({
 export const QUEUE = 'mail'
 export const EPHEMERAL_KEY = 'online/writer'
 
-/** Writes the records of level 2: an ephemeral key, and three jobs, each with its state as its ID and value. */
+/** Writes an ephemeral key, and three jobs, each with its state as its ID and value. */
 export async function writeRecords(client: Client): Promise<void> {
   const queue = client.queue<string>(QUEUE)
   await queue.add('dead', { id: 'dead', attempts: 1 })

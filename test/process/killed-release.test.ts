@@ -13,7 +13,7 @@ import type { Client } from '../../store/client/client.ts'
 import { connect } from '../../store/client/connect.ts'
 import { restore } from '../../store/index.ts'
 import { plainEntry } from '../../store/log/entries.ts'
-import { LEVELS, RECORDS_LEVEL } from '../../store/protocol/levels.ts'
+import { LEVELS } from '../../store/protocol/levels.ts'
 import { startTestCluster } from '../../store/testing/index.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { NodeProcess, runCli } from '../../store/testing/verify/node-process.ts'
@@ -106,7 +106,7 @@ test.each(RELEASES)(
       `${WAIT_TIMEOUT_MS}ms`,
       '--json'
     ])
-    expect(JSON.parse(stdout)).toMatchObject({ raised: level < LEVELS.max, from: level, to: LEVELS.max })
+    expect(JSON.parse(stdout)).toMatchObject({ raised: true, from: Math.max(level, LEVELS.min), to: LEVELS.max })
     const expectSameReplicas = async (client: Client): Promise<void> => {
       expect(await client.check()).toMatchObject({ ok: true, damage: [] })
     }
@@ -119,7 +119,8 @@ test.each(RELEASES)(
     expect(await client.nodeStatus(address)).toMatchObject({ level: LEVELS.max })
     expect(await expectWhole(client, 'old', old)).toEqual(recovered)
     await expectWhole(client, 'new', later)
-    if (level >= RECORDS_LEVEL) await expectRecords(client)
+    // Level 1 had no jobs or ephemeral keys.
+    if (level > 1) await expectRecords(client)
     // No lock of an interrupted transaction is left.
     const inFlight = Object.entries({ ...old, ...later }).flatMap(([series, count]) => keysOf(series, count))
     await client.batch(inFlight.map(key => ({ type: 'del', key })))

@@ -6,7 +6,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { loadRelease } from '../../store/testing/verify/installed-release.ts'
 import { FULL_RUN_MEGABYTES, runModel } from './model/run.ts'
 import { buildUnguarded } from './model/unguarded.ts'
-import { buildRelease, COMMIT_0_7_0 } from './released-build.ts'
+import { buildRelease, RELEASE_COMMITS } from './released-build.ts'
 
 /** Most seeds find the fault, but LevelDB's timing decides which. */
 const SEEDS_MAX = 8
@@ -37,7 +37,7 @@ test(
 test(
   'finds undone writes in release 0.7.0',
   async () => {
-    expect(await firstFailure(await buildRelease(COMMIT_0_7_0))).toMatch(SYMPTOM)
+    expect(await firstFailure(await buildRelease(RELEASE_COMMITS['0.7.0']))).toMatch(SYMPTOM)
   },
   TIMEOUT_MS
 )

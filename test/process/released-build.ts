@@ -5,16 +5,14 @@ import { mkdir, rename, rm } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 
-/** The commit of release 0.2.0, which supports only level 1. */
-export const COMMIT_0_2_0 = 'cf1ac94520ea1afe9039aff554216a9ca7a463eb'
-/** The commit of release 0.4.0, whose logs keep 1,024 entries with any number of partitions. */
-export const COMMIT_0_4_0 = '90276e326dca4070fde3f28021ab7b14d8dc4088'
-/** The commit of release 0.5.0, which supports the levels up to 3. */
-export const COMMIT_0_5_0 = '0686d0dc6d220bfc7502734f86777f9e8a4cf68d'
-/** The commit of release 0.6.0, which supports the levels up to 4. */
-export const COMMIT_0_6_0 = '95c9b828bc55ee63b36ca72e9501e8ec4faaf6f4'
-/** The commit of release 0.7.0, the last in which a read of LevelDB can undo writes. */
-export const COMMIT_0_7_0 = '8dba06be4b899acda21182e519b851e4852a91da'
+/** The first release of each cluster level. */
+export const RELEASE_COMMITS = Object.freeze({
+  '0.2.0': 'cf1ac94520ea1afe9039aff554216a9ca7a463eb',
+  '0.3.0': '2e4fd84ce469dafca25bcd7220c7e46257476a81',
+  '0.4.0': '90276e326dca4070fde3f28021ab7b14d8dc4088',
+  '0.6.0': '95c9b828bc55ee63b36ca72e9501e8ec4faaf6f4',
+  '0.7.0': 'b5e5069ae0a9cc361b509cabf99b686954a7cbf8'
+})
 
 const run = promisify(execFile)
 

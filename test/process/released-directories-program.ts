@@ -6,8 +6,6 @@
  *     node dist/test/process/released-directories-program.js BUILD OUT
  *     tar -czf test/fixtures/released-directories.tar.gz -C OUT .
  *
- * test/fixtures/layout-3.tar.gz and layout-4.tar.gz are written in the same way, with commits 125a2c0 and 00df34b.
- *
  * The nodes and the client all come from that build.
  */
 import { type ChildProcess, spawn } from 'node:child_process'

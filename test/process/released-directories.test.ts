@@ -1,7 +1,6 @@
 /**
  * Data directories that earlier releases wrote open whole, even if their processes were killed: every key has its
- * value, there are no other keys, and writes succeed. The fixtures are from commits 2848793 (layout 2), 125a2c0
- * (layout 3) and 00df34b (layout 4).
+ * value, there are no other keys, and writes succeed. The fixture is from commit 2848793, and has layout 2.
  */
 import { execFile } from 'node:child_process'
 import { mkdtemp, rm } from 'node:fs/promises'
@@ -16,8 +15,6 @@ import { type CoterieNode, startNode } from '../../store/start.ts'
 import { freeAddress } from '../real-io.ts'
 import { contentsOf, RELEASED } from './released-contents.ts'
 
-const ARCHIVES = { 2: 'released-directories.tar.gz', 3: 'layout-3.tar.gz', 4: 'layout-4.tar.gz' }
-
 let root: string
 let nodes: CoterieNode[]
 
@@ -31,12 +28,8 @@ afterEach(async () => {
   await rm(root, { recursive: true, force: true })
 })
 
-const ROWS = ([2, 3, 4] as const).flatMap(layout =>
-  RELEASED.map(cluster => [layout, cluster.nodes.join(), cluster] as const)
-)
-
-test.each(ROWS)('layout %i: %s', async (layout, _name, cluster) => {
-  const archive = fileURLToPath(new URL(`../fixtures/${ARCHIVES[layout]}`, import.meta.url))
+test.each(RELEASED.map(cluster => [cluster.nodes.join(), cluster] as const))('%s', async (_name, cluster) => {
+  const archive = fileURLToPath(new URL('../fixtures/released-directories.tar.gz', import.meta.url))
   await promisify(execFile)('tar', ['-xzf', archive, '-C', root])
   for (let start = 0; start < 2; start++) {
     // All addresses have changed, so the other nodes get the first as a seed.

@@ -4,6 +4,9 @@
  * - fields.txt has the versions, the error codes, and the wire name, type and bounds of every field of every schema.
  * - bytes.txt has the bytes of a sample of every kind, which must be decoded and encoded as they were.
  *
+ * stored-before-level-5.txt has the samples of lower levels that differ from those of level 5: stored records, and the
+ * messages of membership, which runs at the stored level until the nodes have raised it (rule U8).
+ *
  * `npm run record-formats` rewrites the fixtures of the highest level, unless it is released.
  */
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -23,7 +26,7 @@ import { RECORDS } from './formats/records.ts'
 import { kindPaths, sampleOf } from './formats/samples.ts'
 import { SCHEMAS } from './formats/schemas.ts'
 
-/** The highest level of the latest release. Its fixtures, and those of lower levels, are final. */
+/** The highest level of the latest release. Its fixtures are final. */
 const RELEASED_LEVEL = 5
 
 /** The hints that were added since that release (rule U2). The fixtures of the next level will record them. */
@@ -39,7 +42,8 @@ CONTRIBUTING.md.
 `
 
 const fixture = (level: number, name: string): string => `test/fixtures/level-${level}/${name}.txt`
-const read = (level: number, name: string): string[] => readFileSync(fixture(level, name), 'utf8').trimEnd().split('\n')
+const readLines = (path: string): string[] => readFileSync(path, 'utf8').trimEnd().split('\n')
+const read = (level: number, name: string): string[] => readLines(fixture(level, name))
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
 
 /** One line per field, sorted, since the order of declarations does not matter on the wire. */
@@ -90,6 +94,23 @@ beforeAll(async () => {
   writeFileSync(fixture(LEVELS.max, 'bytes'), `${samples.join('\n')}\n`)
 })
 
+async function expectSamples(lines: readonly string[]): Promise<void> {
+  for (const line of lines) {
+    const [label = '', recorded = ''] = line.split(': ')
+    const [bytes, advice] = [Buffer.from(recorded, 'hex'), `${label}: ${ADVICE}`]
+    const handWritten = HAND_WRITTEN.get(label)
+    if (handWritten !== undefined) {
+      expect.soft(hex(await handWritten.encode()), advice).toBe(recorded)
+      expect.soft(plain(await handWritten.decode?.(bytes)), advice).toEqual(plain(handWritten.value))
+      continue
+    }
+    const codec = wire.codec(SCHEMAS[label.split('/')[0]!]!, problem => new Error(`${problem} in ${advice}`))
+    const received = decodeMessage(bytes)
+    expect.soft(hex(encodeMessage(received)), advice).toBe(recorded)
+    expect.soft(plain(codec.encode(codec.decode(received))), advice).toEqual(plain(received))
+  }
+}
+
 const ALL_LEVELS = Array.from({ length: LEVELS.max - LEVELS.min + 1 }, (_, index) => LEVELS.min + index)
 
 describe.each(ALL_LEVELS)('level %i', level => {
@@ -99,23 +120,11 @@ describe.each(ALL_LEVELS)('level %i', level => {
     expect(missing, ADVICE).toEqual([])
   })
 
-  test('every recorded sample is decoded and encoded as it was', async () => {
-    for (const line of read(level, 'bytes')) {
-      const [label = '', recorded = ''] = line.split(': ')
-      const [bytes, advice] = [Buffer.from(recorded, 'hex'), `${label}: ${ADVICE}`]
-      const handWritten = HAND_WRITTEN.get(label)
-      if (handWritten !== undefined) {
-        expect.soft(hex(await handWritten.encode()), advice).toBe(recorded)
-        expect.soft(plain(await handWritten.decode?.(bytes)), advice).toEqual(plain(handWritten.value))
-        continue
-      }
-      const codec = wire.codec(SCHEMAS[label.split('/')[0]!]!, problem => new Error(`${problem} in ${advice}`))
-      const received = decodeMessage(bytes)
-      expect.soft(hex(encodeMessage(received)), advice).toBe(recorded)
-      expect.soft(plain(codec.encode(codec.decode(received))), advice).toEqual(plain(received))
-    }
-  })
+  test('every recorded sample is decoded and encoded as it was', () => expectSamples(read(level, 'bytes')))
 })
+
+test('what was stored below level 5 is decoded and encoded as it was', () =>
+  expectSamples(readLines('test/fixtures/stored-before-level-5.txt')))
 
 test('the fixtures of the highest level have every field, and a sample of every kind', () => {
   const hints = LEVELS.max === RELEASED_LEVEL ? NEW_HINTS : []

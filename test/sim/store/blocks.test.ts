@@ -8,17 +8,14 @@ import { partitionOf } from '../../../ring/index.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { StoreError } from '../../../store/base/errors.ts'
 import { DiskMonitor } from '../../../store/partitions/disk-monitor.ts'
-import { PartitionHost } from '../../../store/partitions/host.ts'
 import { PeerChannel } from '../../../store/peers/channel.ts'
 import { Leader } from '../../../store/replication/leader/leader.ts'
 import { LeaderRun } from '../../../store/replication/leader/pending-run.ts'
-import { Journal } from '../../../store/storage/wal/journal.ts'
 import { checkHistory } from '../../../store/testing/verify/checker.ts'
 import { runWorkload } from '../../../store/testing/verify/workload.ts'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
 import { meterBlocks } from './block-meter.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
-import { NEW, OLD, UpgradingCluster } from './upgrading.ts'
 import { Victims } from './victims.ts'
 
 const PARTITIONS = 8
@@ -152,27 +149,6 @@ test('a node without room for a block checks the space for each run, as for an a
   const counts = meterBlocks()
   await clientOf(cluster)
   expect(counts()).toMatchObject({ logged: 0, appends: 2 * PARTITIONS })
-})
-
-test('a cluster at level 1 neither sends nor logs blocks', async () => {
-  const cluster = await UpgradingCluster.of([NEW, NEW, OLD], { partitions: PARTITIONS })
-  const addBlock = vi.spyOn(Journal.prototype, 'addBlock')
-  const counts = meterBlocks()
-  await clientOf(cluster)
-  expect([counts(), addBlock.mock.calls]).toMatchObject([{ blocks: 0, appends: 2 * PARTITIONS }, []])
-})
-
-test('a node that has not learned of level 2 yet logs the runs of a block as appends', async () => {
-  const changeLevel = vi.spyOn(PartitionHost.prototype, 'changeLevel')
-  const [cluster] = await formed()
-  const { storeId, replicas } = cluster.nodes.get(0)!
-  const hosts = changeLevel.mock.contexts as PartitionHost[]
-  hosts.find(({ self }) => self === storeId)!.changeLevel(1)
-  const led = [...replicas.values()].filter(({ isLeading }) => isLeading).length
-  const counts = meterBlocks()
-  await clientOf(cluster)
-  const followed = PARTITIONS - led
-  expect(counts()).toMatchObject({ logged: followed, appends: 2 * led + followed })
 })
 
 describe.each([

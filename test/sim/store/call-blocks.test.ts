@@ -1,16 +1,15 @@
-/** Two-phase calls between simulated nodes: which form each level uses, and blocks under faults and from strangers. */
+/** Two-phase calls between simulated nodes: their blocks, also under faults and from strangers. */
 import { afterEach, expect, test, vi } from 'vitest'
 import { CHANNELS, delay } from '../../../membership/environment/index.ts'
 import { partitionOf } from '../../../ring/index.ts'
 import { StoreError } from '../../../store/base/errors.ts'
 import { CallBlockWriter, decodeCallBlock, isCallBlock } from '../../../store/node/call-block.ts'
-import { PartitionHost } from '../../../store/partitions/host.ts'
 import type { TwoPhaseMessage } from '../../../store/protocol/client-messages.ts'
 import { clusterNumber } from '../../../store/protocol/cluster-number.ts'
 import { slotKey } from '../../../store/protocol/transaction-records.ts'
 import { seedsToRun } from '../../effort.ts'
 import type { StoreCluster } from './cluster.ts'
-import { NEW, OLD, UpgradingCluster } from './upgrading.ts'
+import { NEW, UpgradingCluster } from './upgrading.ts'
 
 const PARTITIONS = 8
 const ACCOUNTS = Array.from({ length: 24 }, (_, index) => `account ${index}`)
@@ -75,30 +74,11 @@ async function underTransfers(cluster: StoreCluster, during: () => Promise<unkno
   expect(replicas.filter(({ leader }) => (leader?.locks.held.size ?? 0) > 0)).toEqual([])
 }
 
-test.each([
-  [1, OLD, 'request'],
-  [2, NEW, 'block']
-])('at level %i, calls take only one form', async (_, release, form) => {
-  const cluster = await UpgradingCluster.of([NEW, NEW, release], { partitions: PARTITIONS })
-  const forms = formsOfCalls(cluster)
-  await underTransfers(cluster, () => cluster.simulation.runFor(500))
-  expect(forms).toEqual(forms.map(() => new Set([form])))
-})
-
-test('a node that has not learned of level 2 yet serves blocks, and its requests are served', async () => {
-  const changeLevel = vi.spyOn(PartitionHost.prototype, 'changeLevel')
+test('calls travel only in blocks', async () => {
   const cluster = await UpgradingCluster.of([NEW, NEW, NEW], { partitions: PARTITIONS })
-  const hosts = changeLevel.mock.contexts as PartitionHost[]
-  hosts.find(({ self }) => self === cluster.nodes.get(0)!.storeId)!.changeLevel(1)
   const forms = formsOfCalls(cluster)
-  const responses: string[] = []
-  overhear(cluster, 0, message => {
-    for (const item of isCallBlock(message) ? decodeCallBlock(message).items : [])
-      if (item.kind === 'response') responses.push(item.response.kind)
-  })
   await underTransfers(cluster, () => cluster.simulation.runFor(500))
-  expect(forms).toEqual([new Set(['request']), new Set(['block']), new Set(['block'])])
-  expect(responses).toContain('done')
+  expect(forms).toEqual(forms.map(() => new Set(['block'])))
 })
 
 test.each(seedsToRun(2, 1))(

@@ -9,10 +9,9 @@ import type { StoreId } from '../../../membership/model/index.ts'
 import type { PartitionIndex, Placement } from '../../../ring/index.ts'
 import type { AgreedState } from '../../../store/protocol/agreed-state.ts'
 import { homeOf } from '../../../store/protocol/cluster-change.ts'
-import { OWNERSHIP_LEVEL } from '../../../store/protocol/levels.ts'
 import { forgottenIn, storesAside } from '../../../store/protocol/repair-controls.ts'
 
-export type Cause = 'planned change' | 'level below 5'
+export type Cause = 'planned change'
 
 export interface Epoch {
   readonly number: number
@@ -88,6 +87,5 @@ function causeOf(
     before.replicas !== after.replicas ||
     (before.controls.announcement !== undefined && after.controls.announcement === undefined) ||
     forgottenIn(after.controls, configuration.epoch).length > 0
-  if (joinsOrDrains || isOrdered) return 'planned change'
-  return after.controls.level < OWNERSHIP_LEVEL ? 'level below 5' : undefined
+  return joinsOrDrains || isOrdered ? 'planned change' : undefined
 }

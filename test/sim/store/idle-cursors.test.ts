@@ -17,7 +17,6 @@ test.each(seedsToRun(6))('seed %i: a cursor is too old only if the log has lost 
     seed,
     size: 3,
     partitions: 1,
-    levels: seed % 3 === 0 ? { min: 1, max: 1 } : undefined,
     replication: {
       logEntriesMax: LOG_ENTRIES,
       expiryStampMs: STAMP_MS,

@@ -22,8 +22,7 @@ const SHAPES: readonly Shape[] = [
   { size: 5, partitions: 32, durability: 'os', network: DISTANT },
   { size: 12, partitions: 64, network: DISTANT, segmentFiles: true },
   { size: 30, partitions: 16, hasHub: true },
-  { size: 1, partitions: 16, replicas: 1 },
-  { size: 3, partitions: 16, levels: { min: 1, max: 1 } }
+  { size: 1, partitions: 16, replicas: 1 }
 ]
 
 function keyIn(partition: number, partitions: number): string {

@@ -10,7 +10,6 @@ import { INTERNALS } from '../../../store/client/internals.ts'
 import type { StoreNode } from '../../../store/node/node.ts'
 import { type AgreedState, decodeAgreedState, encodeAgreedState } from '../../../store/protocol/agreed-state.ts'
 import type { ClusterChange } from '../../../store/protocol/cluster-change.ts'
-import { LEVELS } from '../../../store/protocol/levels.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 
@@ -180,25 +179,6 @@ describe.each(seedsToRun(2))('while slots are lent (seed %i)', seed => {
     await lending.start(1)
     await lending.expectIntact()
   })
-})
-
-test('a node that is absent during the upgrade to level 5 returns for free', async () => {
-  const lending = await Lending.form({ seed: 1, size: 5, levels: { min: 1, max: 4 } })
-  const { cluster } = lending
-  for (const index of [...cluster.nodes.keys()]) {
-    cluster.levels.set(index, LEVELS)
-    cluster.crash(index)
-    cluster.start(index)
-    await lending.settle(cluster.starts.get(index)!)
-    await cluster.rest()
-  }
-  const { store, slots } = await lending.crash(1)
-  await lending.settle(lending.node.upgrade())
-  expect(lending.state.ownership).toBeDefined()
-  await cluster.simulation.runFor(5000)
-  await lending.start(1)
-  await lending.expectIntact()
-  expect([lending.slotsOf(store), [...lending.copies]]).toEqual([slots, []])
 })
 
 test.each([2, 3, 5])('with %i replicas, substitutes wait for the grace period, and no longer', async replicas => {

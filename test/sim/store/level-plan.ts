@@ -1,8 +1,8 @@
 /**
- * The cluster level of a random run. Most seeds run at the highest level. Of every 13 seeds, two stay at an old
- * level, and three are upgraded in the middle of the faults. For one of each kind, the old level is the previous one.
+ * The cluster level of a random run. Most seeds run at the highest level. Of every 13 seeds, one stays at the
+ * previous release's level, and two are upgraded from it in the middle of the faults.
  */
-import { FIRST_LEVEL, LEVELS } from '../../../store/protocol/levels.ts'
+import { LEVELS } from '../../../store/protocol/levels.ts'
 import type { StoreCluster } from './cluster.ts'
 import { formWithPast } from './past.ts'
 import type { Victims } from './victims.ts'
@@ -10,14 +10,8 @@ import type { Victims } from './victims.ts'
 export type LevelPlanKind = 'highest' | 'old' | 'upgraded'
 
 export function levelPlanOf(seed: number): LevelPlanKind {
-  if ([5, 11].includes(seed % 13)) return 'old'
-  return [4, 7, 12].includes(seed % 13) ? 'upgraded' : 'highest'
-}
-
-/** The level at which a run starts. */
-export function startLevelOf(seed: number, oldLevel = FIRST_LEVEL): number {
-  if (levelPlanOf(seed) === 'highest') return LEVELS.max
-  return [11, 12].includes(seed % 13) ? LEVELS.max - 1 : oldLevel
+  if (seed % 13 === 11) return 'old'
+  return [4, 12].includes(seed % 13) ? 'upgraded' : 'highest'
 }
 
 /** The part of the time under faults in which the upgrade is first requested. */
@@ -27,12 +21,10 @@ export class LevelPlan {
   readonly #cluster: StoreCluster
   readonly #victims: Victims
   readonly #kind: LevelPlanKind
-  readonly #oldLevel: number
   /** The virtual time from which the upgrade is requested. */
   #upgradeAtMs = Infinity
 
-  constructor(cluster: StoreCluster, victims: Victims, oldLevel = FIRST_LEVEL) {
-    this.#oldLevel = startLevelOf(cluster.options.seed, oldLevel)
+  constructor(cluster: StoreCluster, victims: Victims) {
     this.#cluster = cluster
     this.#victims = victims
     this.#kind = levelPlanOf(cluster.options.seed)
@@ -43,7 +35,7 @@ export class LevelPlan {
     const cluster = this.#cluster
     const { simulation } = cluster
     if (this.#kind === 'highest') return await formWithPast(cluster)
-    cluster.levels.set(0, { min: FIRST_LEVEL, max: this.#oldLevel })
+    cluster.levels.set(0, { min: LEVELS.min, max: LEVELS.min })
     await formWithPast(cluster)
     await cluster.rest()
     await simulation.settle(cluster.nodes.get(0)!.close())
@@ -78,7 +70,7 @@ export class LevelPlan {
       await simulation.settle([...nodes.values()][0]!.upgrade())
       await cluster.rest()
     }
-    const planned = this.#kind === 'old' ? this.#oldLevel : LEVELS.max
+    const planned = this.#kind === 'old' ? LEVELS.min : LEVELS.max
     const levels = [...nodes.values()].map(node => node.status().level)
     if (levels.some(level => level !== planned))
       throw new Error(`the nodes are at levels ${levels.join(', ')}, not ${planned}\n${simulation.failureReport()}`)

@@ -33,13 +33,12 @@ class Loader {
     this.client = new Client({ transport, clock, random, log }, { seeds: [this.cluster.addressOf(0)] })
   }
 
-  static async start(level = 2): Promise<Loader> {
+  static async start(): Promise<Loader> {
     const loader = new Loader()
-    for (const index of [0, 1, 2]) loader.cluster.levels.set(index, { min: 1, max: level })
     await loader.cluster.form()
     await loader.cluster.rest()
     await loader.simulation.settle(loader.load('first'))
-    expect(loader.sent.some(({ isLoad }) => isLoad)).toBe(level > 1)
+    expect(loader.sent.some(({ isLoad }) => isLoad)).toBe(true)
     loader.sent = []
     loader.received = 0
     return loader
@@ -86,12 +85,6 @@ test('a batch takes one request and one response per node', async () => {
   expect(loader.sent.map(({ isLoad }) => isLoad)).toEqual([true, true, true])
   expect(loader.received).toBe(3)
   expect(loader.versionsOf(value)).toEqual(versions.map(version => [version]))
-})
-
-test('a batch travels in bundles at level 1', async () => {
-  const loader = await Loader.start(1)
-  await loader.simulation.settle(loader.load('second'))
-  expect(loader.sent.map(({ isLoad }) => isLoad)).toEqual([false, false, false])
 })
 
 test.each([300, 5000])('only the stalled partition fails at a deadline of %i ms', async deadlineMs => {

@@ -60,12 +60,10 @@ async function blameAfterPauses(run: ObservedCluster, hosts: readonly SimulatedH
 
 const NO_BLAME = { detours: 0, silentNodes: 0, streams: 0, elections: 0, errors: [] }
 
-// The level decides whether two-phase calls travel in blocks or through the relay.
 test.each(seedsToRun(2))(
   'processes that are paused together, as on one machine, blame no peer, seed %i',
   async seed => {
-    const levels = seed % 2 === 0 ? { min: 1, max: 1 } : undefined
-    const run = await ObservedCluster.start({ seed, network: { latencyMs: 20 }, levels })
+    const run = await ObservedCluster.start({ seed, network: { latencyMs: 20 } })
     expect(await blameAfterPauses(run, run.cluster.simulation.hosts)).toEqual(NO_BLAME)
   }
 )

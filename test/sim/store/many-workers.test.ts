@@ -4,12 +4,10 @@ import { partitionOf } from '../../../ring/index.ts'
 import { ShardLink } from '../../../store/client/queue/shard-link.ts'
 import type { Client, Job } from '../../../store/index.ts'
 import { NodeStream } from '../../../store/node/watch/stream.ts'
-import { LEVELS } from '../../../store/protocol/levels.ts'
 import { shardOfJob, shardPrefix } from '../../../store/protocol/queue-records.ts'
 import { SimulatedNetwork } from '../../../store/testing/world/network.ts'
 import { seedsToRun } from '../../effort.ts'
 import { addressOf, StoreCluster } from './cluster.ts'
-import { UpgradingCluster } from './upgrading.ts'
 
 afterEach(() => void vi.restoreAllMocks())
 
@@ -275,19 +273,4 @@ describe('the converse', () => {
     await fleet.started(1)
     expect(fleet.traffic.commands).toBeLessThanOrEqual(4)
   })
-})
-
-test('workers hear of every job at level 3, and take up wakes after the upgrade', async () => {
-  const cluster = await UpgradingCluster.of([LEVELS, LEVELS, { min: 1, max: 3 }])
-  const fleet = new Fleet(cluster)
-  await fleet.hire(30)
-  const before = await fleet.cost({}, 20)
-  await cluster.install(2, LEVELS)
-  await cluster.simulation.settle(fleet.add({ delayMs: 20_000 }))
-  await cluster.simulation.settle(cluster.nodes.get(0)!.upgrade())
-  await fleet.started(1)
-  await cluster.simulation.runFor(1000)
-  const after = await fleet.cost({}, 20)
-  expect(after.commands).toBeLessThanOrEqual(3.2)
-  expect(after.messages).toBeLessThan(before.messages / 2)
 })

@@ -227,12 +227,3 @@ test('a cluster on a crowded disk forms and grows', async () => {
   await fleet.finish()
   expect(fleet.status(4).partitions.replicas).toBeGreaterThan(0)
 })
-
-test('at level 4, a node has no margin, because older leaders would not learn of its refusals', async () => {
-  const fleet = await Fleet.filled({ levels: { min: 1, max: 4 }, partitions: 4 })
-  fleet.rooms[3] = fleet.used(0) / 4
-  fleet.cluster.start(3)
-  await fleet.run(10_000)
-  expect(fleet.status(3).space).not.toHaveProperty('marginBytes')
-  expect(fleet.status(3).space.full).toBe(true)
-})

@@ -201,19 +201,6 @@ test("the cluster's rate overrides the option of every node, including later one
   expect(limits()).toEqual([10])
 })
 
-test('at level 1, these changes are refused', async () => {
-  const cluster = new StoreCluster({ seed: 1, size: 1, partitions: 1 })
-  cluster.levels.set(0, { min: 1, max: 1 })
-  await cluster.form()
-  const changes: ClusterChange[] = [
-    { kind: 'announce', nodes: 2, timeoutMs: 1000 },
-    { kind: 'pauseRebalance' },
-    { kind: 'transferRate' }
-  ]
-  for (const change of changes)
-    await expect(cluster.nodes.get(0)!.configure(change)).rejects.toMatchObject({ code: 'STORE_UPGRADE_REQUIRED' })
-})
-
 test('overlapping rebalances are reported as one burst, with the replicas that were copied in vain', async () => {
   const replication = { transferBytesPerSecondMax: 2000, chunkBytes: 1000 }
   const { cluster, simulation, nodes, join, statuses, copies } = await formed(3, { replication }, 1000)

@@ -9,7 +9,6 @@ import { runCommand } from '../../../store/client/commands.ts'
 import { INTERNALS } from '../../../store/client/internals.ts'
 import { ShardLink } from '../../../store/client/queue/shard-link.ts'
 import { SESSIONS_PREFIX } from '../../../store/protocol/ephemeral-records.ts'
-import { LEVELS, WAKES_LEVEL } from '../../../store/protocol/levels.ts'
 import {
   QUEUE_COMMAND,
   type QueueInput,
@@ -26,9 +25,8 @@ import { TrueState } from './true-state.ts'
 const NODE = addressOf(0)
 
 /** Nodes with one partition each, and the clients `db` and `other`. `host` is the host of `other`. */
-async function staged(size = 1, level = LEVELS.max) {
+async function staged(size = 1) {
   const cluster = new StoreCluster({ seed: 1, size, replicas: 1, partitions: size, replication: { logEntriesMax: 24 } })
-  cluster.levels.set(0, { ...LEVELS, max: level })
   const { simulation } = cluster
   const truth = new TrueState(cluster)
   simulation.addInvariant(() => truth.update())
@@ -193,9 +191,9 @@ describe('queues', () => {
   })
 })
 
-describe.each([WAKES_LEVEL - 1, WAKES_LEVEL])('workers at level %i', level => {
+describe('workers', () => {
   test.each(['before', 'after'])('Q6: find a job that a dead client left in the inbox %s they started', async when => {
-    const { simulation, db, other, host, starts, has, until, work } = await staged(1, level)
+    const { simulation, db, other, host, starts, has, until, work } = await staged()
     if (when === 'after') void work(db)
     await simulation.runFor(500)
     void other.transaction(tx => tx.enqueue('jobs', 'v'))
@@ -206,7 +204,7 @@ describe.each([WAKES_LEVEL - 1, WAKES_LEVEL])('workers at level %i', level => {
   })
 
   test('Q7: a worker finds the jobs that were added while its subscription to one node was delayed', async () => {
-    const { simulation, db, other, host, starts, until, work } = await staged(2, level)
+    const { simulation, db, other, host, starts, until, work } = await staged(2)
     const { transport } = host.environment
     const send = transport.send.bind(transport)
     transport.send = (...args) => {
@@ -223,7 +221,7 @@ describe.each([WAKES_LEVEL - 1, WAKES_LEVEL])('workers at level %i', level => {
   })
 
   test('Q7: a worker finds a job whose event has left the log', async () => {
-    const { cluster, simulation, db, other, host, starts, until, work } = await staged(1, level)
+    const { cluster, simulation, db, other, host, starts, until, work } = await staged()
     void work(other)
     await simulation.runFor(1000)
     simulation.network.faults.partition([NODE], [host.name])

@@ -8,7 +8,6 @@
  * lived through them must finish all jobs, and no record of a job, a session or a transaction may be left. Last,
  * healthy-oracle.ts checks that a healthy cluster excuses no job.
  */
-import { WAKES_LEVEL } from '../../../store/protocol/levels.ts'
 import type { Durability } from '../../../store/replication/protocol/effects.ts'
 import { Actor } from './actor.ts'
 import { StoreCluster } from './cluster.ts'
@@ -115,7 +114,7 @@ class QueueScenario {
     const { random } = simulation
     const { victims } = this.#faults
     const waste = new WasteOracle(cluster)
-    const levels = new LevelPlan(cluster, victims, WAKES_LEVEL - 1)
+    const levels = new LevelPlan(cluster, victims)
     await levels.form(durationMs)
     for (let count = 0; count < ACTORS; count++) this.#startActor()
     if (random.chance(0.5)) {

@@ -1,18 +1,16 @@
 /** What a rolling restart copies, and that `coterie verify --upgrade-from` accepts exactly that. */
 import { expect, test } from 'vitest'
 import type { NodeStatus } from '../../../store/admin/status.ts'
-import { LEVELS } from '../../../store/protocol/levels.ts'
 import { restartMoves, type RestartMoves } from '../../../store/testing/verify/restart-moves.ts'
 import { StoreCluster } from './cluster.ts'
 
 const GRACE_MS = 20_000
 
-async function formed(size: number, level = LEVELS.max): Promise<StoreCluster> {
+async function formed(size: number): Promise<StoreCluster> {
   const cluster = await StoreCluster.formed({
     seed: 1,
     size,
     partitions: 16,
-    levels: { min: 1, max: level },
     replication: { rereplicateAfterMs: GRACE_MS }
   })
   await cluster.rest()
@@ -38,18 +36,6 @@ test('a rolling restart copies nothing, although the replicas do not divide even
   const cluster = await formed(5)
   for (let index = 0; index < 5; index++)
     expect(await restart(cluster, index, 1000)).toEqual({ moves: 0, heir: undefined, problems: [] })
-})
-
-test.each([4, 5])('at level 4, a rolling restart of %i nodes copies only extra replicas', async size => {
-  const cluster = await formed(size, 4)
-  for (let index = 0; index < size; index++) {
-    const hasExtra = statusesOf(cluster)[index]!.partitions.seats > 48 / size
-    expect(await restart(cluster, index, 1000)).toEqual({
-      moves: hasExtra ? 1 : 0,
-      heir: hasExtra ? expect.any(Number) : undefined,
-      problems: []
-    })
-  }
 })
 
 test('the copies after the grace period are problems', async () => {

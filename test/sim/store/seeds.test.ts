@@ -1,6 +1,6 @@
 /** More seeds of the scenario that store.test.ts runs. */
 import { describe, expect, test } from 'vitest'
-import { levelPlanOf, startLevelOf } from './level-plan.ts'
+import { levelPlanOf } from './level-plan.ts'
 import { clusterOptionsOf, SIZE_LARGE } from './scenario-options.ts'
 import { runStoreScenario } from './scenario.ts'
 import { testSeeds } from './seeds.ts'
@@ -25,7 +25,7 @@ test('these seeds give each option every value that any seed gives it', () => {
         ({ seed, size, disk, replication: { patienceMs, leaseMs, ...limits } = {}, ...others }) =>
           Object.entries({
             size: Math.min(size, SIZE_LARGE),
-            levels: `${levelPlanOf(seed)} ${startLevelOf(seed)}`,
+            levels: levelPlanOf(seed),
             patienceMs,
             leaseMs,
             ...disk,

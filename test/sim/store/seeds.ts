@@ -4,9 +4,7 @@
  * `TEST_SEED=n` runs a single seed. `npm run soak` runs more and longer seeds.
  */
 import { expect, test } from 'vitest'
-import { BLOCK_LEVEL } from '../../../store/protocol/levels.ts'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
-import { levelPlanOf, startLevelOf } from './level-plan.ts'
 import { runStoreScenario } from './scenario.ts'
 
 const SEEDS_PER_TEST = 5
@@ -28,9 +26,7 @@ export function testSeeds(count: number, from: number): void {
           // With one partition, faults may disable its group for most of a run, and then only this many operations
           // succeed.
           expect(result.operations, `seed ${seed} did some work`).toBeGreaterThan(0)
-          expect(result.runs > 0, `seed ${seed} used blocks unless it stayed at level 1`).toBe(
-            levelPlanOf(seed) !== 'old' || startLevelOf(seed) >= BLOCK_LEVEL
-          )
+          expect(result.runs, `seed ${seed} used blocks`).toBeGreaterThan(0)
           operations += result.operations
           watched += result.watched
           longMessages += result.longMessages

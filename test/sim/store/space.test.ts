@@ -279,16 +279,14 @@ test('a node that joins with a nearly full disk gets no replicas until it has ro
   await cluster.compareData()
 })
 
-test.each([
-  // From level 5, a joiner stops much earlier (margin.test.ts).
-  { name: 'joins at level 4', index: 3, levels: { min: 1, max: 4 } },
-  { name: 'returns', index: 2 }
-])('a node that $name stops receiving data before its disk overflows', async ({ index, levels }) => {
+// A joiner stops much earlier (margin.test.ts).
+test('a node that returns stops receiving data before its disk overflows', async () => {
+  const index = 2
   const capacities = [LARGE, LARGE, LARGE, LARGE]
   capacities[index] = SMALL
-  const disks = await Disks.form(capacities, 1, { levels })
+  const disks = await Disks.form(capacities, 1)
   const { simulation, cluster } = disks
-  if (cluster.nodes.has(index)) cluster.crash(index)
+  cluster.crash(index)
   await simulation.runFor(15_000)
   const written = await disks.burst(250)
   expect(written).toHaveLength(250)

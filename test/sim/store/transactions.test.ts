@@ -7,7 +7,6 @@ import { partitionOf } from '../../../ring/index.ts'
 import { planForce } from '../../../store/admin/force.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { StoreError } from '../../../store/base/errors.ts'
-import { LEVELS } from '../../../store/protocol/levels.ts'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 import { runTransactionScenario } from './transaction-scenario.ts'
@@ -20,9 +19,8 @@ const KEYS = Array.from({ length: PARTITIONS }, (_, partition) => {
   return `key ${number}`
 })
 
-async function formed(options: Partial<StoreClusterOptions> = {}, level = LEVELS.max): Promise<[StoreCluster, Client]> {
+async function formed(options: Partial<StoreClusterOptions> = {}): Promise<[StoreCluster, Client]> {
   const cluster = new StoreCluster({ seed: 1, size: 3, partitions: PARTITIONS, ...options })
-  cluster.levels.set(0, { min: LEVELS.min, max: level })
   await cluster.form()
   const client = await cluster.connect(20_000)
   await cluster.rest()
@@ -53,8 +51,8 @@ test.each(seedsToRun(6, 3))('every result fits the true state, under all faults:
   expect(result.snapshotReads).toBeGreaterThan(0)
 })
 
-test.each([1, 2])('a transaction commits although its leaders cannot reach each other: level %i', async level => {
-  const [cluster, client] = await formed({ size: 5 }, level)
+test('a transaction commits although its leaders cannot reach each other', async () => {
+  const [cluster, client] = await formed({ size: 5 })
   const home = leaderOf(cluster, 0)
   const other = KEYS.findIndex((_, partition) => leaderOf(cluster, partition) !== home)
   const { epoch } = cluster.nodes.get(home)!.status()
@@ -63,7 +61,7 @@ test.each([1, 2])('a transaction commits although its leaders cannot reach each 
   const [send, target] = [transport.send.bind(transport), cluster.addressOf(leaderOf(cluster, other))]
   let dropped = 0
   transport.send = (to, channel, message, stream) => {
-    if (to === target && (message as { kind?: unknown }).kind === (level === 1 ? 'twoPhase' : 'calls')) dropped++
+    if (to === target && (message as { kind?: unknown }).kind === 'calls') dropped++
     else send(to, channel, message, stream)
   }
   await cluster.simulation.settle(writeAll(client, 'new', [KEYS[0]!, KEYS[other]!]))

@@ -154,40 +154,6 @@ test('a node that was removed often votes without waiting out its backoff', asyn
   expect(cluster.simulation.nowMs - startMs).toBeLessThan(SERVED_WITHIN_MS / 2)
 })
 
-test('at level 3 a removed node has no vote, and the waiting nodes name the node that they need', async () => {
-  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 2 })
-  cluster.levels.set(1, { min: 1, max: 3 })
-  await cluster.form()
-  for (const index of [0, 2]) {
-    cluster.crash(index)
-    await cluster.simulation.runFor(SETTLED_MS)
-  }
-  const returned = cluster.start(0)
-  await cluster.simulation.runFor(SERVED_WITHIN_MS)
-  expect(cluster.nodes.get(1)!.membership.configuration).not.toHaveProperty('absent')
-  expect(returned.status().membership).toBe('joining')
-  expect(returned.status().waitsFor).toContain(cluster.addressOf(2))
-})
-
-test('a cluster that has been raised from level 3 survives what it did not before', async () => {
-  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 2 })
-  cluster.levels.set(1, { min: 1, max: 3 })
-  await cluster.form()
-  const trio = await Trio.of(cluster)
-  cluster.levels.clear()
-  await trio.run(
-    [
-      { node: 1, action: 'stop' },
-      { node: 1, action: 'return' }
-    ],
-    () => 0
-  )
-  await cluster.rest()
-  await cluster.simulation.settle(cluster.nodes.get(0)!.upgrade())
-  await trio.run(REBOOT_AND_DEATH, () => SETTLED_MS)
-  await trio.expectToServe()
-})
-
 test('a node that leaves keeps no vote, so the last node admits a joiner alone', async () => {
   const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions: 2, replicas: 1 })
   const { simulation } = cluster

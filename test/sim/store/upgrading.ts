@@ -2,14 +2,15 @@
 import { expect } from 'vitest'
 import type { StoreNode } from '../../../store/node/node.ts'
 import type { NodeOptions } from '../../../store/node/options.ts'
-import { type LevelRange, requiredLevel } from '../../../store/protocol/levels.ts'
+import { type LevelRange, LEVELS, requiredLevel } from '../../../store/protocol/levels.ts'
 import { decodeIdentity, identityKey } from '../../../store/storage/database/layout.ts'
 import { checkHistory } from '../../../store/testing/verify/checker.ts'
 import { runWorkload, type WorkloadResult } from '../../../store/testing/verify/workload.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 
-export const OLD: LevelRange = Object.freeze({ min: 1, max: 1 })
-export const NEW: LevelRange = Object.freeze({ min: 1, max: 2 })
+/** The previous release, and this one. */
+export const OLD: LevelRange = Object.freeze({ min: LEVELS.min, max: LEVELS.min })
+export const NEW = LEVELS
 
 export class UpgradingCluster extends StoreCluster {
   /** Forms a cluster with one node for each of the given releases. */

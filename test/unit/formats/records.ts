@@ -78,7 +78,6 @@ const positions = { compactedIndex: 41, time: 42, applied: 43 }
 
 /** Layout 2's log is only ever read, from the fixtures of that layout. undo-log.test.ts has the bytes of the undo log. */
 const DATABASE: Readonly<Record<Exclude<keyof typeof layout.TAG, 'oldLog' | 'undo'>, Sample>> = {
-  // The hint `home` is newer than the fixtures of level 3.
   identity: record<Required<Omit<layout.Identity, 'home'>>>(
     layout.identityKey,
     {
@@ -181,10 +180,10 @@ const BODIES: { readonly [Kind in EntryBody['kind']]: Required<Omit<BodyOf<Kind>
 const keysOnly: EntryBody = { kind: 'write', id, operations: null, changed: { keys: [key, key], bytes: 3 } }
 
 const command: EntryBody = { ...ordinary, outcome: value }
-const encodeAt = (level: number) => (body: EntryBody) => encodeBody(retainedBody(body, new BytePool(), level))
+const encodeRetained = (body: EntryBody) => encodeBody(retainedBody(body, new BytePool()))
 
 function commandSummary(): Uint8Array {
-  const [writer, encoded] = [new SummaryWriter(), Buffer.from(encodeAt(5)(command))]
+  const [writer, encoded] = [new SummaryWriter(), Buffer.from(encodeRetained(command))]
   writer.addOrdinary(ballot, 1, encoded, 0, encoded.length)
   return writer.block
 }
@@ -385,8 +384,8 @@ export const RECORDS: Readonly<Record<string, Sample>> = {
     RUNS.flatMap(run => [run.partition, run.dataId, ...entriesOf(run)])
   ]),
   ...named<EntryBody>('entry', { ...BODIES, ordinary, keysOnly }, body => sample(body, encodeBody, decodeBody)),
-  'entry of a command below level 5': sample(command, encodeAt(4), decodeBody),
-  'entry of a command': sample(command, encodeAt(5), decodeBody),
+  'entry of a command below level 5': sample(command, encodeBody, decodeBody),
+  'entry of a command': sample(command, encodeRetained, decodeBody),
   'summary of a command': sample<EntryBody>(
     { ...keysOnly, outcome: value },
     commandSummary,

@@ -1,5 +1,5 @@
 /**
- * A node, a client and the CLI meet the builds from before 0.2.0. A WebSocket server plays such a build, with the hello
+ * A node, a client and the CLI meet release 0.1.0. A WebSocket server plays its node, with the hello
  * that it really sent.
  */
 import { once } from 'node:events'
@@ -16,27 +16,11 @@ import { connect } from '../../../store/client/connect.ts'
 import { startNode } from '../../../store/start.ts'
 import { transcriptOf } from './cli/terminal.ts'
 
-/** The hellos of the nodes and the clients of commits 3586704, 125a2c0 and 00df34b. */
-const BUILDS = [
-  {
-    wire: 5,
-    node: 'de0003a7636f746572696505a761646472657373af3132372e302e302e313a3337373537a372756ed9206338616135346337336133363136363933326465313333363239633039343538',
-    client:
-      'de0004a7636f746572696505a761646472657373c0a372756ed9203937373166373434633034623463663765613739376361323466343333343965aa636f6e6e656374696f6ed9203130316164333538356633626435633763323435363364316632363563643662'
-  },
-  {
-    wire: 6,
-    node: 'de0003a7636f746572696506a761646472657373af3132372e302e302e313a3431313935a372756ed9206436316337303237303465663437663261303262633336306639623566323838',
-    client:
-      'de0004a7636f746572696506a761646472657373c0a372756ed9206432623064363830383836653738393135666262343531626565393338383664aa636f6e6e656374696f6ed9203631656530373564616461666630396639376339646235633233303263663161'
-  },
-  {
-    wire: 7,
-    node: 'de0003a7636f746572696507a761646472657373af3132372e302e302e313a3336313137a372756ed9206562383935643233613638656535346533343232626663363962306137633264',
-    client:
-      'de0004a7636f746572696507a761646472657373c0a372756ed9206436353535356563616162333336333636323138343432373863643161656636aa636f6e6e656374696f6ed9206663313162366166643065323737303133353139653033303138343934326632'
-  }
-]
+/** The hellos of a node and a client of commit 3586704. */
+const NODE_HELLO =
+  'de0003a7636f746572696505a761646472657373af3132372e302e302e313a3337373537a372756ed9206338616135346337336133363136363933326465313333363239633039343538'
+const CLIENT_HELLO =
+  'de0004a7636f746572696505a761646472657373c0a372756ed9203937373166373434633034623463663765613739376361323466343333343965aa636f6e6e656374696f6ed9203130316164333538356633626435633763323435363364316632363563643662'
 /** Far longer than the test may run, so a process that waited for its deadline would fail it. */
 const DEADLINE_MS = 3_000_000
 const SECRET = 'a secret that only this test uses, 0123456789'
@@ -47,13 +31,13 @@ async function newDirectory(): Promise<string> {
   return directory
 }
 
-/** Like an earlier build, responds to a first frame of another version with its hello, and closes. */
-async function earlierNode(hello: string): Promise<string> {
+/** Like 0.1.0, responds to a first frame of another version with its hello, and closes. */
+async function earlierNode(): Promise<string> {
   const server = new WebSocketServer({ port: 0, host: '127.0.0.1' })
   onTestFinished(() => server.close())
   server.on('connection', socket => {
     socket.once('message', () => {
-      socket.send(Buffer.from(hello, 'hex'))
+      socket.send(Buffer.from(NODE_HELLO, 'hex'))
       socket.close(1002)
     })
   })
@@ -61,15 +45,15 @@ async function earlierNode(hello: string): Promise<string> {
   return `127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
-describe.each(BUILDS)('with a build of wire version $wire', ({ wire, node, client }) => {
+describe('with release 0.1.0', () => {
   function expectExplained(text: string): void {
-    expect(text).toContain(`runs Coterie 0.1.0 (wire version ${wire}), but this process runs ${RELEASE_VERSION}`)
+    expect(text).toContain(`runs Coterie 0.1.0 (wire version 5), but this process runs ${RELEASE_VERSION}`)
     expect(text).toContain(`stop all nodes, install ${RELEASE_VERSION} on every node and client`)
     expect(text).not.toMatch(/seed|tls|certificate/i)
   }
 
   test('a client and a joining node fail at once, with both versions and the steps', async () => {
-    const seeds = [await earlierNode(node)]
+    const seeds = [await earlierNode()]
     const joiner = { listen: '127.0.0.1:0', seeds, membership: { joinTimeoutMs: DEADLINE_MS } }
     for (const [code, attempt] of [
       ['STORE_NOT_SUPPORTED', () => connect(seeds, { deadlineMs: DEADLINE_MS })],
@@ -89,7 +73,7 @@ describe.each(BUILDS)('with a build of wire version $wire', ({ wire, node, clien
   })
 
   test.each(['status', 'get key', 'upgrade'])('coterie %s does the same', async command => {
-    const target = ['--node', await earlierNode(node), '--deadline', `${DEADLINE_MS}ms`]
+    const target = ['--node', await earlierNode(), '--deadline', `${DEADLINE_MS}ms`]
     const { code, text } = await transcriptOf([...command.split(' '), ...target])
     expect(code).toBe(command === 'status' ? 1 : 2)
     expectExplained(text)
@@ -101,7 +85,7 @@ describe.each(BUILDS)('with a build of wire version $wire', ({ wire, node, clien
     const options = { found: true, listen: '127.0.0.1:0', partitions: 1, replicas: 1, secret: SECRET }
     const own = await startNode({ ...options, directory: await newDirectory() }, { log })
     onTestFinished(() => own.close())
-    for (const hello of [node, client]) {
+    for (const hello of [NODE_HELLO, CLIENT_HELLO]) {
       const socket = new WebSocket(`ws://${own.address}/transport`)
       const [reply, closed] = [once(socket, 'message'), once(socket, 'close')]
       await once(socket, 'open')
