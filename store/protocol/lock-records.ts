@@ -94,7 +94,7 @@ export const encodeQueue = (queue: readonly QueuedWaiter[]): string =>
     ])
   )
 
-/** Returns undefined for a user's value that Coterie 0.1.0 stored under the key of a queue. */
+/** Reads stored data: returns undefined for a user's value that Coterie 0.1.0 stored under the key of a queue. */
 function parseQueue(text: string): [string, number, number][] | undefined {
   const isWaiter = (item: unknown): boolean =>
     Array.isArray(item) && item.map(field => typeof field).join() === 'string,number,number'

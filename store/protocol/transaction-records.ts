@@ -77,13 +77,13 @@ const SLOT_COUNTS = Array.from({ length: Math.log2(SLOTS_MAX) }, (_, index) => 2
 const slotCountOf = (bytes: Uint8Array): number | undefined =>
   SLOT_COUNTS.find(count => Buffer.compare(encodeSlotCount(count), bytes) === 0)
 
-/** False for a user's value that Coterie 0.1.0 stored under the same key. */
+/** Reads stored data: false for a user's value that Coterie 0.1.0 stored under the same key. */
 export const isSlotCount = (bytes: Uint8Array): boolean => slotCountOf(bytes) !== undefined
 
 /** If the value is a user's, any slot may be in use. */
 export const decodeSlotCount = (bytes: Uint8Array): number => slotCountOf(bytes) ?? SLOTS_MAX
 
-/** False for a user's value that Coterie 0.1.0 stored under the key of a slot. */
+/** Reads stored data: false for a user's value that Coterie 0.1.0 stored under the key of a slot. */
 export function isRecord(bytes: Uint8Array): boolean {
   // An array of five items that starts with 0, or of four that starts with 1.
   if (!((bytes[0] === 0x95 && bytes[1] === 0) || (bytes[0] === 0x94 && bytes[1] === 1))) return false

@@ -69,8 +69,8 @@ const SILENT_LEASES = 30
 const SILENT_LEASES_CLOSING = 5
 const TOKENS_PER_EPOCH = 2 ** 20
 /**
- * Tokens must exceed those that earlier releases stored, which were key versions. A version grows by 2^32 with each forced
- * recovery, so this base allows for more than 8,000 recoveries.
+ * Tokens must exceed those that earlier releases stored, which were key versions. A version grows by 2^32 with each
+ * forced recovery, so this base allows for more than 8,000 recoveries.
  */
 const TOKEN_BASE = 2 ** 45
 /** The limit on messages that are buffered for a future epoch. Further messages are dropped; their senders retry. */

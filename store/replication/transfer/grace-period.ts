@@ -6,9 +6,9 @@
  * it gets its slots back and catches up from the log. The placement has no notion of time, so each leader waits by its
  * own clock. No agreement is needed: different clocks or options only change when a transfer starts.
  *
- * With the default strategy, an absent store still owns its slots (rule R4), and only its substitutes wait. Its grace period ends
- * early when it is replaced or forgotten. For any other absent store, every store that is new to the cluster ends the
- * grace period, because it is usually the replacement, and otherwise causes a rebalance anyway.
+ * With the default strategy, an absent store still owns its slots (rule R4), and only its substitutes wait. Its grace
+ * period ends early when it is replaced or forgotten. For any other absent store, every store that is new to the
+ * cluster ends the grace period, because it is usually the replacement, and otherwise causes a rebalance anyway.
  *
  * An operator's hold extends the grace period to the end of the hold (rule S33). It also ends by each leader's clock.
  *

@@ -95,7 +95,7 @@ export interface Identity {
   readonly damage?: string
   /** The highest cluster level whose records the directory may contain (rule U5). Absent for the first level. */
   readonly level?: number
-  /** A hint (rule U2), which releases up to 0.4.0 drop. Absent if the storage has no directory. */
+  /** A hint (rule U2), which stored data may lack. Absent if the storage has no directory. */
   readonly home?: Home
 }
 
@@ -107,7 +107,7 @@ export interface Home {
   readonly dev: boolean
   /**
    * Present if the directory began as a copy: the store itself and the peers that must be copies too, as they were then.
-   * Releases up to 0.5.0 drop it.
+   * Directories that releases up to 0.5.0 have written lack it.
    */
   readonly copied?: readonly CopiedStore[]
 }
@@ -463,7 +463,7 @@ const { natural } = checks(problem => new TypeError(problem))
 export const encodeBatch = (number: number, oldest: number): Uint8Array => encodeRecord(batchKey(number), oldest)
 
 /**
- * Returns the `oldest` of a batch's record, or undefined for a record of 0.1.0.
+ * Returns the `oldest` of a batch's record, or undefined for a stored record of 0.1.0.
  * @throws {StoreError} STORE_DIRECTORY_DAMAGED
  */
 export const decodeBatch = (number: number, record: Uint8Array): number | undefined =>

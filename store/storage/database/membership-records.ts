@@ -53,7 +53,7 @@ export function membershipRecords(
     const values = await records.getMany(keys, options)
     if (!wasMember || values.some(value => value !== undefined) || typeof database.sublevel !== 'function')
       return values
-    // Earlier releases called `sublevel()`, and an engine may keep its sublevels elsewhere.
+    // Reads stored data: earlier releases called `sublevel()`, and an engine may keep its sublevels elsewhere.
     records = database.sublevel(NAME, BINARY) as unknown as MembershipRecords
     return await records.getMany(keys, options)
   }

@@ -37,7 +37,7 @@ interface Engine {
 
 const LEVEL_FILES = /^(?:CURRENT|MANIFEST-\d+|\d+\.log)$/
 /**
- * Earlier releases wrote no marker, so the engines in `store/engines` are recognized by their files. RocksDB uses the
+ * Old directories have no marker, so the engines in `store/engines` are recognized by their files. RocksDB uses the
  * same file names as LevelDB.
  */
 const ENGINES: readonly Engine[] = Object.freeze([

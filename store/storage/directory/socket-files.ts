@@ -34,7 +34,10 @@ function isUsable(directory: string, mode = constants.R_OK | constants.W_OK): bo
   }
 }
 
-/** The only file that releases up to 0.5.0 know. Undefined if they could not have used it. */
+/**
+ * Protects stored data from a forgotten process of a release up to 0.5.0, which knows only this file. Undefined if it
+ * could not have used the file.
+ */
 function temporaryPath(stem: string): string | undefined {
   const path = join(tmpdir(), `${stem}.lock`)
   return Buffer.byteLength(path) <= PATH_BYTES_MAX && isUsable(tmpdir(), constants.W_OK) ? path : undefined

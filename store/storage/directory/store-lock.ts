@@ -11,7 +11,7 @@ import { StoreError } from '../../base/errors.ts'
 import { decodeIdentity, identityKey } from '../database/layout.ts'
 import { isNameLocked, lockName, tryLockName, type Unlock } from './socket-lock.ts'
 
-/** Releases up to 0.4.0 know only this name. */
+/** Protects stored data from a forgotten process of a release up to 0.4.0, which knows only this name. */
 const oldName = (storeId: string): string => `coterie-store-${storeId}`
 
 /** True if a node on this machine runs as the store. */

@@ -53,7 +53,10 @@ export interface JournalComponents {
 }
 
 export class Journal {
-  /** The cluster level whose records may be written. */
+  /**
+   * The cluster level whose records may be written. It is the first until the node has a view, so that the stored data
+   * of a node that is refused still opens with its own release.
+   */
   level: number = FIRST_LEVEL
   /** The number of chunks of full transfers added since startup. */
   chunks = 0

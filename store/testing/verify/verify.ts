@@ -29,7 +29,7 @@ import { Churn } from './churn.ts'
 import { checkDisks } from './disk-check.ts'
 import type { HistoryOperation } from './history.ts'
 import { HistoryFile } from './history-file.ts'
-import { type InstalledRelease, loadRelease } from './installed-release.ts'
+import { type InstalledRelease, loadUpgradable } from './installed-release.ts'
 import { checkListAppend } from './list-append.ts'
 import { ListAppendWorkload } from './list-append-workload.ts'
 import { readLast } from './last-reads.ts'
@@ -352,7 +352,7 @@ export async function verify(options: VerifyOptions = {}): Promise<VerifyReport>
 
 async function runOnNewCluster(options: VerifyOptions): Promise<VerifyReport> {
   const { signal } = options
-  const oldRelease = options.upgradeFrom === undefined ? undefined : await loadRelease(options.upgradeFrom)
+  const oldRelease = options.upgradeFrom === undefined ? undefined : await loadUpgradable(options.upgradeFrom)
   const resolved = { nodes: 5, durationMs: 60_000, churn: false, seed: 1, progress: () => {}, ...options, oldRelease }
   const file = options.historyFile === undefined ? undefined : await HistoryFile.create(options.historyFile)
   try {

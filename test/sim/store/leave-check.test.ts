@@ -5,7 +5,7 @@ import { type AgreedStateFold, createAgreedStateFold } from '../../../store/prot
 import { StoreCluster } from './cluster.ts'
 
 const REFUSED = { code: 'STORE_TOO_FEW_STORES', definite: false }
-/** With the default strategy, the spare node inherits the slot of the node that leaves, and waits for no grace period. */
+/** By default the spare node inherits the slot of the node that leaves, and waits for no grace period. */
 const WITH_WAIT = createAgreedStateFold(tokenRing)
 
 /** A cluster with one partition. A crashed member of its group is replaced after 20 s. */

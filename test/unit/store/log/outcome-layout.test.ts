@@ -1,5 +1,5 @@
 /**
- * The binary layout of a command's entry. Its model is the same entry as MessagePack, as in the stored logs of levels 1 to 4.
+ * The binary layout of a command's entry. Its model is the same entry as MessagePack, as older stored logs have it.
  */
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
