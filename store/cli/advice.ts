@@ -41,7 +41,8 @@ const afterRefusedCredentials = (_: ErrorContext, error: unknown): string => {
 }
 
 const afterRefusedJoin = (_: ErrorContext, error: unknown): string => {
-  const { partitions, abandonedStore, copiedDirectory } = parseRefusal((error as Error).message)
+  const { partitions, abandonedStore, copiedDirectory, olderCluster } = parseRefusal((error as Error).message)
+  if (olderCluster) return FULL_STOP_STEPS
   if (partitions !== undefined)
     return `start the node on the same directory with --partitions ${partitions}, or without that option`
   return abandonedStore || copiedDirectory

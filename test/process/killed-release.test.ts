@@ -47,16 +47,21 @@ async function unpack(version: string): Promise<string> {
   return root
 }
 
-/** Starts the nodes at new addresses. */
-async function start(root: string): Promise<{ client: Client; address: string; kill: () => Promise<unknown> }> {
+/** Starts the first `count` nodes at new addresses. */
+async function launch(root: string, count: number, flags: readonly string[] = []) {
   const nodes: NodeProcess[] = []
   const kill = (): Promise<unknown> => Promise.all(nodes.map(node => node.kill()))
   onTestFinished(async () => void (await kill()))
   const address = await freeAddress()
-  for (let index = 0; index < NODES; index++) {
+  for (let index = 0; index < count; index++) {
     const args = index === 0 ? ['--listen', address] : ['--listen', '127.0.0.1:0', '--seed', address]
-    nodes.push(new NodeProcess(['--directory', join(root, `node-${index}`), ...args]))
+    nodes.push(new NodeProcess(['--directory', join(root, `node-${index}`), ...args, ...flags]))
   }
+  return { nodes, address, kill }
+}
+
+async function start(root: string, count = NODES, flags?: readonly string[]) {
+  const { nodes, address, kill } = await launch(root, count, flags)
   await Promise.all(nodes.map(node => node.event('ready')))
   const client = await connect([address], { deadlineMs: WAIT_TIMEOUT_MS })
   onTestFinished(() => client.close())
@@ -125,6 +130,22 @@ test.each(RELEASES)(
     const inFlight = Object.entries({ ...old, ...later }).flatMap(([series, count]) => keysOf(series, count))
     await client.batch(inFlight.map(key => ({ type: 'del', key })))
     await expectSameReplicas(client)
+  }
+)
+
+test.each(RELEASES.filter(({ level }) => level < LEVELS.min))(
+  'a majority of $version opens whole, although it is killed while it raises the level',
+  async ({ version }) => {
+    const root = await unpack(version)
+    const old = JSON.parse(await readFile(join(root, 'acknowledged.json'), 'utf8')) as Acknowledged
+    // The nodes wait for the third until the failure detector removes it.
+    const flags = ['--preset', 'test']
+    const raising = await launch(root, NODES - 1, [...flags, '--log', 'json', '--log-level', 'info'])
+    await expect.poll(() => raising.nodes[0]!.errors, { interval: 1 }).toContain('raising the cluster')
+    await raising.kill()
+    const { client, address } = await start(root, NODES - 1, flags)
+    expect(await client.nodeStatus(address)).toMatchObject({ level: LEVELS.min })
+    await expectWhole(client, 'old', old)
   }
 )
 

@@ -3,6 +3,7 @@ import type { Mutant } from './mutant.ts'
 
 const LEVELS = 'store/protocol/levels.ts'
 const SIMULATION = 'test/sim/store/upgrade.test.ts'
+const LEVEL_FLOOR = 'test/sim/store/level-floor.test.ts'
 const LATER_RELEASES = 'test/unit/store/protocol/levels.test.ts'
 
 export const UPGRADE_MUTANTS: readonly Mutant[] = [
@@ -82,9 +83,33 @@ export const UPGRADE_MUTANTS: readonly Mutant[] = [
     name: 'upgrade: members do not object to an old joiner',
     rule: 'U6',
     file: 'store/protocol/agreed-state.ts',
-    find: 'if (mismatch !== undefined) return mismatch',
+    find: 'mismatchOf(state, levelsOf(joiner)) ?? ',
     replace: '',
     test: LATER_RELEASES
+  },
+  {
+    name: 'upgrade: the store gets a view below the lowest level',
+    rule: 'U8',
+    file: 'store/node/node.ts',
+    find: 'if (change.state.controls.level >= levels.min) ',
+    replace: '',
+    test: LEVEL_FLOOR
+  },
+  {
+    name: 'upgrade: a node does not wait for an older member to be removed',
+    rule: 'U8',
+    file: 'store/node/level-floor.ts',
+    find: 'ms: OLDER_MEMBER_MS',
+    replace: 'ms: 0',
+    test: LEVEL_FLOOR
+  },
+  {
+    name: 'upgrade: nodes raise an older cluster to their highest level',
+    rule: 'U8',
+    file: 'store/node/node.ts',
+    find: 'const { min } = this.#plugins.levels',
+    replace: 'const min = this.#plugins.levels.max',
+    test: LEVEL_FLOOR
   },
   {
     name: 'upgrade: a restarted old node stores the state of a higher level',

@@ -8,7 +8,8 @@ import {
   type AgreedState,
   createAgreedStateFold,
   decodeAgreedState,
-  encodeAgreedState
+  encodeAgreedState,
+  restrictToLevels
 } from '../../../../store/protocol/agreed-state.ts'
 import { decodeRequest, decodeResponse } from '../../../../store/protocol/client-codec.ts'
 import { CHANGE_TAG, encodeProposal } from '../../../../store/protocol/cluster-change.ts'
@@ -74,7 +75,7 @@ describe('the level', () => {
   })
 
   test('keeps old joiners out as soon as it is ordered', () => {
-    const [fold, state] = [createAgreedStateFold(), stateAfter(OLD, ORDERING)]
+    const [fold, state] = [restrictToLevels(createAgreedStateFold(), { min: 1, max: 2 }), stateAfter(OLD, ORDERING)]
     expect(fold.objection!(state, member('c', 1))).toMatch(/requires level 2/)
     expect(fold.objection!(state, member('c', 2))).toBeUndefined()
   })
