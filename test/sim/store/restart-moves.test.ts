@@ -29,16 +29,16 @@ async function restart(cluster: StoreCluster, index: number, absentMs: number): 
   cluster.start(index)
   await simulation.settle(starts.get(index)!)
   await cluster.rest()
-  return restartMoves(before, statusesOf(cluster), index)
+  return restartMoves(before, statusesOf(cluster))
 }
 
 test('a rolling restart copies nothing, although the replicas do not divide evenly', async () => {
   const cluster = await formed(5)
   for (let index = 0; index < 5; index++)
-    expect(await restart(cluster, index, 1000)).toEqual({ moves: 0, heir: undefined, problems: [] })
+    expect(await restart(cluster, index, 1000)).toEqual({ moves: 0, problems: [] })
 })
 
 test('the copies after the grace period are problems', async () => {
   const { problems } = await restart(await formed(5), 0, 2 * GRACE_MS)
-  expect(problems).toContainEqual(expect.stringMatching(/^node \d received \d replicas instead of [01]$/))
+  expect(problems).toContainEqual(expect.stringMatching(/^node \d received \d replicas instead of 0$/))
 })
