@@ -34,6 +34,7 @@ import type { Previews } from '../storage/leveldb/level-preview.ts'
 import type { VerifiesTables } from '../storage/leveldb/level-tables.ts'
 import { translateReadErrors, openDatabase, type OpenedStore, openStore } from '../storage/directory/open.ts'
 import { checkDatabase, claimDatabase, releaseDatabase } from '../storage/directory/self-test.ts'
+import { UpgradeCheck } from '../storage/directory/upgrade-check.ts'
 import type { Unlock } from '../storage/directory/socket-lock.ts'
 import { CopyCheck } from './dev-copy.ts'
 import type { ResolvedNodeOptions } from './options.ts'
@@ -125,7 +126,10 @@ export async function openDataDirectory(
     resources.database = database
     const copyCheck = (resources.copyCheck = new CopyCheck({ here: () => homeOf(resources, options), levels }, options))
     ;(database as Partial<Previews>).previewWith?.(copyCheck.preview)
-    const verified = (): unknown => (database as Partial<VerifiesTables>).bytesVerifiedAtOpen
+    const upgradeCheck = new UpgradeCheck({ database, clock, log, throwIfCancelled })
+    upgradeCheck.beforeOpen()
+    const verified = (): number =>
+      ((database as Partial<VerifiesTables>).bytesVerifiedAtOpen ?? 0) + upgradeCheck.bytesRead
     await onEngine('open', openDatabase(database, directory), verified)
     await lock()
     throwIfCancelled()
@@ -150,11 +154,12 @@ export async function openDataDirectory(
           database,
           segmentFiles: segmentFiles && { ...segmentFiles, open: path => segmentFiles.open(path, locate) },
           syncEarlier: syncEarlier && (() => syncEarlier(locate())),
-          progressed: () => steps++
+          progressed: () => steps++,
+          upgradeCheck
         },
         { directory, clusterName, levels, durability, bootId, logDiskBytes: replication.logDiskBytes }
       ),
-      () => steps
+      () => steps + upgradeCheck.bytesRead
     )
     resources.engine = store.engine
     resources.identity = new IdentityRecord(database, store.identity, failed)

@@ -1,5 +1,6 @@
 /**
- * Verifies and repairs a node's own files: first the database's tables, then the segments, then the key index.
+ * Verifies and repairs a node's own files: first the database's tables, then its lookups, the segments and the key
+ * index.
  *
  * The order matters. Reading a damaged table through LevelDB can abort the process, so nothing else is read unless all
  * tables are intact (rule D4).
@@ -26,6 +27,13 @@ export async function checkFiles(
     })
   )
   if (found.some(({ state }) => state === 'unrepairable')) return found
+  const hidden = await inspector.repairLookups(pace)
+  if (hidden > 0)
+    found.push({
+      kind: 'table',
+      message: `lookups found old versions of ${count(hidden, 'record')}`,
+      state: 'repaired'
+    })
   for await (const { segment, offset } of inspector.invalidFrames(pace)) {
     const message = `${segmentName(segment)} has an invalid frame at offset ${offset}`
     found.push({ kind: 'segment', message, state: (await rewrite(segment)) ? 'repaired' : 'repairing' })

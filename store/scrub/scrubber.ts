@@ -25,6 +25,7 @@ import { checkFiles, type FileDamage } from './file-check.ts'
 import { isExpendable, isNextToStop, ReplaceableDamage } from './replacement.ts'
 import { ReplicaPages } from './replica-pages.ts'
 import { nextPartition, nextScrubAt } from './schedule.ts'
+import { compareAfterUpgrade } from './upgrade-comparisons.ts'
 
 /** The read rate of each background task. Followers read as much as their leader. */
 const BACKGROUND_BYTES_PER_MS = 8 * 1024
@@ -46,6 +47,8 @@ export interface ScrubberComponents {
   /** Sets `DAMAGED_TAG` on this member. */
   readonly announceDamage: () => void
   readonly fail: (error: Error) => void
+  /** See `Identity.checkedAt`. */
+  readonly checkedAt: number | undefined
 }
 
 interface Job {
@@ -125,11 +128,18 @@ export class Scrubber implements ScrubListener {
 
   /** The first call starts background scrubbing. */
   changeView(configuration: Configuration, partitions: number): void {
-    const { host } = this.#components
+    const { host, environment, checkedAt = 0 } = this.#components
     const isFirst = this.#configuration === undefined
     this.#configuration = configuration
     this.#pages.changeView()
     this.#damage.forget(partition => host.replica(partition)?.isMember !== true)
+    if (isFirst && checkedAt > 0) {
+      const compare = (partition: number): Promise<ScrubResult | undefined> =>
+        this.#compare(partition, this.#backgroundPace)
+      this.#run(() =>
+        compareAfterUpgrade({ clock: environment.clock, host, compare, sleep: ms => this.#sleep(ms) }, checkedAt)
+      )
+    }
     if (!isFirst || this.#intervalMs === 0) return
     this.#run(() => this.#comparePartitionsForever(partitions))
     this.#run(() => this.#checkFilesForever())

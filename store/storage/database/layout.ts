@@ -97,6 +97,11 @@ export interface Identity {
   readonly level?: number
   /** A hint (rule U2), which releases up to 0.4.0 drop. Absent if the storage has no directory. */
   readonly home?: Home
+  /**
+   * The wall-clock time at which the directory was checked for undone writes, or 0 if it was created safe (rule D7).
+   * A hint (rule U2), which releases up to 0.7.0 drop at every start.
+   */
+  readonly checkedAt?: number
 }
 
 /** Where and how a directory was last used by a member. It tells a copy from the original (rule S23). */
@@ -504,6 +509,7 @@ export function decodeIdentity(record: Uint8Array): Identity {
       ...(value.viewChangedAt === undefined ? {} : { viewChangedAt: natural(value.viewChangedAt, 'viewChangedAt') }),
       ...damage,
       ...(value.home === undefined ? {} : { home: homeOf(value.home as Record<keyof Home, unknown>) }),
+      ...(value.checkedAt === undefined ? {} : { checkedAt: natural(value.checkedAt, 'checkedAt') }),
       ...(value.level === undefined ? {} : { level: natural(value.level, 'level') })
     }
   })

@@ -89,6 +89,8 @@ export interface DatabaseUpdate {
    * @param before the record that the database currently has for the key
    */
   replace(key: Uint8Array, before: Uint8Array | undefined, after: Uint8Array | null): void
+  /** Writes the latest version of a record again. The counts and the key index already reflect it. */
+  rewrite(key: Uint8Array, record: Uint8Array | null): void
   /** Deletes records of replicas, which are in key order and as the database currently has them. */
   remove(records: readonly DatabaseRecord[]): void
 }
@@ -421,6 +423,7 @@ export class StoreIndex {
       await work({
         read: keys => this.#read(keys),
         replace: (key, before, after) => builder.replace(key, before, after),
+        rewrite: (key, record) => builder.otherRecord([key, record]),
         remove: records => builder.remove(records)
       })
       if (builder.batch.length > 0 || this.segments.hasChanges) await this.#write(builder, earlierReads)

@@ -26,6 +26,7 @@ import { RecordAccessError } from '../database/membership-records.ts'
 import { DatabaseSegments } from '../segments/database-segments.ts'
 import { diskMessage, isBusy, isLockedByThisProcess, isTruncatedTable } from '../disk-errors.ts'
 import { type EngineOptions, StorageEngine } from '../engine.ts'
+import type { UpgradeCheck } from './upgrade-check.ts'
 import { guardIfLevelDb } from '../leveldb/snapshot-guard.ts'
 import { lockedError } from './directory-lock.ts'
 import { UNKNOWN_BOOT, writeIdentity } from './identity.ts'
@@ -66,6 +67,8 @@ export interface OpenComponents extends Pick<Environment, 'clock' | 'random' | '
   readonly syncEarlier?: (() => Promise<void>) | undefined
   /** See `EngineComponents`. */
   readonly progressed?: (() => void) | undefined
+  /** If undefined, the directory of an earlier release stays unchecked. */
+  readonly upgradeCheck?: UpgradeCheck | undefined
 }
 
 /** How this run acknowledges writes, and which boot of the machine it belongs to. */
@@ -95,7 +98,7 @@ export interface OpenedStore {
  * @throws {StoreError} STORE_DIRECTORY_DAMAGED
  */
 export async function openStore(components: OpenComponents, options: OpenOptions): Promise<OpenedStore> {
-  const { database } = components
+  const { database, upgradeCheck } = components
   const { directory } = options
   await openDatabase(database, directory)
   return await translateReadErrors(directory, async () => {
@@ -107,7 +110,9 @@ export async function openStore(components: OpenComponents, options: OpenOptions
     try {
       const { identity, partitions } = await beginRun(database, directory, started, await engine.load(), options)
       await translateWriteErrors(directory, engine.deleteOrphans(await engine.orphanedReplicas()))
-      return { identity, engine, partitions }
+      const store = { identity, engine, partitions }
+      if (upgradeCheck?.isDue(identity) !== true) return store
+      return { engine, ...(await upgradeCheck.finish(store)) }
     } catch (error) {
       await engine.close(false)
       throw error
@@ -125,7 +130,7 @@ export async function openEngine(
   options: EngineOptions & { readonly directory: string },
   before: Identity
 ): Promise<{ identity: Identity; engine: StorageEngine }> {
-  const { database, clock, log, segmentFiles, progressed } = components
+  const { database, clock, log, segmentFiles, progressed, upgradeCheck } = components
   const { directory } = options
   const place = before.segments ?? (segmentFiles?.isPreferred === true ? 'files' : 'database')
   const segments =
@@ -157,7 +162,9 @@ export async function openEngine(
       { directory },
       `migrated the data directory to layout ${LAYOUT_VERSION}; earlier releases can no longer open it`
     )
-  return { identity, engine: await StorageEngine.open(engineComponents, options) }
+  const recountPace =
+    upgradeCheck?.isDue(identity) === true ? upgradeCheck.step('recounting the live bytes') : undefined
+  return { identity, engine: await StorageEngine.open({ ...engineComponents, recountPace }, options) }
 }
 
 const cannotOpen = (directory: string, reason: Error, cause: unknown): StoreError =>
@@ -263,7 +270,8 @@ async function startIdentity(
           clusterName,
           clusterId: undefined,
           incarnation: 0,
-          addresses: []
+          addresses: [],
+          checkedAt: 0
         }
       : decodeIdentity(stored)
   checkLevel(directory, known, levels)

@@ -14,6 +14,15 @@ import { basename } from 'node:path'
 import { ByteReader } from '../../../membership/base/index.ts'
 import { BLOCK_BYTES, fileOfRecord, InvalidRecord, RecordReader } from './level-records.ts'
 import type { Pace } from './level-tables.ts'
+import { type Version, versionOf } from './level-versions.ts'
+
+/** Where a table is, and its first and last entries without their values. */
+export interface TablePlace {
+  readonly number: number
+  readonly level: number
+  readonly first: Version
+  readonly last: Version
+}
 
 export interface LevelManifest {
   readonly name: string
@@ -26,6 +35,10 @@ export interface LevelManifest {
   readonly log: number
   /** The next unused file number, as of the latest edit. */
   readonly nextFile: number
+  /** The highest sequence number in the tables is at most this. */
+  readonly lastSequence: number
+  /** Lists the tables in no particular order. */
+  readonly places: () => TablePlace[]
   /** The size of each table in bytes, by file number. */
   readonly tables: ReadonlyMap<number, number>
   /**
@@ -75,6 +88,16 @@ function skipString(reader: ByteReader): void {
   const length = reader.varint()
   if (length > reader.left) invalid('is truncated')
   reader.position += length
+}
+
+function placeOf({ text, number }: TableEdit): TablePlace {
+  const reader = new ByteReader(Buffer.from(text, 'latin1'))
+  const [, level] = [reader.varint(), reader.varint(), readNumber(reader), readNumber(reader)]
+  const readKey = (): Version => {
+    const stored = Buffer.from(reader.bytes(reader.varint()))
+    return versionOf(stored, stored.length)
+  }
+  return { number, level, first: readKey(), last: readKey() }
 }
 
 const keyOf = (number: number, level = 0): number => number * LEVELS + level
@@ -142,6 +165,8 @@ class LiveEdits {
     return {
       log,
       nextFile,
+      lastSequence,
+      places: () => [...this.#tables.values()].map(placeOf),
       tables: new Map([...this.#tables.values()].map(({ number, size }) => [number, size])),
       snapshot: fileOfRecord(Buffer.concat(edits.map(({ text }) => Buffer.from(text, 'latin1'))))
     }

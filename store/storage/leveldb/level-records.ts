@@ -1,5 +1,5 @@
 /**
- * Reads and writes LevelDB's log format, in which its manifest is stored (`db/log_format.h`).
+ * Reads and writes LevelDB's log format, in which its manifest and its recent writes are stored (`db/log_format.h`).
  *
  * A file consists of blocks. A record is split into fragments that do not cross blocks, each with a checksum. The reader
  * accepts and rejects what LevelDB's does (`db/log_reader.cc`): it ignores a record that is cut off by the end of the
@@ -23,7 +23,13 @@ const viewOf = ({ buffer, byteOffset, length }: Buffer): DataView => new DataVie
 
 export class RecordReader {
   /** The fragments of the unfinished record. */
-  #parts: Buffer[] | undefined;
+  #parts: Buffer[] | undefined
+  readonly #skipsDamage: boolean
+
+  /** @param options with `skipsDamage`, the reader skips what LevelDB skips in a log of writes, instead of throwing */
+  constructor({ skipsDamage = false } = {}) {
+    this.#skipsDamage = skipsDamage
+  }
 
   /**
    * Yields the records that end in the next block. Each is valid only as long as `block` is.
@@ -38,14 +44,14 @@ export class RecordReader {
       const end = at + HEADER_BYTES + length
       if (end > block.length) {
         if (block.length < BLOCK_BYTES) return
-        throw new InvalidRecord('has an invalid length')
+        return this.#reject('has an invalid length')
       }
       if (part === PART.padding && length === 0) {
         if (this.#parts === undefined) return
-        throw new InvalidRecord('is interrupted by zeros')
+        return this.#reject('is interrupted by zeros')
       }
       if (masked(crc32c(view, at + TYPE_OFFSET, end)) !== view.getInt32(at, true))
-        throw new InvalidRecord('does not match its checksum')
+        return this.#reject('does not match its checksum')
       const record = this.#add(part, block.subarray(at + HEADER_BYTES, end))
       if (record !== undefined) yield record
       at = end
@@ -58,19 +64,25 @@ export class RecordReader {
     switch (part) {
       case PART.whole:
       case PART.first:
-        if (parts?.some(({ length }) => length > 0) === true) throw new InvalidRecord('has no end')
+        if (parts?.some(({ length }) => length > 0) === true) this.#reject('has no end')
         this.#parts = part === PART.first ? [Buffer.from(data)] : undefined
         return part === PART.whole ? data : undefined
       case PART.middle:
       case PART.last:
-        if (parts === undefined) throw new InvalidRecord('has no start')
+        if (parts === undefined) return this.#reject('has no start')
         parts.push(Buffer.from(data))
         if (part === PART.middle) return undefined
         this.#parts = undefined
         return Buffer.concat(parts)
       default:
-        throw new InvalidRecord(`has the unknown type ${part}`)
+        return this.#reject(`has the unknown type ${part}`)
     }
+  }
+
+  #reject(problem: string): undefined {
+    if (!this.#skipsDamage) throw new InvalidRecord(problem)
+    this.#parts = undefined
+    return undefined
   }
 }
 

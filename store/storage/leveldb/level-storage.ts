@@ -33,7 +33,8 @@ import { checkLevelDirectory } from './level-directory.ts'
 import type { LevelManifest } from './level-manifest.ts'
 import { LevelModes } from './level-modes.ts'
 import { addManifest, liveFiles, type Preview, type Previews, throughLinks } from './level-preview.ts'
-import { type Pace, type TableDamage, type VerifiesTables, verifyLevelTables } from './level-tables.ts'
+import { type Pace, type TableDamage, tablesOf, type VerifiesTables, verifyLevelTables } from './level-tables.ts'
+import type { BeforeOpen, ShowsClosedFiles } from './closed-database.ts'
 import { dropHistory } from './manifest-history.ts'
 import { guardSnapshots } from './snapshot-guard.ts'
 
@@ -50,9 +51,6 @@ const DESCRIPTORS_MIN = 16
 const OPEN_TABLES_MAX = 50_000
 /** The tables that are verified at once before an open: one per thread of Node.js's pool. */
 const TABLES_AT_ONCE = 4
-
-/** A line of the property `leveldb.sstables` that describes a table. Keys are escaped, so they have no line breaks. */
-const TABLE_LINE = /^ (\d+):/gm
 
 type Write<Options = unknown> = (options: Options) => Promise<void>
 
@@ -207,7 +205,7 @@ async function requireUnlocked(directory: string): Promise<void> {
  * only by that lock.
  * @throws {StoreError} STORE_DIRECTORY_LOCKED
  */
-async function refuseIfLocked(directory: string): Promise<void> {
+export async function refuseIfLocked(directory: string): Promise<void> {
   const path = join(directory, 'LOCK')
   if (!existsSync(path)) return
   if (isOpenForUpdate(path)) throw lockedError(directory, true)
@@ -231,17 +229,22 @@ const inodeOf = (path: string): bigint | undefined =>
 type LevelConstructor = new (...parameters: ConstructorParameters<HookedLevel>) => object
 
 const defineStoreLevel = (): LevelConstructor =>
-  class StoreLevel extends loadLevel() implements VerifiesTables, Previews {
+  class StoreLevel extends loadLevel() implements VerifiesTables, Previews, ShowsClosedFiles {
     correctedAtOpen: readonly string[] = []
     bytesVerifiedAtOpen = 0
     readonly #clock = createRealClock()
     #modes: LevelModes | undefined
     #infoLog: InfoLog | undefined
     #preview: Preview | undefined
+    #beforeOpen: BeforeOpen | undefined
     #inode: bigint | undefined
 
     previewWith(check: Preview | undefined): void {
       this.#preview = check
+    }
+
+    beforeOpen(work: BeforeOpen): void {
+      this.#beforeOpen = work
     }
 
     override async _open(options: object): Promise<void> {
@@ -261,6 +264,7 @@ const defineStoreLevel = (): LevelConstructor =>
           () => liveFiles(this.location, manifest, foreign),
           links => previewLinks(links, manifest, preview)
         )
+      if (manifest !== undefined) await this.#beforeOpen?.({ directory: this.location, manifest, foreign })
       if (manifest !== undefined) await dropHistory(this.location, manifest, () => requireUnlocked(this.location))
       this.#modes = await LevelModes.before(this.location)
       await whileHidden(this.location, foreign, () => super._open(options))
@@ -277,8 +281,7 @@ const defineStoreLevel = (): LevelConstructor =>
     }
 
     async verifyTables(pace: Pace): Promise<TableDamage[]> {
-      const numbers = Array.from(this.getProperty('leveldb.sstables').matchAll(TABLE_LINE), line => Number(line[1]))
-      return await verifyLevelTables(this.location, numbers, pace)
+      return await verifyLevelTables(this.location, tablesOf(this), pace)
     }
 
     /** Any write may start a new log and table, which LevelDB would create in whatever directory has its path now. */

@@ -35,19 +35,26 @@ export interface VerifiesTables {
   verifyTables(pace: Pace): Promise<TableDamage[]>
 }
 
-const FOOTER_BYTES = 48
+export const FOOTER_BYTES = 48
 const MAGIC = Buffer.from('57fb808b247547db', 'hex')
 /** Each block is followed by its compression type and its checksum. */
-const TRAILER_BYTES = 5
+export const TRAILER_BYTES = 5
 const SNAPPY = 1
 /** `pace` is called after about this many bytes. */
 const STEP_BYTES = 512 * 1024
+
+/** A line of the property `leveldb.sstables` that describes a table. Keys are escaped, so they have no line breaks. */
+const TABLE_LINE = /^ (\d+):/gm
+
+/** Lists the file numbers of an open database's tables. */
+export const tablesOf = (level: { getProperty(name: string): string }): number[] =>
+  Array.from(level.getProperty('leveldb.sstables').matchAll(TABLE_LINE), line => Number(line[1]))
 
 const crcOf = ({ buffer, byteOffset, length }: Buffer, start: number, end: number): number =>
   crc32c(new DataView(buffer, byteOffset, length), start, end)
 
 /** A block's place in the file, without its trailer. */
-interface BlockHandle {
+export interface BlockHandle {
   readonly offset: number
   readonly size: number
 }
@@ -55,7 +62,10 @@ interface BlockHandle {
 /** @throws {RangeError} at the end of the bytes */
 const readNumber = (reader: ByteReader): number => reader.varint(Infinity)
 
-const readHandle = (reader: ByteReader): BlockHandle => ({ offset: readNumber(reader), size: readNumber(reader) })
+export const readHandle = (reader: ByteReader): BlockHandle => ({
+  offset: readNumber(reader),
+  size: readNumber(reader)
+})
 
 /** Decompresses Snappy's raw format. The input has passed its checksum. */
 function decompress(input: Buffer): Buffer {
@@ -81,10 +91,20 @@ function decompress(input: Buffer): Buffer {
   return output
 }
 
-/** Lists the blocks that an index block or a metaindex block points to. */
-function handlesIn(table: Buffer, { offset, size }: BlockHandle): BlockHandle[] {
-  const stored = table.subarray(offset, offset + size)
-  const block = table[offset + size] === SNAPPY ? decompress(stored) : stored
+const matchesCrc = (table: Buffer, { offset, size }: BlockHandle): boolean =>
+  masked(crcOf(table, offset, offset + size + 1)) === table.readInt32LE(offset + size + 1)
+
+/** Returns a block without its compression, or undefined if it does not match its checksum. */
+export function contentsOf(table: Buffer, handle: BlockHandle): Buffer | undefined {
+  if (!matchesCrc(table, handle)) return undefined
+  const end = handle.offset + handle.size
+  const stored = table.subarray(handle.offset, end)
+  return table[end] === SNAPPY ? decompress(stored) : stored
+}
+
+/** Lists the blocks that an intact index block or metaindex block points to. */
+function handlesIn(table: Buffer, handle: BlockHandle): BlockHandle[] {
+  const block = contentsOf(table, handle)!
   const end = block.length - 4 * (1 + block.readUInt32LE(block.length - 4))
   const handles: BlockHandle[] = []
   for (const reader = new ByteReader(block); reader.position < end; ) {
@@ -119,7 +139,7 @@ async function verifyBlocks(table: Buffer, pace: Pace): Promise<number[] | strin
   const isIntact = (handle: BlockHandle): boolean => {
     const end = handle.offset + handle.size + 1
     if (!(end + TRAILER_BYTES - 1 <= footer)) return false
-    if (masked(crcOf(table, handle.offset, end)) === table.readInt32LE(end)) return true
+    if (matchesCrc(table, handle)) return true
     const bit = flippedBit(table, handle)
     if (bit === undefined) return false
     const byte = Math.floor(bit / 8)
@@ -149,7 +169,7 @@ async function verifyBlocks(table: Buffer, pace: Pace): Promise<number[] | strin
 }
 
 /** Returns undefined for a file that LevelDB has deleted meanwhile. */
-async function unlessDeleted<Result>(work: Promise<Result>): Promise<Result | undefined> {
+export async function unlessDeleted<Result>(work: Promise<Result>): Promise<Result | undefined> {
   try {
     return await work
   } catch (error) {

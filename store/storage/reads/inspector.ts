@@ -6,7 +6,8 @@ import type { Database } from '../../../membership/environment/index.ts'
 import { frameAt } from '../wal/frames.ts'
 import type { Pace, TableDamage, VerifiesTables } from '../leveldb/level-tables.ts'
 import { type FingerprintSpec, type ItemFingerprints, readFingerprints } from './fingerprints.ts'
-import { KeyIndexCheck } from './key-index-check.ts'
+import { KeyIndexCheck, type Unindexed } from './key-index-check.ts'
+import { repairLookups } from './lookup-check.ts'
 import type { SegmentReader } from './segment-reader.ts'
 import type { SegmentStore } from '../segments/segment-store.ts'
 import type { StoreIndex } from '../database/store-index.ts'
@@ -63,8 +64,13 @@ export class Inspector {
     }
   }
 
+  /** See `repairLookups`. */
+  repairLookups(pace: Pace): Promise<number> {
+    return repairLookups(this.#components, pace)
+  }
+
   /** Corrects the key index, and returns the number of keys whose record was wrong. */
-  repairKeyIndex(pace: Pace): Promise<number> {
-    return new KeyIndexCheck(this.#components, pace).run()
+  repairKeyIndex(pace: Pace, unindexed?: Unindexed): Promise<number> {
+    return new KeyIndexCheck(this.#components, pace, unindexed).run()
   }
 }

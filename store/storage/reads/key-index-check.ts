@@ -37,14 +37,19 @@ export interface KeyIndexCheckComponents {
   readonly index: StoreIndex
 }
 
+/** Gets the keys of data records that the index lacks. Their entries are added once it resolves. */
+export type Unindexed = (dataKeys: readonly Uint8Array[]) => Promise<void>
+
 export class KeyIndexCheck {
   readonly #components: KeyIndexCheckComponents
   readonly #pace: Pace
+  readonly #unindexed: Unindexed | undefined
   /** By bucket, the digests of the data records minus those of the index entries. */
   readonly #sums: Int32Array
   #repaired = 0
 
-  constructor(components: KeyIndexCheckComponents, pace: Pace) {
+  constructor(components: KeyIndexCheckComponents, pace: Pace, unindexed?: Unindexed) {
+    this.#unindexed = unindexed
     this.#components = components
     this.#pace = pace
     const buckets = 1 + Math.floor(components.index.recordBytes / BUCKETS.recordBytes)
@@ -91,9 +96,12 @@ export class KeyIndexCheck {
   async #lookUpData(records: readonly DatabaseRecord[]): Promise<void> {
     const keys = records.map(([key]) => indexKey(userKeyOf(key)))
     const indexed = await this.#read(keys)
+    const listed = keys.map((key, position) => entriesOf(key, indexed[position]))
+    const unindexed = records.filter(([key], position) => listed[position]?.some(isEntryOf(key)) === false)
+    if (unindexed.length > 0) await this.#unindexed?.(unindexed.map(([key]) => key))
     for (const [position, [key, record]] of records.entries()) {
       const entry = entryOf(key, record)
-      const isListed = entriesOf(keys[position]!, indexed[position])?.some(other => isSameEntry(other, entry))
+      const isListed = listed[position]?.some(other => isSameEntry(other, entry))
       if (isListed !== true) await this.#repair(keys[position]!, [entry])
     }
   }
@@ -136,21 +144,29 @@ export class KeyIndexCheck {
     })
   }
 
-  /** Yields the records of a range in steps. Each step has its own iterator. */
-  async *#steps({ gte, lt }: RecordRange): AsyncGenerator<DatabaseRecord[]> {
-    for (let rest: KeyBounds = { gte, lt }; ; ) {
-      const records: DatabaseRecord[] = []
-      let bytes = 0
-      for await (const page of pagesOf(this.#components.database, { ...rest, limit: STEP.records, fillCache: false })) {
-        records.push(...page)
-        for (const [key, record] of page) bytes += key.length + record.length
-        if (bytes >= STEP.bytes) break
-      }
-      if (records.length === 0) return
-      yield records
-      await this.#pace(bytes)
-      rest = { gt: records.at(-1)![0], lt }
+  #steps(range: RecordRange): AsyncGenerator<DatabaseRecord[]> {
+    return stepsOf(this.#components.database, range, this.#pace)
+  }
+}
+
+/** Yields the records of a range in steps. Each step has its own iterator. */
+export async function* stepsOf(
+  database: Database,
+  { gte, lt }: RecordRange,
+  pace: Pace
+): AsyncGenerator<DatabaseRecord[]> {
+  for (let rest: KeyBounds = { gte, lt }; ; ) {
+    const records: DatabaseRecord[] = []
+    let bytes = 0
+    for await (const page of pagesOf(database, { ...rest, limit: STEP.records, fillCache: false })) {
+      records.push(...page)
+      for (const [key, record] of page) bytes += key.length + record.length
+      if (bytes >= STEP.bytes) break
     }
+    if (records.length === 0) return
+    yield records
+    await pace(bytes)
+    rest = { gt: records.at(-1)![0], lt }
   }
 }
 
@@ -174,8 +190,13 @@ function entryOf(key: Uint8Array, record: Uint8Array): IndexEntry {
 }
 
 /** Returns undefined for a record that does not match its checksum. */
-const entriesOf = (key: Uint8Array, record: Uint8Array | undefined): IndexEntry[] | undefined =>
+export const entriesOf = (key: Uint8Array, record: Uint8Array | undefined): IndexEntry[] | undefined =>
   record === undefined ? [] : unlessDamaged(() => decodeIndexRecord(key, record))
+
+export function isEntryOf(dataKey: Uint8Array): (entry: IndexEntry) => boolean {
+  const { partition, dataId } = replicaOf(dataKey)
+  return entry => entry.partition === partition && entry.dataId === dataId
+}
 
 const isSameEntry = (a: IndexEntry, b: IndexEntry): boolean =>
   a.partition === b.partition && a.dataId === b.dataId && a.sizeClass === b.sizeClass

@@ -33,6 +33,8 @@ export class SegmentTable {
   /** Invariant: the log segments are in ascending order. */
   readonly #usage = new Map<number, SegmentUsage>()
   readonly #changed = new Set<number>()
+  /** The deleted segments that `recount` found pointers to. Removing such a pointer is not an error. */
+  readonly lost = new Set<number>()
 
   get all(): Iterable<SegmentUsage> {
     return this.#usage.values()
@@ -80,10 +82,20 @@ export class SegmentTable {
    */
   count(segment: number, weight: number): void {
     const usage = this.#usage.get(segment)
+    if (usage === undefined && weight < 0 && this.lost.has(segment)) return
     if (usage === undefined || usage.live + weight < 0)
       throw damaged(`the data has more values in ${segmentName(segment)} than the segment table records`)
     usage.live += weight
     this.#changed.add(segment)
+  }
+
+  /** Replaces all counts with the weights that the data points to, by segment. */
+  recount(weights: ReadonlyMap<number, number>): void {
+    for (const segment of weights.keys()) if (!this.#usage.has(segment)) this.lost.add(segment)
+    for (const usage of this.#usage.values()) {
+      usage.live = weights.get(usage.segment) ?? 0
+      this.#changed.add(usage.segment)
+    }
   }
 
   /** The data must no longer point to the segment. */

@@ -1,5 +1,5 @@
 /** Mutants of scrubbing, and of changes to the number of replicas. */
-import type { Mutant } from './mutant.ts'
+import { type Mutant, mutantsOf } from './mutant.ts'
 
 const SCRUB = 'test/sim/store/scrub.test.ts'
 const REPLICA_COUNT = 'test/sim/store/replica-count.test.ts'
@@ -7,8 +7,21 @@ const VERIFICATION = 'test/unit/store/replication/transfer/verification.test.ts'
 const NEXT_GROUP = 'test/unit/store/replication/transfer/next-group.test.ts'
 const HANDOVER = 'store/replication/transfer/handover.ts'
 const RESIZE = 'test/unit/ring/resize.test.ts'
+const DAMAGED = 'test/process/damaged-directories.test.ts'
+const MISPLACED = { rule: 'D7', file: 'store/storage/leveldb/misplaced-versions.ts', test: DAMAGED }
+const LOOKUPS = { rule: 'D8', file: 'store/storage/reads/lookup-check.ts', test: DAMAGED }
+const undone = mutantsOf('undone writes')
 
 export const SCRUB_MUTANTS: readonly Mutant[] = [
+  undone('a split key is not rewritten', MISPLACED, 'run.table !== table ||', ''),
+  undone('a repair hides a later write in the log', MISPLACED, 'if (logged.has(newest.key)) continue', ''),
+  undone(
+    'the segments are not recounted',
+    { rule: 'D7', file: 'store/storage/segments/segment-table.ts', test: DAMAGED },
+    'usage.live = weights.get(usage.segment) ?? 0',
+    ''
+  ),
+  undone('scrubbing does not look up deleted keys', LOOKUPS, 'yield* deletionsIn(level, pace)', ''),
   {
     name: 'scrub: keys that changed during a page are compared',
     rule: 'D1',

@@ -78,8 +78,8 @@ const positions = { compactedIndex: 41, time: 42, applied: 43 }
 
 /** Layout 2's log is only ever read, from the fixtures of that layout. undo-log.test.ts has the bytes of the undo log. */
 const DATABASE: Readonly<Record<Exclude<keyof typeof layout.TAG, 'oldLog' | 'undo'>, Sample>> = {
-  // The hint `home` is newer than the fixtures of level 3.
-  identity: record<Required<Omit<layout.Identity, 'home'>>>(
+  // The hints `home` and `checkedAt` are newer than the fixtures of level 3.
+  identity: record<Required<Omit<layout.Identity, 'home' | 'checkedAt'>>>(
     layout.identityKey,
     {
       version: 5,

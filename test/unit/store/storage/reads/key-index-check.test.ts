@@ -27,7 +27,7 @@ async function indexed() {
       await database.put(name, encodeValue(name, 1, Buffer.alloc(100), undefined))
     }
   }
-  const update = async (work: (update: Omit<DatabaseUpdate, 'remove'>) => Promise<void>) => {
+  const update = async (work: (update: Pick<DatabaseUpdate, 'read' | 'replace'>) => Promise<void>) => {
     const changes: DatabaseChange[] = []
     await work({ read: names => database.getMany(names), replace: (key, _before, after) => changes.push([key, after]) })
     await writeBatch(database, STILL, changes, false)
