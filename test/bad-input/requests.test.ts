@@ -103,13 +103,11 @@ const scan = {
 }
 const put = { kind: 'put', key, value: Buffer.from('v') }
 
-const largePut = { ...put, value: Buffer.alloc(WIRE_LIMITS.transactionBytesMax / 2) }
-const otherPut = { ...put, key: Buffer.from('b') }
-const prepare = (home: number, step: object): Record<string, unknown> => ({
+const prepare = {
   kind: 'twoPhase',
   partition,
-  message: { kind: 'prepare', attempt: 'any', home, age: 0, steps: [step] }
-})
+  message: { kind: 'prepare', attempt: 'any', home: (partition + 1) % PARTITIONS, age: 0, steps: [put] }
+}
 
 const invalid: readonly (readonly [string, Record<string, unknown>])[] = [
   ['a kind that is not a name', { kind: 'format all' }],
@@ -147,10 +145,7 @@ const invalid: readonly (readonly [string, Record<string, unknown>])[] = [
     { kind: 'transaction', partition, id, startedAt: 0, steps: [put, { ...largePut, key: otherPut.key }] }
   ],
   ['a validation that writes', { kind: 'validate', partition, steps: [put] }],
-  ['a prepare whose home does not exist', prepare(PARTITIONS, put)],
-  ['a prepare whose home is the participant', prepare(partition, put)],
-  ['a prepare that is too large for a record', prepare((partition + 1) % PARTITIONS, largePut)],
-  ['a prepare with a key of another partition', prepare((partition + 1) % PARTITIONS, otherPut)],
+  ['a prepare outside a block of calls', prepare],
   ['a scan without a range', { kind: 'scan', partition }],
   [
     'a scan of a range that ends before it begins',

@@ -168,15 +168,16 @@ async function overwrite(database: Database, times: number): Promise<void> {
   }
 }
 
-test("SQLite's log shrinks after a snapshot is closed", async () => {
+test("SQLite's log shrinks after an iterator is closed", async () => {
   const directory = newPath()
   const database = sqliteStorage(directory)
   const logBytes = (): number => statSync(join(directory, 'data.sqlite-wal')).size
   await overwrite(database, 1)
-  const snapshot = database.snapshot()
+  const iterator = database.iterator()
+  await iterator.next()
   await overwrite(database, 24)
   expect(logBytes()).toBeGreaterThan(20 * MIB)
-  await snapshot.close()
+  await iterator.close()
   await overwrite(database, 3)
   expect(logBytes()).toBeLessThanOrEqual(16 * MIB)
   await database.close()
@@ -190,7 +191,7 @@ test('LMDB reuses its pages after another process was killed while reading', asy
     import { lmdbStorage } from ${url('dist/store/engines/lmdb.js')}
     const database = lmdbStorage(${JSON.stringify(directory)})
     await database.open()
-    writeSync(1, String((await database.get(Buffer.of(1), { snapshot: database.snapshot() })).length))
+    writeSync(1, String((await database.iterator().next())[1].length))
     process.kill(process.pid, 'SIGKILL')`)
   expect(stdout).toBe(`${MIB / 16}`)
   await overwrite(database, 30)

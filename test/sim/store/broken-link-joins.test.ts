@@ -1,5 +1,7 @@
 /** Store nodes that restart beside a broken link (rules M6, M20 and M22). */
 import { expect, test } from 'vitest'
+import { OWNERSHIP_LEVEL } from '../../../store/protocol/levels.ts'
+import { StoreCluster } from './cluster.ts'
 import { Disaster, KEYS } from './disaster.ts'
 
 const sever = (
@@ -45,4 +47,24 @@ test('a rolled-back directory is refused by the only member that can tell, altho
     message: expect.stringContaining(`the node at ${cluster.addressOf(1)} reports`) as string
   })
   expect(disaster.nodes.get(1)!.status().epoch).toBe(epoch)
+})
+
+// Membership runs at the stored level until the nodes have raised it (rule U8).
+test('below level 5, no request is relayed, and the status names the member that blocks the join', async () => {
+  const levels = { min: 1, max: OWNERSHIP_LEVEL - 1 }
+  const cluster = new StoreCluster({ seed: 1, size: 3, replicas: 3, partitions: 2, levels })
+  const { simulation } = cluster
+  const first = cluster.start(0, { found: true, expect: 3, partitions: 2, seeds: [] })
+  for (const index of [1, 2]) cluster.start(index)
+  await simulation.settle(Promise.all(cluster.starts.values()))
+  sever({ cluster, simulation }, 3, [2])
+  const joiner = cluster.start(3)
+  await simulation.runFor(15_000)
+  const { members, blockedJoins, membershipMetrics } = first.status()
+  expect({ members, blockedJoins }).toEqual({
+    members: 3,
+    blockedJoins: [{ address: cluster.addressOf(3), blockers: [cluster.addressOf(2)] }]
+  })
+  expect(membershipMetrics?.counters.messagesSent['join-relay']).toBe(0)
+  expect(joiner.status().waitsFor).toContain(`cannot reach the member ${cluster.addressOf(2)}`)
 })

@@ -7,6 +7,7 @@ import { CallBlockWriter, decodeCallBlock, isCallBlock } from '../../../store/no
 import type { TwoPhaseMessage } from '../../../store/protocol/client-messages.ts'
 import { clusterNumber } from '../../../store/protocol/cluster-number.ts'
 import { slotKey } from '../../../store/protocol/transaction-records.ts'
+import { WIRE_LIMITS } from '../../../store/protocol/wire-limits.ts'
 import { seedsToRun } from '../../effort.ts'
 import type { StoreCluster } from './cluster.ts'
 import { NEW, UpgradingCluster } from './upgrading.ts'
@@ -115,8 +116,9 @@ test('a prepare in a block is checked like a request, and only a member may send
     for (const item of isCallBlock(message) ? decodeCallBlock(message).items : [])
       if (item.kind === 'response') responses.push('code' in item.response ? item.response.code : item.response.kind)
   })
-  const send = async (host: string, key: Uint8Array, home = (partition + 1) % PARTITIONS): Promise<string[]> => {
-    const message: TwoPhaseMessage = { kind: 'prepare', attempt: 'a', home, age: 0, steps: [{ kind: 'del', key }] }
+  const send = async (host: string, key: Uint8Array, home = (partition + 1) % PARTITIONS, bytes = 0) => {
+    const steps = [{ kind: 'put', key, value: Buffer.alloc(bytes) }] as const
+    const message: TwoPhaseMessage = { kind: 'prepare', attempt: 'a', home, age: 0, steps }
     const block = new CallBlockWriter()
     block.addCall(1, { partition, message })
     const built = block.build(clusterNumber(leader.membership.configuration.clusterId))
@@ -131,6 +133,8 @@ test('a prepare in a block is checked like a request, and only a member may send
   expect(await send(cluster.clientHosts[0]!, own!)).toEqual([])
   expect(await send(member, other!)).toEqual(['STORE_INVALID_MESSAGE'])
   expect(await send(member, own!, partition)).toEqual(['STORE_INVALID_MESSAGE'])
+  expect(await send(member, own!, PARTITIONS)).toEqual(['STORE_INVALID_MESSAGE'])
+  expect(await send(member, own!, undefined, WIRE_LIMITS.transactionBytesMax / 2)).toEqual(['STORE_INVALID_MESSAGE'])
   expect(await send(member, key)).toEqual(['STORE_INVALID_KEY'])
   expect(locks.held.size).toBe(0)
   expect([await send(member, own!), locks.held.size]).toEqual([['done'], 1])

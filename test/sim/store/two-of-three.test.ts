@@ -256,3 +256,19 @@ describe('a forced recovery of the last node', () => {
     expect(disaster.stopped).toEqual(new Map())
   })
 })
+
+// Membership runs at the stored level until the nodes have raised it (rule U8).
+test('at level 3 a removed node has no vote, and the waiting nodes name the node that they need', async () => {
+  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 2 })
+  cluster.levels.set(1, { min: 1, max: 3 })
+  await cluster.form()
+  for (const index of [0, 2]) {
+    cluster.crash(index)
+    await cluster.simulation.runFor(SETTLED_MS)
+  }
+  const returned = cluster.start(0)
+  await cluster.simulation.runFor(SERVED_WITHIN_MS)
+  expect(cluster.nodes.get(1)!.membership.configuration).not.toHaveProperty('absent')
+  expect(returned.status().membership).toBe('joining')
+  expect(returned.status().waitsFor).toContain(cluster.addressOf(2))
+})

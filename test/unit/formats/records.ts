@@ -78,7 +78,7 @@ const positions = { compactedIndex: 41, time: 42, applied: 43 }
 
 /** Layout 2's log is only ever read, from the fixtures of that layout. undo-log.test.ts has the bytes of the undo log. */
 const DATABASE: Readonly<Record<Exclude<keyof typeof layout.TAG, 'oldLog' | 'undo'>, Sample>> = {
-  // The hints `home` and `checkedAt` are newer than the fixtures of level 3.
+  // The hints `home` and `checkedAt` are newer than this sample. Their own tests have their bytes.
   identity: record<Required<Omit<layout.Identity, 'home' | 'checkedAt'>>>(
     layout.identityKey,
     {
