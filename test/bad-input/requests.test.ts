@@ -103,6 +103,8 @@ const scan = {
 }
 const put = { kind: 'put', key, value: Buffer.from('v') }
 
+const largePut = { ...put, value: Buffer.alloc(WIRE_LIMITS.transactionBytesMax / 2) }
+const otherPut = { ...put, key: Buffer.from('b') }
 const prepare = {
   kind: 'twoPhase',
   partition,
