@@ -52,7 +52,8 @@ export function withVoters(survivors: readonly Member[]): Member[] {
 
 /**
  * Builds the recovered configuration. Every member of `base` whose store has no survivor is fenced, and so is every
- * abandoned absent voter. Any other absent voter without a survivor is listed as silent.
+ * abandoned absent voter. Any other absent voter without a survivor is listed as silent. The store refuses such
+ * an order, but configurations that 0.7.0 has stored may have that list.
  */
 export function recoveredConfiguration(base: Configuration, order: RecoveryOrder): Configuration {
   const { epoch, members, context, abandoned = [] } = order

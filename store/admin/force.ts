@@ -53,12 +53,6 @@ export interface ForcePlan {
   readonly refused: readonly ({ readonly partition: number } & Obstacle)[]
   /** The number of partitions that did not fit in this order. Plan again afterwards to recover them. */
   readonly more: number
-  /**
-   * The addresses of removed nodes that have kept their vote, and are neither surveyed nor given up on. Such a node may
-   * have continued the cluster with a lost one, and a partition of a service can then have two owners until the sides
-   * meet. If it is only stopped, starting it may restore the quorum instead.
-   */
-  readonly silentVoters?: readonly string[]
 }
 
 interface Obstacle {
@@ -122,8 +116,9 @@ function checkKnown(surveys: readonly Survey[], abandoned: readonly StoreId[]): 
  * @param surveys the result of `survey()` from every member, all taken in the same configuration. If the cluster has
  * lost its quorum or was started on file-system snapshots: from every surviving node, whatever its configuration.
  * @param abandoned the store IDs of the lost nodes
- * @throws {StoreError} STORE_FORCE_REFUSED if a survey is missing or from another configuration, or if a store in
- * `abandoned` was surveyed or is unknown; STORE_INVALID_OPTIONS if an argument is malformed
+ * @throws {StoreError} STORE_FORCE_REFUSED if a survey is missing or from another configuration, if a removed node that
+ * has kept its vote is neither surveyed nor in `abandoned`, or if a store in `abandoned` was surveyed or is unknown;
+ * STORE_INVALID_OPTIONS if an argument is malformed
  */
 export function planForce(surveys: readonly Survey[], abandoned: readonly StoreId[]): ForcePlan {
   const { list, record } = optionChecks
@@ -195,9 +190,7 @@ export function planForce(surveys: readonly Survey[], abandoned: readonly StoreI
     refuse(`partition ${refused[0]!.partition} cannot be forced: ${refused[0]!.reason}`)
   const order = { epoch, abandoned: [...abandoned].sort(), survivors, era, ...(recovery && { recovery }) }
   const node = newest.awaitsQuorum?.self.address ?? newest.members[newest.storeId]!
-  const silent = newest.awaitsQuorum?.absent?.filter(({ storeId }) => !live.has(storeId) && !lost.has(storeId)) ?? []
-  const silentVoters = silent.map(({ address }) => address)
-  return { order, node, partitions, refused, more, ...(silent.length > 0 && { silentVoters }) }
+  return { order, node, partitions, refused, more }
 }
 
 /** The rows of all surveys, grouped by partition and sorted. */

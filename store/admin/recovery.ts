@@ -47,7 +47,7 @@ export const latestSurvey = (surveys: readonly Survey[]): Survey =>
   surveys.reduce((a, b) => (a.epoch > b.epoch || (a.epoch === b.epoch && a.storeId < b.storeId) ? a : b))
 
 /**
- * Checks that the surveyed nodes need a recovery and account for all members, and plans its configuration.
+ * Checks that the surveyed nodes need a recovery and account for all members and voters, and plans its configuration.
  * @param surveys of nodes that all wait for a quorum
  * @throws {StoreError} STORE_FORCE_REFUSED
  */
@@ -72,6 +72,13 @@ export function planQuorumRecovery(surveys: readonly Survey[], abandoned: readon
   for (const { storeId, address } of quorum.members) {
     if (!addresses.has(storeId) && !abandoned.includes(storeId))
       refuse(`store ${storeId} at ${address} does not respond, and is not named as lost`)
+  }
+  // Behind a network partition, such a voter may have continued the cluster with a member that has died since.
+  for (const { storeId, address } of quorum.absent ?? []) {
+    if (addresses.has(storeId) || abandoned.includes(storeId)) continue
+    refuse(
+      `store ${storeId} at ${address} still has a vote, does not respond, and is not named as lost: start it, or make sure that it is stopped and add --store ${storeId}`
+    )
   }
   const ageMs = Math.max(...surveys.map(({ awaitsQuorum }) => awaitsQuorum!.sinceViewChangeMs))
   const seconds = Math.min(Math.ceil(ageMs / 1000), SNAPSHOT_SECONDS_MAX)
@@ -118,12 +125,14 @@ export async function applyQuorumRecovery(
   if (!members.some(({ id }) => id === membership.self.id))
     refuse('this node has restarted since the plan, or was not surveyed: make a new plan')
   const surviving = new Set(members.map(({ storeId }) => storeId))
+  const isAccountedFor = ({ storeId }: Pick<Member, 'storeId'>): boolean =>
+    surviving.has(storeId) || order.abandoned.includes(storeId)
   const isConsistent =
     epoch > order.epoch &&
     epoch < 2 ** 32 &&
     surviving.size === members.length &&
     [...order.abandoned, ...state.abandoned].every(store => !surviving.has(store)) &&
-    configuration.members.every(({ storeId }) => surviving.has(storeId) || order.abandoned.includes(storeId)) &&
+    [...configuration.members, ...(configuration.absent ?? [])].every(isAccountedFor) &&
     order.survivors.every(({ partition, store }) => partition < state.partitions && surviving.has(store))
   if (state.placement === undefined || !isConsistent) return refuse('the order does not fit this cluster')
   const { ownership } = state

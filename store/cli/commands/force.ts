@@ -32,9 +32,6 @@ const RESTORED_WARNING = [
 const TORN_TRANSACTIONS =
   'Transactions and atomic batches that involve these partitions may be torn: applied in some partitions and lost in others. Their locks are released, and the nodes log a warning for the cases that they detect.'
 
-const silentVoterWarning = (address: string): string =>
-  `WARNING: the removed node at ${address} still has a vote, and does not respond. If it is stopped, start it instead of forcing. If it is cut off, it may have continued the cluster, which then stays split until the two sides reach each other. Until then, a partition of a service can have two owners, one on each side.`
-
 function connections(target: ClusterTarget): InquiryComponents {
   const brief = { ...target, deadlineMs: Math.min(target.deadlineMs, STATUS_TIMEOUT_MS) }
   return {
@@ -44,7 +41,7 @@ function connections(target: ClusterTarget): InquiryComponents {
   }
 }
 
-function describePlan({ partitions, refused, more, order, silentVoters = [] }: ForcePlan, terminal: Terminal): void {
+function describePlan({ partitions, refused, more, order }: ForcePlan, terminal: Terminal): void {
   const { abandoned, epoch, recovery } = order
   if (abandoned.length > 0) terminal.out(`Abandoning ${abandoned.join(', ')} in epoch ${epoch}:`)
   for (const { partition, survivor, empty, position, damaged } of partitions) {
@@ -72,7 +69,6 @@ function describePlan({ partitions, refused, more, order, silentVoters = [] }: F
   const cause =
     recovery.skippedVersions === undefined ? 'has lost its quorum' : 'was restored from file-system snapshots'
   terminal.out(`The cluster ${cause}. It continues with ${list(addresses)}.`)
-  for (const address of silentVoters) terminal.out(silentVoterWarning(address))
   if (voters.length < addresses.length || voters.length === 1)
     terminal.out(`Only ${list(voters.sort())} will vote. Add voters before you stop a node that votes.`)
 }
@@ -137,14 +133,8 @@ export const forceCommand: CliCommand = {
     const done: ForcePlan['partitions'][number][] = []
     for (;;) {
       const plan = await inquireForce(connections(target), inquiry)
-      const { partitions, refused, more, order, silentVoters } = plan
-      const result = {
-        ok: true,
-        carriedOut: acceptsLoss,
-        stores: order.abandoned,
-        silentVoters,
-        ...recoveryFields(order)
-      }
+      const { partitions, refused, more, order } = plan
+      const result = { ok: true, carriedOut: acceptsLoss, stores: order.abandoned, ...recoveryFields(order) }
       if (!json) describePlan(plan, terminal)
       if (acceptsLoss && refused.length > 0) {
         const { partition, reason } = refused[0]!

@@ -7,7 +7,7 @@
  *
  * Fenced writes do not rely on that. They check the record itself (lock-fence.ts).
  *
- * Owns two timers, and listeners on the signals that release the lock.
+ * Owns two timers, and the listeners that release the lock when the client closes or is locked out.
  */
 import { BoundAbortController, delay } from '../../../membership/environment/index.ts'
 import { whenAborted } from '../../../membership/base/index.ts'
@@ -65,8 +65,8 @@ export class HeldLock implements Lock {
   /** True if the lease has run out for no known reason. */
   #awaitsCause = false
 
-  /** @param signals release the lock when aborted. None may be aborted yet. */
-  constructor(components: CoordinationComponents, grant: Grant, signals: readonly AbortSignal[]) {
+  /** The client must not be closing yet. */
+  constructor(components: CoordinationComponents, grant: Grant) {
     this.#components = components
     this.#grant = grant
     this.#leftMs = grant.leftMs
@@ -82,7 +82,7 @@ export class HeldLock implements Lock {
     // Bound for proxies and derived objects. If it were enumerable, `structuredClone` would refuse the lock.
     Object.defineProperty(this, 'release', { value: this.release.bind(this), writable: true, configurable: true })
     this.#unlisten = [
-      ...signals.map(signal => whenAborted(signal, () => this.#abandon('the lock was released', signal.reason))),
+      whenAborted(components.closing, () => this.#abandon('the lock was released', components.closing.reason)),
       components.onLockout(error => this.#fail(error))
     ]
     this.#hold(grant.leftMs)

@@ -140,7 +140,7 @@ class LockCall {
       this.#checkCancelled()
       const grant = await this.#acquire()
       this.#checkCancelled()
-      return new HeldLock(this.#components, grant, signals)
+      return new HeldLock(this.#components, grant)
     } catch (error) {
       this.#giveUp()
       throw error

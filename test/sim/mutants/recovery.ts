@@ -83,6 +83,22 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
     test: 'test/sim/store/lost-quorum.test.ts'
   },
   {
+    name: 'a recovery is planned beside a silent voter that was not named',
+    rule: 'S14',
+    file: 'store/admin/recovery.ts',
+    find: 'of quorum.absent ?? []',
+    replace: 'of quorum.absent?.slice(0, 0) ?? []',
+    test: 'test/sim/store/two-of-three.test.ts'
+  },
+  {
+    name: 'a forced replica serves reads before its log is applied',
+    rule: 'S12',
+    file: 'store/replication/generations.ts',
+    find: 'forced.data.beginInstall()',
+    replace: '(): void => {}',
+    test: 'test/sim/store/forced-reads.test.ts'
+  },
+  {
     name: 'a recovery ignores a stop sign that leads to the lost stores',
     rule: 'S14',
     file: 'store/admin/force.ts',

@@ -1,9 +1,13 @@
-/** A forced recovery beside a voter that is only cut off splits the cluster. The sides merge cleanly when they meet. */
+/**
+ * A forced recovery beside a voter that is only cut off would split the cluster, and is refused. If 0.7.0 has made one,
+ * the sides merge cleanly when they meet.
+ */
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import { planForce, type StoreNode } from '../../../store/index.ts'
 import { createTestWorld } from '../../../store/testing/index.ts'
 import { seedsToRun } from '../../effort.ts'
+import { planWithoutAbsentVoters } from './old-recovery.ts'
 
 const KEYS = Array.from({ length: 24 }, (_, index) => `key ${index}`)
 const WAIT = Object.freeze({ deadlineMs: 300_000 })
@@ -46,9 +50,8 @@ test.each(seedsToRun(4))('the merge keeps all writes, counts no duplicate and lo
 
     world.crash('lost', { power: true })
     await world.sleep(random.between(10_000, 20_000))
-    const plan = planForce([forced.survey()], [lost])
-    expect(plan.silentVoters).toEqual(['returning:7000'])
-    await forced.force(plan.order)
+    expect(() => planForce([forced.survey()], [lost])).toThrow('at returning:7000 still has a vote')
+    await forced.force(planWithoutAbsentVoters(forced, lost).order)
     await world.sleep(random.between(0, 10_000))
     if (seed % 2 === 0) {
       world.crash('forced')

@@ -21,6 +21,7 @@ import {
 } from '../membership/outage-sequences.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 import { Disaster } from './disaster.ts'
+import { planWithoutAbsentVoters } from './old-recovery.ts'
 
 const FAULTS = ['stop', 'kill', 'pause', 'power', 'cut off'] as const
 type Fault = (typeof FAULTS)[number]
@@ -200,7 +201,6 @@ describe('a forced recovery of the last node', () => {
     const { cluster, simulation } = disaster
     await loseTwoInTurn(disaster)
     const plan = await disaster.followAdvice(0)
-    expect(plan).not.toHaveProperty('silentVoters')
     await simulation.settle(disaster.apply(plan))
     await disaster.writeAll()
     const { absent, recovery } = disaster.nodes.get(0)!.membership.configuration
@@ -214,15 +214,25 @@ describe('a forced recovery of the last node', () => {
     expect(cluster.nodes.get(0)!.status().members).toBe(1)
   })
 
-  /** Forces node 0 without naming the absent voter, node 1. */
+  test('is refused while the absent voter is neither surveyed nor named', async () => {
+    const disaster = await Disaster.form(1, 3)
+    const [absent, lost] = [1, 2].map(index => disaster.nodes.get(index)!.storeId) as [StoreId, StoreId]
+    await loseTwoInTurn(disaster)
+    const node = disaster.nodes.get(0)!
+    expect(() => planForce([node.survey()], [lost])).toThrow(`make sure that it is stopped and add --store ${absent}`)
+    const plan = planForce([node.survey()], [absent, lost])
+    const applying = disaster.apply({ ...plan, order: { ...plan.order, abandoned: [lost] } })
+    await expect(disaster.simulation.settle(applying)).rejects.toMatchObject({ code: 'STORE_FORCE_REFUSED' })
+  })
+
+  /** Forces node 0 as 0.7.0 did, without naming the absent voter, node 1. */
   async function forceWithSilentVoter(disaster: Disaster, lost: StoreId): Promise<void> {
-    const { cluster, simulation } = disaster
-    const plan = planForce([disaster.nodes.get(0)!.survey()], [lost])
-    expect(plan).toMatchObject({ partitions: [], refused: [], silentVoters: [cluster.addressOf(1)] })
-    await simulation.settle(disaster.apply(plan))
+    const plan = planWithoutAbsentVoters(disaster.nodes.get(0)!, lost)
+    expect(plan).toMatchObject({ partitions: [], refused: [] })
+    await disaster.simulation.settle(disaster.apply(plan))
   }
 
-  test('lets an absent voter that was not named return with its data', async () => {
+  test('lets an absent voter that 0.7.0 left out return with its data', async () => {
     const disaster = await Disaster.form(1, 3)
     const lost = disaster.nodes.get(2)!.storeId
     await loseTwoInTurn(disaster)

@@ -112,15 +112,17 @@ describe('a lock', () => {
     await (await next).release()
   })
 
-  test('is released by its signal, which also cancels a wait', async () => {
+  test.each(['lock', 'elect'] as const)('the signal of %s ends the wait, but not what is held', async kind => {
     const [held, waiting] = [new AbortController(), new AbortController()]
-    const lock = await ada!.lock('signals', { signal: held.signal })
-    const other = ben!.lock('signals', { signal: waiting.signal })
-    const third = ben!.lock('signals')
+    const lock = await ada![kind]('signals', { signal: held.signal })
+    const other = ben![kind]('signals', { signal: waiting.signal })
+    const third = ben![kind]('signals')
     waiting.abort()
     await expect(other).rejects.toMatchObject({ code: 'STORE_ABORTED' })
     held.abort()
-    expect(lock.signal.aborted).toBe(true)
+    expect(lock.signal.aborted).toBe(false)
+    await ada!.put('fenced by signals', 'still held', { lock })
+    await lock.release()
     await (await third).release()
   })
 

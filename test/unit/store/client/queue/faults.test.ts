@@ -83,12 +83,11 @@ describe('on a healthy cluster', () => {
       return () => client.refresh()
     },
     'an aborted signal': scene => () => scene.db.get('k', { signal: AbortSignal.abort() }),
-    'a lock that its signal has released':
+    'a lock that was released':
       ({ db }) =>
       async () => {
-        const ending = new AbortController()
-        const lock = await db.lock('lock', { signal: ending.signal })
-        ending.abort()
+        const lock = await db.lock('lock')
+        await lock.release()
         await db.put('k', 'v', { lock })
       },
     'a lock that was lost in an earlier outage': async ({ world, db, until }) => {
@@ -253,21 +252,6 @@ describe('a wrapped error is judged by its cause', () => {
       })
     })
   )
-
-  test("a lock that ends with the job's lease costs no attempt", () =>
-    inWorld(async scene => {
-      const { world, connect, until } = scene
-      const db = await connect()
-      const handler = async ({ signal }: Job): Promise<void> => {
-        const lock = await db.lock('lock', { signal, ttlMs: 600_000 })
-        world.pause('a')
-        await until(() => signal.aborted)
-        world.resume('a')
-        expect((lock.signal.reason as Error).cause).toBe(signal.reason)
-        await db.put('k', 'v', { lock })
-      }
-      expect(await firstRun(scene, handler)).toEqual({ code: 'LOCK_LOST', isBuried: false })
-    }))
 
   test.each([false, true])('a lock that the handler has released costs an attempt (outage: %s)', isDown =>
     inWorld(async scene => {
