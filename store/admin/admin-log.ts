@@ -7,8 +7,7 @@
  */
 import type { Log, Remote } from '../../membership/environment/index.ts'
 import type { NodeChange } from '../protocol/client-messages.ts'
-import type { Configuration, Member } from '../../membership/model/index.ts'
-import { CHANGE_TAG, type ClusterChange, decodeProposal } from '../protocol/cluster-change.ts'
+import type { ClusterChange } from '../protocol/cluster-change.ts'
 import { count, list } from '../../membership/base/index.ts'
 
 /** The caller of a method that was called directly on the node. */
@@ -20,7 +19,8 @@ export function callerOf({ address, origin, connectionId, principal }: Remote): 
   return principal?.kind === 'token' ? `${principal.name} at ${place}` : place
 }
 
-const CHANGES: Readonly<Record<ClusterChange['kind'], string>> = Object.freeze({
+/** Each completes "asked to". */
+export const CHANGES: Readonly<Record<ClusterChange['kind'], string>> = Object.freeze({
   upgrade: 'raise the level of the cluster',
   replicas: 'change the number of replicas',
   restoreCheck: 'close the cluster for a restore',
@@ -41,14 +41,6 @@ const CHANGES: Readonly<Record<ClusterChange['kind'], string>> = Object.freeze({
   setAside: 'set a store aside',
   takeBack: 'take a store back'
 })
-
-/** Describes the cluster change that a member proposes with this configuration, such as `asked to pause rebalancing`. */
-export function describeProposal({ id, metadata }: Member, previous: Configuration | undefined): string | undefined {
-  const tag = metadata.tags[CHANGE_TAG]
-  const isNew = tag !== previous?.members.find(member => member.id === id)?.metadata.tags[CHANGE_TAG]
-  const proposal = isNew ? decodeProposal(tag) : undefined
-  return proposal && `asked to ${CHANGES[proposal.change.kind]}`
-}
 
 export function logChange(log: Log, caller: string, { leave, update, force, drain, configure }: NodeChange): void {
   // A program does not need a warning about its own calls.

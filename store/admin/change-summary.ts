@@ -4,8 +4,10 @@
  * Pure.
  */
 import type { ViewChange } from '../../membership/index.ts'
-import type { Member } from '../../membership/model/index.ts'
-import { describeProposal } from './admin-log.ts'
+import type { Configuration, Member } from '../../membership/model/index.ts'
+import { CHANGE_TAG, decodeProposal } from '../protocol/cluster-change.ts'
+import { instancesOf, NODE_SERVICE_TAGS } from '../protocol/service-tags.ts'
+import { CHANGES } from './admin-log.ts'
 
 /** Maximum length of each list. `joinedCount` and `removedCount` have the full numbers. */
 export const NAMED_MAX = 50
@@ -20,7 +22,10 @@ export interface ChangeSummary {
   readonly updated: readonly string[]
   /** The updated members whose weight has become 0. */
   readonly draining: readonly string[]
-  /** Present if the only updated member proposed a change of the cluster, such as `asked to pause rebalancing`. */
+  /**
+   * Present if all updated members have proposed the same change of the cluster, or have opened or closed the same
+   * service, such as `asked to pause rebalancing`.
+   */
   readonly proposal?: string
 }
 
@@ -29,7 +34,8 @@ const addressesOf = (members: readonly Member[]): string[] => members.slice(0, N
 export function summarizeChange(change: ViewChange<unknown>): ChangeSummary {
   const { configuration, previous, removed, updated } = change
   const joined = previous === undefined ? [] : change.joined
-  const proposal = updated.length === 1 ? describeProposal(updated[0]!, previous) : undefined
+  const actions = new Set(updated.map(member => describeUpdate(member, previous)))
+  const [proposal] = actions.size === 1 ? actions : []
   const beganToDrain = ({ id, metadata }: Member): boolean =>
     metadata.weight === 0 && previous?.members.find(member => member.id === id)?.metadata.weight !== 0
   return {
@@ -42,4 +48,24 @@ export function summarizeChange(change: ViewChange<unknown>): ChangeSummary {
     draining: addressesOf(updated.filter(beganToDrain)),
     ...(proposal === undefined ? {} : { proposal })
   }
+}
+
+/** Undefined if the member has neither proposed a change, nor opened or closed a service. */
+export function describeUpdate(member: Member, previous: Configuration | undefined): string | undefined {
+  if (previous === undefined) return undefined
+  const before = previous.members.find(({ id }) => id === member.id)?.metadata.tags ?? {}
+  const { tags } = member.metadata
+  const change = tags[CHANGE_TAG] === before[CHANGE_TAG] ? undefined : decodeProposal(tags[CHANGE_TAG])?.change
+  if (change !== undefined) {
+    const address = 'store' in change && previous.members.find(({ storeId }) => storeId === change.store)?.address
+    const words = CHANGES[change.kind]
+    return `asked to ${'store' in change ? words.replace('a store', () => address || change.store) : words}`
+  }
+  const tag = Object.keys({ ...before, ...tags }).find(
+    name => name.startsWith(NODE_SERVICE_TAGS) && before[name] !== tags[name]
+  )
+  if (tag === undefined) return undefined
+  const [instance] = instancesOf({ members: [member] }, tag)
+  const action = instance === undefined ? 'closed' : instance.isClosing ? 'began to close' : 'opened'
+  return `${action} the service ${tag.slice(NODE_SERVICE_TAGS.length)}`
 }

@@ -16,6 +16,12 @@ import type { NodeStatus } from './status.ts'
 /** The timeout for a member's status response. */
 export const STATUS_TIMEOUT_MS = 3000
 
+/**
+ * The queries of one report share that timeout, because a silent member and a silent former member are found one after
+ * the other. Each query still gets this long.
+ */
+const QUERY_MS_MIN = 1000
+
 /** If partitions were changing their leader or group, the members are queried a second time after this delay. */
 const REQUERY_MS = 500
 
@@ -29,18 +35,26 @@ export interface ClusterReport {
 
 /** @param rebalancesSince an epoch whose rebalances are needed, even if the caller fetches only the recent ones */
 type QueryNodes = (nodes: readonly string[], rebalancesSince?: number) => Promise<readonly NodeReport[]>
+type TimedQuery = (
+  nodes: readonly string[],
+  rebalancesSince: number | undefined,
+  timeoutMs: number
+) => ReturnType<QueryNodes>
 
 /**
  * @param view undefined if none of the named nodes is a member
  * @param named the reports of the nodes that the caller has already queried, members or not
- * @param query requests the status of other nodes, concurrently
+ * @param timedQuery requests the status of other nodes, concurrently
  */
 export async function reportCluster(
   view: ClusterView | undefined,
   named: readonly NodeReport[],
-  query: QueryNodes,
-  clock: Pick<Clock, 'setTimer'>
+  timedQuery: TimedQuery,
+  clock: Pick<Clock, 'now' | 'setTimer'>
 ): Promise<ClusterReport> {
+  const endsAt = clock.now() + STATUS_TIMEOUT_MS
+  const query: QueryNodes = (nodes, since) =>
+    timedQuery(nodes, since, Math.max(QUERY_MS_MIN, Math.ceil(endsAt - clock.now())))
   const report = await reportOnce(view, named, query)
   // Do not query twice if a node failed to respond. It would double the wait, and the cluster is unhealthy either way.
   if (!report.partitionStates.some(isInTransition) || report.nodes.some(node => 'error' in node)) return report

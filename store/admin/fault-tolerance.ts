@@ -136,22 +136,26 @@ export function layoutWarning(layout: Layout): LayoutWarning | undefined {
 }
 
 /**
- * Predicts the fault tolerance once a change is complete and all remaining members work. New nodes are assumed to vote,
- * and to have a machine each, unless the cluster runs on `localhost`.
+ * Predicts the fault tolerance once a change is complete. New nodes are assumed to vote, and to have a machine each,
+ * unless the cluster runs on `localhost`.
+ * @param kept the current groups that would not be replaced
+ * @param works false for a member that is down, or would be
  */
 export function toleranceAfter(
   before: Layout,
-  after: Placement
+  after: Placement,
+  kept: readonly Group[],
+  works: (store: StoreId) => boolean
 ): { readonly faultTolerance: FaultTolerance; readonly warning: LayoutWarning | undefined } {
   const isLocal = Object.values(before.addresses).every(address => machineOf(address) === LOCAL_MACHINE)
   const addresses = Object.fromEntries(
     after.stores.map(store => [store, before.addresses[store] ?? `${isLocal ? LOCAL_MACHINE : store}:1`])
   )
   const layout = { addresses, agents: before.agents, placement: after }
-  // A group that loses its majority in the change is never replaced.
-  const { voters, partitions } = groupsOf(before, store => Object.hasOwn(addresses, store))
-  const stuck = [voters, ...partitions].filter(group => spareOf(group) < 0)
-  return { faultTolerance: faultTolerance(layout, stuck), warning: layoutWarning(layout) }
+  const { voters } = groupsOf(before, works)
+  const stuck = spareOf(voters) < 0 ? [voters, ...kept] : kept
+  const runs = (store: StoreId): boolean => works(store) || !Object.hasOwn(before.addresses, store)
+  return { faultTolerance: faultTolerance(layout, stuck, runs), warning: layoutWarning(layout) }
 }
 
 function groupsOf(

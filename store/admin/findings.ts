@@ -347,7 +347,8 @@ export function slowNodes(statuses: readonly StatusReport[], aside: readonly str
       return slow.state === 'slow' ? [{ ...note('slow', [node], message), next: advice }] : []
     }
     if (slow.state === 'probation') {
-      const message = `${node} was slow, and resumes leading partitions in ${duration(slow.probationLeftMs)}`
+      const outlook = isAside ? 'is still set aside' : `resumes leading partitions in ${duration(slow.probationLeftMs)}`
+      const message = `${node} was slow, and ${outlook}`
       return [note('slow', [node], `${message} (cause: ${cause})`)]
     }
     const next = `${advice}; other nodes lead its partitions meanwhile, where they can`
@@ -405,7 +406,11 @@ export function placementViolations(
         : `${short === placement.partitions ? 'Every key has' : 'Some keys have'} ${count(fewest, 'replica')} instead of ${number(placement.replicas)}`
     findings.push(problem('few-copies', [], message, addNodesAdvice(Math.max(1, needed), joinFlags)))
   }
-  const sharing = placement.violations.filter(({ kind }) => kind === 'zone').length
+  // The substitutes of a missing zone share the other zones, but have no replicas during the grace period.
+  const awaited = new Set(partitions.flatMap(({ partition, absent }) => (absent.length > 0 ? partition : [])))
+  const sharing = placement.violations.filter(
+    ({ kind, partition }) => kind === 'zone' && !awaited.has(partition)
+  ).length
   if (sharing > 0) {
     const message = `${count(sharing, 'partition')} ${have(sharing)} replicas that share a zone, because too few zones have room`
     findings.push(note('zones', [], message))

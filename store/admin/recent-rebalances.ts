@@ -14,7 +14,7 @@ const isUnfinished = ({ planned, done, superseded }: RebalanceCounts): boolean =
 
 /**
  * @param since 0 for all rebalances. Otherwise those since this epoch, the recent ones, those of the latest
- * burst, and the latest that is unfinished.
+ * burst, the latest that is unfinished, and the latest that has copied a replica to this node.
  */
 export function listRebalances(
   stats: RebalanceStats,
@@ -42,7 +42,8 @@ export function listRebalances(
   const burstStart = burst !== undefined && burst.since < burst.epoch ? burst.since : Infinity
   const from = Math.min(since, recent[0]!, latestStart, burstStart)
   const unfinished = moving.findLast(epoch => isUnfinished(stats.page(epoch)))
-  const listed = moving.filter(epoch => epoch >= from || epoch === unfinished)
+  const copying = moving.findLast(epoch => stats.page(epoch).snapshots > 0)
+  const listed = moving.filter(epoch => epoch >= from || epoch === unfinished || epoch === copying)
   // The current view change is listed even if it moves nothing.
   return { rebalances: [...new Set([...listed, ...epochs.slice(-1)])].map(entryOf), rebalancesSince: from }
 }

@@ -9,7 +9,7 @@ import type { CancelTimer, Clock, Log } from '../../membership/environment/index
 import type { Member, ViewChange } from '../../membership/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex, Placement } from '../../ring/index.ts'
-import { describeProposal } from '../admin/admin-log.ts'
+import { describeUpdate } from '../admin/change-summary.ts'
 import { type Finding, assessState } from '../admin/cluster-health.ts'
 import { summarizeReplicas } from '../admin/replica-summary.ts'
 import type { StoreNode } from '../node/node.ts'
@@ -99,12 +99,12 @@ function whatChanged(
         member =>
           hadWeight(member) === hasWeight(member) &&
           forced + givenUp.length === 0 &&
-          describeProposal(member, previous) === undefined
+          describeUpdate(member, previous) === undefined
       ),
       'changed weight, zone or tags'
     ],
     ...updated.flatMap(member => {
-      const proposal = describeProposal(member, previous)
+      const proposal = describeUpdate(member, previous)
       return proposal === undefined ? [] : [[[member], proposal] as const]
     })
   ]

@@ -73,7 +73,7 @@ export interface WaitProgress {
 /** What an inspection may use. When the wait ends, the signal is aborted and the clock's timers are cancelled. */
 export interface WaitScope {
   readonly goal: WaitGoal
-  readonly clock: Pick<Clock, 'setTimer'>
+  readonly clock: Pick<Clock, 'now' | 'setTimer'>
   readonly signal: AbortSignal
   /** The rebalances that the statuses list. A wait needs only the recent ones, but `onProgress` may read all. */
   readonly rebalances: 'recent' | 'all'
@@ -104,7 +104,7 @@ export async function waitForCluster(
     goal,
     signal: ending.signal,
     rebalances: onProgress === undefined ? 'recent' : 'all',
-    clock: { setTimer: (ms, fire) => (ending.signal.aborted ? () => {} : timers.set(ms, fire)) }
+    clock: { now: () => clock.now(), setTimer: (ms, fire) => (ending.signal.aborted ? () => {} : timers.set(ms, fire)) }
   }
   let summary = 'not every node has responded'
   const inspected = (found: Inspection, obstacle: string | undefined): void => {
@@ -141,9 +141,9 @@ export async function inspectMembers(
   { goal, clock, signal, rebalances }: WaitScope,
   fetchReport?: ClientComponents['fetchReport']
 ): Promise<Inspection> {
-  const ask = async (node: string, since: number): Promise<NodeReport> => {
+  const ask = async (node: string, since: number, deadlineMs: number): Promise<NodeReport> => {
     try {
-      const status = await runner.ask(node, statusRequest(since), { deadlineMs: STATUS_TIMEOUT_MS, signal })
+      const status = await runner.ask(node, statusRequest(since), { deadlineMs, signal })
       return { node, status: status as NodeStatus }
     } catch (error) {
       if (!(error instanceof StoreError) || signal.aborted) throw error
@@ -152,8 +152,12 @@ export async function inspectMembers(
   }
   const received: NodeReport[] = []
   const firstEpoch = rebalances === 'all' ? 0 : RECENT_ONLY
-  const query = async (nodes: readonly string[], since = firstEpoch): Promise<NodeReport[]> => {
-    const reports = await Promise.all(nodes.map(node => ask(node, since)))
+  const query = async (
+    nodes: readonly string[],
+    since = firstEpoch,
+    timeoutMs = STATUS_TIMEOUT_MS
+  ): Promise<NodeReport[]> => {
+    const reports = await Promise.all(nodes.map(node => ask(node, since, timeoutMs)))
     received.push(...reports)
     if (statusesIn(received).length === 0)
       for (const report of reports) if ('error' in report && hasTrait(report.error, 'refusal')) throw report.error

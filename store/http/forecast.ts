@@ -6,16 +6,17 @@
 import type { StoreId } from '../../membership/model/index.ts'
 import type { RosterEntry } from '../../ring/index.ts'
 import { strategyOf } from '../../ring/internal.ts'
-import { type FaultTolerance, toleranceAfter } from '../admin/fault-tolerance.ts'
+import type { FaultTolerance } from '../admin/fault-tolerance.ts'
+import { type NodeReport, statusesIn } from '../admin/member-states.ts'
+import { forecastOutage } from '../admin/outage-forecast.ts'
 import { describeLoss, forecastLosses } from '../node/loss-forecast.ts'
 import { previewChange } from '../admin/preview.ts'
 import { drainShortage } from '../admin/remaining-nodes.ts'
 import { heldWeightsIn } from '../admin/announcement-timer.ts'
-import type { NodeStatus } from '../admin/status.ts'
 import { decodeAgreedState } from '../protocol/agreed-state.ts'
 import { homeOf } from '../protocol/cluster-change.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
-import { forecastSpace, type NodeSpace } from '../node/space-forecast.ts'
+import { forecastSpace } from '../node/space-forecast.ts'
 import { HttpError, requireParameters } from './responses.ts'
 
 /** Upper limit for the `join` parameter. */
@@ -27,8 +28,12 @@ export interface Forecast {
   readonly moves: number
   readonly lowerBound: number
   readonly fewestLiveReplicas: number
-  /** Number of partitions that would lose quorum. */
+  /** The number of partitions in `unavailable`. */
   readonly withoutMajority: number
+  /** The partitions that could not be read or written, including those that are unavailable already. */
+  readonly unavailable: readonly number[]
+  /** Describes what would stop, or would not be repaired. */
+  readonly warnings: readonly string[]
   /** What could fail once the change is complete. */
   readonly faultTolerance: FaultTolerance
   /** Estimated from the nodes' live data. Absent if no node with replicas responded. */
@@ -43,15 +48,11 @@ export interface Forecast {
 
 /**
  * @param query `join` is a number of nodes; `remove`, `drain` and `double` are member addresses
- * @param nodes the members that responded
- * @param statuses those of any members, which tell what an announcement holds back
+ * @param reports those of the members
  */
-export function forecast(
-  view: ClusterView,
-  query: URLSearchParams,
-  nodes: readonly NodeSpace[],
-  statuses: readonly NodeStatus[] = []
-): Forecast {
+export function forecast(view: ClusterView, query: URLSearchParams, reports: readonly NodeReport[]): Forecast {
+  const statuses = statusesIn(reports)
+  const nodes = statuses.map(({ storeId, partitions, space }) => ({ storeId, replicas: partitions.seats, space }))
   const state = decodeAgreedState(view.state)
   const { placement, controls } = state
   if (placement === undefined)
@@ -96,7 +97,9 @@ export function forecast(
       `This cluster uses the custom placement strategy ${placement.data.strategy}, which cannot be previewed here.`
     )
   }
-  const { after, plan, fewestLiveReplicas, withoutMajority, state: next } = previewChange(state, change, strategy)
+  const { after, plan, state: next } = previewChange(state, change, strategy)
+  const outage = forecastOutage(reports, { ...view, placement }, change.remove, after)
+  const { unavailable, fewestLiveReplicas, faultTolerance, warnings } = outage
   const lossWarnings = forecastLosses(next, strategy, nodes).map(loss => describeLoss(loss, view.addresses))
   const { bytes, shortages } = forecastSpace(plan.moves, nodes)
   const drainRefusal =
@@ -106,8 +109,10 @@ export function forecast(
     moves: plan.moves.length,
     lowerBound: plan.lowerBound,
     fewestLiveReplicas,
-    withoutMajority: withoutMajority.length,
-    faultTolerance: toleranceAfter({ ...view, placement }, after).faultTolerance,
+    withoutMajority: unavailable.length,
+    unavailable,
+    warnings,
+    faultTolerance,
     ...(bytes === undefined ? {} : { bytes }),
     withoutRoom: shortages.map(({ storeId }) => view.addresses[storeId] ?? storeId),
     ...(lossWarnings.length === 0 ? {} : { lossWarnings }),

@@ -13,16 +13,15 @@ import type { ByteClient } from './keys.ts'
 export async function fetchReports(
   client: ByteClient,
   nodes: readonly string[],
-  since = RECENT_ONLY
+  since = RECENT_ONLY,
+  deadlineMs = STATUS_TIMEOUT_MS
 ): Promise<NodeReport[]> {
   return await Promise.all(
     nodes.map(async (node): Promise<NodeReport> => {
       try {
         return {
           node,
-          status: (await client[INTERNALS]().runner.ask(node, statusRequest(since), {
-            deadlineMs: STATUS_TIMEOUT_MS
-          })) as NodeStatus
+          status: (await client[INTERNALS]().runner.ask(node, statusRequest(since), { deadlineMs })) as NodeStatus
         }
       } catch (error) {
         if (!(error instanceof StoreError)) throw error

@@ -46,7 +46,7 @@ export class OwnClient {
     return await reportCluster(
       client.view,
       [],
-      (asked, from = since) => fetchReports(client, asked, from),
+      (asked, from = since, timeoutMs) => fetchReports(client, asked, from, timeoutMs),
       this.#components.clock
     )
   }

@@ -47,6 +47,17 @@ const sumOf = (stats: readonly RebalanceEntry[], read: (entry: RebalanceEntry) =
   stats.reduce((total, entry) => total + read(entry), 0)
 
 /**
+ * True if an epoch's moves have ended without a full transfer. The two view changes of a restart are such: the
+ * substitutes of the first are never built, and the replicas of the second are already there.
+ */
+function hasCopiedNothing(stats: readonly RebalanceEntry[], epoch: number): boolean {
+  const own = stats.filter(entry => entry.epoch === epoch)
+  const planned = sumOf(own, entry => entry.planned)
+  const hasEnded = planned > 0 && planned === sumOf(own, ({ done, superseded }) => done + superseded)
+  return hasEnded && sumOf(own, ({ snapshots }) => snapshots) === 0
+}
+
+/**
  * Finds the latest epoch whose rebalance is unfinished. It may be an earlier epoch, because a view change that moves
  * nothing, such as a tag update, can arrive in the middle of a rebalance. Only moves to current members count.
  */
@@ -82,7 +93,8 @@ export function rebalanceOf(
   addresses: Readonly<Record<string, string>>,
   doneAtSilent: (epoch: number) => number = () => 0
 ): RebalanceOverview | undefined {
-  const all = statuses.flatMap(({ rebalances }) => rebalances)
+  const listed = statuses.flatMap(({ rebalances }) => rebalances)
+  const all = listed.filter(({ epoch }) => !hasCopiedNothing(listed, epoch) || doneAtSilent(epoch) > 0)
   const hasMoves = all.some(({ epoch, moves }) => epoch === latest && moves > 0)
   const epoch = hasMoves ? latest : (unfinishedEpoch(all) ?? finishedEpoch(all, doneAtSilent))
   if (epoch === undefined) return undefined

@@ -156,11 +156,33 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     const listed = (): ReturnType<typeof expect.poll<string[]>> => expect.poll(() => texts('#key-list .name'), PATIENCE)
     await search('page/')
     await listed().toEqual(keys.slice(0, 50))
-    await page.getByRole('button', { name: 'Next' }).click()
+    await page.getByRole('button', { name: 'Next' }).press('Enter')
     await listed().toEqual(keys.slice(50))
+    expect(await text(':focus')).toBe('Next')
     expect(await page.getByRole('button', { name: 'Next' }).isDisabled()).toBe(true)
     await page.getByRole('button', { name: 'Previous' }).click()
     await listed().toEqual(keys.slice(0, 50))
+  })
+
+  test('reaches a key and its value with a few keystrokes, and keeps the focus on Reload', async () => {
+    await page.focus('#key-list .primary')
+    for (const key of ['Tab', 'End', 'ArrowUp', 'Enter']) await page.keyboard.press(key)
+    await shows('#value').toMatch(/^page\/148 .*The value is empty/)
+    // Previous, Next, Text, Hex and Reload.
+    for (let tab = 0; tab < 5; tab++) await page.keyboard.press('Tab')
+    await db.put('page/148', 'changed')
+    await page.keyboard.press('Enter')
+    await shows('#value pre').toBe('changed')
+    expect(await text(':focus')).toBe('Reload')
+  })
+
+  test('lists the keys again once the node responds', async () => {
+    await page.route('**/keys?*', route => route.abort())
+    await search('page/15')
+    await shows('#key-list').toContain('This node is not responding.')
+    await page.unroute('**/keys?*')
+    await expect.poll(() => texts('#key-list .name'), PATIENCE).toEqual(['page/150', 'page/151', 'page/152'])
+    expect(new Set(consoleErrors.splice(0))).toEqual(new Set([expect.stringContaining('ERR_FAILED')]))
   })
 
   test('shows HTML as text, binary keys with escapes, and only the start of a large value', async () => {
@@ -210,9 +232,10 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
   })
 
   test('previews what a change would move, and drops the preview when the form is edited', async () => {
+    await page.fill('#what-if input', '3')
     await page.click('#what-if button')
     await shows('#what-if form + div').toMatch(
-      /^From epoch \d+, \d+ replicas would move.* at least 3 live replicas\. Fault tolerance afterwards: any 1 node, or any one zone, can fail; all nodes share one machine\.$/
+      /^If 3 nodes join after epoch \d+, \d+ replicas would move.* at least 3 live replicas\. Fault tolerance afterwards: any 1 node, or any one zone, can fail; all nodes share one machine\.$/
     )
     await page.fill('#what-if input', '1')
     expect(await text('#what-if form + div')).toBe('')
@@ -224,7 +247,9 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     const joiner = await start()
     await shows('#rebalance').toContain(`: ${joiner.address} joined. Rebalance complete.`)
     expect(await text('#rebalance')).toMatch(/replicas to move(\d+)the minimum ?done\1 .*moved twice0/)
-    await shows('#what-if form + div').toMatch(new RegExp(`^From epoch ${joiner.status().epoch}, \\d+ replicas`))
+    await shows('#what-if form + div').toMatch(
+      new RegExp(`^If 1 node joins after epoch ${joiner.status().epoch}, \\d+ replicas`)
+    )
     await page.click('.changes summary')
     expect(await text('.changes details')).toMatch(
       /votes?, decided in one round.*\(join\): \d+ reports? \(\d+ needed\) from 127/
@@ -350,6 +375,24 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     expect(Math.max(...traffic.writes)).toBeGreaterThanOrEqual(Math.max(...before.writes))
   })
 
+  test('previews the outage that a second crash would cause, of a node or of its zone', async () => {
+    const { address } = nodes[1]!
+    await page.fill('#what-if input', '0')
+    await page.selectOption('#what-if [name=remove]', address)
+    await page.click('#what-if button')
+    await shows('#what-if form + div').toMatch(
+      new RegExp(
+        `^If ${address} crashes .* at least 1 live replica\\. .* none; .*\\.\\d+ of 64 partitions would be unavailable`
+      )
+    )
+    const warning = await text('#what-if .problem')
+    await page.selectOption('#what-if [name=remove]', [])
+    await page.selectOption('#what-if [name=zone]', 'zone 1')
+    await page.click('#what-if button')
+    await shows('#what-if form + div').toMatch(/^If the zone zone 1 fails /)
+    expect(await text('#what-if .problem')).toBe(warning)
+  })
+
   test('shows how long a hold waits for a missing node', async () => {
     await nodes[0]!.configure({ kind: 'holdRepairs', durationMs: 3 * 3600_000 })
     await shows('#members tr.node').toMatch(/zone 3 missing For .* The repair of \d+ partitions starts in 3 h/)
@@ -407,7 +450,8 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
 
   test('asks for a token, keeps it for the tab, and shows what the token may not read', async () => {
     const secret = 'a secret for the tests of the dashboard 0123456789'
-    const node = await start({ found: true, partitions: 4, replicas: 1, secret })
+    const clusterName = 'production-eu-central-one'
+    const node = await start({ found: true, partitions: 4, replicas: 1, secret, clusterName })
     const own = await node.connect()
     await own.put('shop/1', 'value')
     await own.close()
@@ -419,12 +463,17 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     await tab.goto(`http://${node.address}/`)
     await signIn('mistyped')
     await tab.waitForSelector('#sign-in .problem', PATIENCE)
+    expect(await tab.getByRole('button', { name: 'Sign out' }).count()).toBe(0)
 
     await signIn(createToken('watcher', { secret, monitor: true }))
     await tab.waitForSelector('.health.healthy', PATIENCE)
     await tab.reload()
     await tab.waitForSelector('.health.healthy', PATIENCE)
     await shows('#hot-keys', tab).toContain('This token may not read key names.')
+    await tab.setViewportSize({ width: 320, height: 700 })
+    const signOut = (await tab.getByRole('button', { name: 'Sign out' }).boundingBox())!
+    expect(signOut.x + signOut.width).toBeLessThanOrEqual(320)
+    expect(await tab.evaluate('document.documentElement.scrollWidth')).toBeLessThanOrEqual(320)
     expect(await tab.evaluate('[localStorage.length, document.cookie]')).toEqual([0, ''])
 
     await tab.getByRole('button', { name: 'Use another token' }).click()
@@ -440,5 +489,12 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     await tab.waitForSelector('#sign-in input', PATIENCE)
     expect(await tab.evaluate('sessionStorage.length')).toBe(0)
     expect(await text('main', tab)).not.toContain('shop/1')
+
+    await signIn(createToken('shop', { secret, read: ['shop/'] }))
+    await tab.getByRole('button', { name: 'shop/1' }).click(PATIENCE)
+    await shows('#value pre', tab).toBe('value')
+    await node.configure({ kind: 'revoke', name: 'shop' })
+    await shows('#sign-in', tab).toContain('revoked')
+    expect(await text('#keys-view', tab)).not.toContain('shop/1')
   })
 })

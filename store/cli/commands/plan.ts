@@ -9,9 +9,10 @@ import { strategyOf } from '../../../ring/internal.ts'
 import { previewChange } from '../../admin/preview.ts'
 import { STATUS_TIMEOUT_MS } from '../../admin/cluster-report.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
-import { StoreError } from '../../base/errors.ts'
+import { isOutOfReach, StoreError } from '../../base/errors.ts'
 import { heldWeightsIn } from '../../admin/announcement-timer.ts'
-import { toleranceAfter } from '../../admin/fault-tolerance.ts'
+import { statusesIn } from '../../admin/member-states.ts'
+import { forecastOutage } from '../../admin/outage-forecast.ts'
 import { describeLoss, forecastLosses } from '../../node/loss-forecast.ts'
 import { partitionShortage } from '../../admin/partition-advice.ts'
 import { drainShortage } from '../../admin/remaining-nodes.ts'
@@ -20,7 +21,7 @@ import { forecastSpace } from '../../node/space-forecast.ts'
 import { binarySize, count, plainCount } from '../../../membership/base/index.ts'
 import { withAdvice, type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
 import { fetchPlacement } from '../cluster-controls.ts'
-import { parseTarget, respondingStatuses } from '../connection.ts'
+import { fetchStatuses, parseTarget } from '../connection.ts'
 import { SPACE_HEAD, spaceCells } from '../space-columns.ts'
 import { table } from '../table.ts'
 import { jsonLine } from '../text.ts'
@@ -128,20 +129,17 @@ export const planCommand: CliCommand = {
         'call whatIf from coterie/ring in a program that includes this strategy'
       )
     }
-    // Changes are often planned for a lost node, so members that do not respond are skipped.
     const deadlineMs = Math.min(target.deadlineMs, STATUS_TIMEOUT_MS)
-    const statuses = await respondingStatuses(Object.values(view.addresses), target, deadlineMs)
+    // A member that only other nodes reach is not down.
+    const reports = (await fetchStatuses(Object.values(view.addresses), { ...target, deadlineMs })).filter(
+      report => !('error' in report && isOutOfReach(report.error))
+    )
+    const statuses = statusesIn(reports)
     const weights = heldWeightsIn(statuses, placement)
     const change = { join, remove, drain, weights, replicas }
-    const {
-      after: next,
-      plan,
-      load,
-      fewestLiveReplicas,
-      withoutMajority,
-      state
-    } = previewChange(decodeAgreedState(view.state), change, strategy)
-    const { faultTolerance, warning: layoutWarning } = toleranceAfter({ ...view, placement }, next)
+    const { after: next, plan, load, state } = previewChange(decodeAgreedState(view.state), change, strategy)
+    const outage = forecastOutage(reports, { ...view, placement }, remove, next)
+    const { unavailable, fewestLiveReplicas, faultTolerance, warning: layoutWarning, warnings } = outage
     const nodes = statuses.map(({ storeId, partitions, space }) => ({ storeId, replicas: partitions.seats, space }))
     const { bytes, incomingBytes, shortages } = forecastSpace(plan.moves, nodes)
     const lossShortages = forecastLosses(state, strategy, nodes)
@@ -169,7 +167,9 @@ export const planCommand: CliCommand = {
         jsonLine({
           epoch,
           ...result,
-          withoutMajority: withoutMajority.length,
+          withoutMajority: unavailable.length,
+          unavailable,
+          warnings,
           bytes: bytes ?? null,
           shortages,
           lossShortages,
@@ -186,13 +186,11 @@ export const planCommand: CliCommand = {
       `from epoch ${epoch}: ${plainCount(moves, 'replica')} would move (minimum ${lowerBound}); ` +
         `${plainCount(leaderChanges, 'partition')} would get a new preferred leader`
     )
-    const safety =
-      withoutMajority.length === 0
-        ? 'all partitions stay available'
-        : `${count(withoutMajority.length, 'partition')} would be unavailable`
+    const safety = unavailable.length === 0 ? ', and all partitions stay available' : ''
     terminal.out(
-      `during the change every partition keeps at least ${count(fewestLiveReplicas, 'live replica')}, and ${safety}`
+      `during the change every partition keeps at least ${count(fewestLiveReplicas, 'live replica')}${safety}`
     )
+    for (const warning of warnings) terminal.out(`warning: ${warning}`)
     if (replicas !== undefined) {
       const survives = count((replicas - 1) >> 1, 'node')
       terminal.out(

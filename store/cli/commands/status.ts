@@ -72,7 +72,8 @@ async function inspectCluster(target: ClusterTarget): Promise<Inspection> {
   const { nodes, health } = await reportCluster(
     view,
     named,
-    (asked, rebalancesSince = others.rebalancesSince) => fetchOwnStatuses(asked, { ...others, rebalancesSince }),
+    (asked, rebalancesSince = others.rebalancesSince, timeoutMs) =>
+      fetchOwnStatuses(asked, { ...others, rebalancesSince, deadlineMs: Math.min(others.deadlineMs, timeoutMs) }),
     createSystemClock()
   )
   const found = { named, all: nodes, epoch: view?.epoch ?? 0, health }

@@ -76,12 +76,13 @@ function describeError({ code, message }: ErrorResponse): string {
 /** A replica of the partition that is missing or failing. */
 interface MissingReplica {
   readonly storeId: StoreId
+  /** Its address, or the last one that the client knows. */
   readonly address: Address | undefined
   readonly failure: string | undefined
 }
 
 const describeReplica = ({ storeId, address, failure }: MissingReplica): string =>
-  address === undefined ? `${storeId} (not in the cluster)` : `${storeId} (${address} ${failure ?? 'did not respond'})`
+  `${address ?? `store ${storeId}`} (${failure ?? 'did not respond'})`
 
 export function deadlineError(call: Call, context: DeadlineContext): StoreError {
   const { lastError } = call
@@ -129,12 +130,18 @@ function partitionError(
     .filter(({ address }) => address === undefined || health.isDown(now, address, silenceMs))
     .map(({ storeId, address }) => ({
       storeId,
-      address,
-      failure: address === undefined ? undefined : describeFailure(address, health)
+      address: router.lastAddress(storeId),
+      failure: address === undefined ? 'not in the cluster' : describeFailure(address, health)
     }))
   const waitingFor = absent.map(({ storeId }) => storeId)
   if (lastError?.code === 'PARTITION_UNAVAILABLE') {
-    return call.error('PARTITION_UNAVAILABLE', lastError.message, { waitingFor: lastError.waitingFor ?? waitingFor })
+    // A replica knows its peers only by their store IDs.
+    const stores = lastError.waitingFor ?? waitingFor
+    const message = stores.reduce(
+      (text, store) => text.replace(store, () => router.lastAddress(store) ?? store),
+      lastError.message
+    )
+    return call.error('PARTITION_UNAVAILABLE', message, { waitingFor: stores })
   }
   // A client that gets no response from any node cannot tell whether the replicas are down or it is cut off itself.
   const reachesOthers =
@@ -150,9 +157,11 @@ function partitionError(
       `${listSome(absent.map(describeReplica))}. It becomes available again when ${needed} is running and reachable`
     return call.error('PARTITION_UNAVAILABLE', message, { waitingFor })
   }
-  const silent = slots
-    .filter(({ address }) => address !== undefined && health.lastFailure(address) !== undefined)
-    .map(({ storeId, address }) => ({ storeId, address, failure: describeFailure(address!, health) }))
+  const silent = slots.filter(({ address }) => address !== undefined && health.lastFailure(address) !== undefined)
+  const failures = describeFailures(
+    silent.map(({ address }) => address!),
+    health
+  )
   if (!reachesOthers && silent.length > 0) {
     const advice = router.members.some(address => reasonAt(address, health) !== undefined)
       ? ''
@@ -172,7 +181,7 @@ function partitionError(
   const waits = target === undefined ? '' : `${target} did not respond for ${Math.round(now - call.attempt!.sentAt)} ms`
   if (silent.length > 0)
     return fail(
-      `${[listSome(silent.map(describeReplica)), waits].filter(text => text !== '').join('; ')}`,
+      `${[listSome(failures), waits].filter(text => text !== '').join('; ')}`,
       silent.map(({ storeId }) => storeId)
     )
   return fail(

@@ -1,5 +1,6 @@
 /**
- * The key browser: a page of keys with a prefix, and the value of one key. It only reads, and only on request.
+ * The key browser: a page of keys with a prefix, and the value of one key. It only reads, and shows what the user has
+ * requested.
  *
  * Keys and values are untrusted. They reach the document as text nodes only, and never appear in the dashboard's URL.
  */
@@ -41,6 +42,26 @@ interface OpenKey {
   downloadError?: RequestError
 }
 
+const entryPath = (key: JsonKey): string => `entry?key=${percentEncoded(bytesOfKey(key))}`
+
+/** True if the request has failed for a reason that passes. */
+const isOutage = (result: unknown): result is RequestError =>
+  result instanceof RequestError && (result.status === 0 || result.status >= 500)
+
+/** The list is one tab stop, within which the arrow keys move. */
+function moveFocus(event: KeyboardEvent): void {
+  const buttons = [...(event.currentTarget as HTMLElement).querySelectorAll('button')]
+  const at = buttons.indexOf(event.target as HTMLButtonElement)
+  const to = { ArrowUp: at - 1, ArrowDown: at + 1, Home: 0, End: buttons.length - 1 }[event.key]
+  if (to === undefined) return
+  event.preventDefault()
+  buttons[to]?.focus()
+}
+
+/** A button with `disabled` would lose the focus. */
+const pageButton = (label: string, turn: (() => unknown) | false): TemplateResult =>
+  html`<button aria-disabled=${turn === false} @click=${turn || nothing}>${label}</button>`
+
 export class KeyBrowser {
   readonly #element: HTMLElement
   /** Each request writes to its own object, so a late response cannot replace a newer one. */
@@ -54,12 +75,33 @@ export class KeyBrowser {
       this.#render()
       if (!element.hidden) this.start()
     })
+    session.addEventListener('refusal', () => {
+      const refusal = new RequestError(401, session.refusal!)
+      this.#listing &&= { ...this.#listing, result: refusal }
+      this.#open = undefined
+      this.#render()
+    })
     this.#render()
   }
 
   /** Lists the keys, unless that has been done before. */
   start(): void {
     if (this.#listing === undefined) this.#search()
+  }
+
+  /**
+   * Repeats the requests that the node could not serve.
+   * @param checksToken true if no other request would notice that the token has been revoked
+   */
+  async refresh(checksToken: boolean): Promise<unknown> {
+    const [listing, open] = [this.#listing, this.#open]
+    if (this.#element.hidden || listing === undefined) return undefined
+    if (isOutage(listing.result)) await this.#list(listing.prefix, listing.cursors, listing.result)
+    if (open === this.#open && isOutage(open?.result)) await this.#read(open!.key)
+    const listed = listing.result instanceof RequestError ? undefined : listing.result?.keys[0]
+    const shown = open?.result === undefined || open.result instanceof RequestError ? listed : open.key
+    if (!checksToken || session.token === undefined || shown === undefined) return undefined
+    return await getJson(entryPath(shown))
   }
 
   /** Shows one key, and lists the keys that start with it. */
@@ -78,8 +120,9 @@ export class KeyBrowser {
     void this.#list(parseKey(this.#input.value), [])
   }
 
-  async #list(prefix: Uint8Array, cursors: readonly string[]): Promise<void> {
-    const listing: Listing = { prefix, cursors }
+  /** @param meanwhile shown while the request is in flight */
+  async #list(prefix: Uint8Array, cursors: readonly string[], meanwhile?: RequestError): Promise<void> {
+    const listing: Listing = { prefix, cursors, ...(meanwhile && { result: meanwhile }) }
     this.#listing = listing
     this.#render()
     const after = cursors.length === 0 ? '' : `&after=${cursors.at(-1)!}`
@@ -87,11 +130,13 @@ export class KeyBrowser {
     this.#render()
   }
 
-  async #read(key: JsonKey, format?: ValueFormat): Promise<void> {
-    const open: OpenKey = { key, ...(format === undefined ? {} : { format }) }
+  async #read(key: JsonKey): Promise<void> {
+    // A reload keeps the value and its buttons in place, and thereby the focus.
+    const { downloadError: _, ...kept } = this.#open?.key === key ? this.#open : { key, downloadError: undefined }
+    const open: OpenKey = kept
     this.#open = open
     this.#render()
-    open.result = await getJson<KeyEntry>(`entry?key=${percentEncoded(bytesOfKey(key))}`, { timeoutMs: TIMEOUT_MS })
+    open.result = await getJson<KeyEntry>(entryPath(key), { timeoutMs: TIMEOUT_MS })
     open.readAtMs = Date.now()
     this.#render()
     // On a phone, the value is below the list.
@@ -142,24 +187,29 @@ export class KeyBrowser {
               ? html`<p class="quiet">${cursors.length > 0 || next !== undefined ? 'The keys of this page have been deleted.' : prefix.length === 0 ? 'There are no keys.' : 'No key starts with this prefix.'}</p>`
               : html`<div class="scroll"><table>
                   <thead><tr><th>key</th><th class="n">version</th><th class="n">TTL</th></tr></thead>
-                  <tbody>${result.keys.map(key => this.#row(key))}</tbody>
+                  <tbody @keydown=${moveFocus}>${this.#rows(result.keys)}</tbody>
                 </table></div>`
       }
       <div class="pager">
         <small aria-live="polite">${page === undefined ? '' : `Page ${number(cursors.length + 1)}, ${count(page.keys.length, 'key')}`}</small>
-        <button ?disabled=${cursors.length === 0} @click=${() => this.#list(prefix, cursors.slice(0, -1))}>Previous</button>
-        <button ?disabled=${next === undefined} @click=${() => this.#list(prefix, [...cursors, next!])}>Next</button>
+        ${pageButton('Previous', cursors.length > 0 && (() => this.#list(prefix, cursors.slice(0, -1))))}
+        ${pageButton('Next', next !== undefined && (() => this.#list(prefix, [...cursors, next])))}
       </div>`
   }
 
-  #row(listed: ListedKey): TemplateResult {
+  #rows(keys: readonly ListedKey[]): TemplateResult[] {
+    const open = this.#open
+    const chosen = keys.findIndex(key => open !== undefined && displayKey(key) === displayKey(open.key))
+    return keys.map((key, at) => this.#row(key, at === chosen ? open : undefined, at === Math.max(0, chosen)))
+  }
+
+  #row(listed: ListedKey, open: OpenKey | undefined, isTabStop: boolean): TemplateResult {
     const text = displayKey(listed)
-    const open = this.#open !== undefined && displayKey(this.#open.key) === text ? this.#open : undefined
     // The open key was read later than the list.
     const { version, ttlMs } = open?.result === undefined || open.result instanceof RequestError ? listed : open.result
     return html`
       <tr class=${open === undefined ? '' : 'chosen'} @click=${() => this.#read(listed)}>
-        <td class="name"><button class="link key">${text === '' ? html`<i>empty key</i>` : text}</button></td>
+        <td class="name"><button class="link key" tabindex=${isTabStop ? 0 : -1}>${text === '' ? html`<i>empty key</i>` : text}</button></td>
         <td class="n">${version}</td><td class="n">${ttlMs === undefined ? UNKNOWN : duration(ttlMs)}</td>
       </tr>`
   }
@@ -196,7 +246,7 @@ export class KeyBrowser {
           name =>
             html`<button aria-pressed=${name === format} ?disabled=${name === 'json' && !canBeJson} @click=${() => choose(name)}>${FORMATS[name]}</button>`
         )}</div>
-        <button @click=${() => this.#read(key, open.format)}>Reload</button>
+        <button @click=${() => this.#read(key)}>Reload</button>
         ${hasPath ? html`<button @click=${() => this.#download(open)}>Download</button>` : nothing}
       </div>
       ${downloadError === undefined ? nothing : failureNotice(downloadError, 'this key')}

@@ -22,6 +22,7 @@ import { WhatIfPanel } from './what-if.ts'
 
 const OVERVIEW_POLL_MS = 1000
 const HOT_KEYS_POLL_MS = 3000
+const KEYS_POLL_MS = 3000
 
 const element = (id: string): HTMLElement => document.getElementById(id)!
 
@@ -120,7 +121,11 @@ async function refreshHotKeys(): Promise<unknown> {
 }
 
 addEventListener('hashchange', showView)
-session.addEventListener('refusal', askForToken)
+session.addEventListener('refusal', () => {
+  askForToken()
+  showHotKeys(undefined)
+  showView()
+})
 session.addEventListener('token', () => {
   showHotKeys(undefined)
   showView()
@@ -129,4 +134,5 @@ showView()
 showHotKeys(undefined)
 poll(OVERVIEW_POLL_MS, refreshOverview)
 poll(HOT_KEYS_POLL_MS, refreshHotKeys)
+poll(KEYS_POLL_MS, () => keys.refresh(overview === undefined))
 showControls()

@@ -119,7 +119,7 @@ function storeRebalance(overview: Overview): TemplateResult {
       ${figure('in flight', number(inFlight), left === inFlight ? '' : `${number(left - inFlight)} waiting`)}
       ${figure('transferred', binarySize(bytes), isActive && bytesPerSecond > 0 ? `${binarySize(bytesPerSecond)}/s` : '')}
       ${figure('moved twice', number(duplicates + movedOn))}
-      ${leftMs === undefined ? nothing : figure('time left', `about ${duration(leftMs)}`)}
+      ${leftMs === undefined ? nothing : figure('time left', leftMs < 1000 ? 'under 1 s' : `about ${duration(leftMs)}`)}
       ${bytesPerSecondMax === undefined ? nothing : figure('rate limit', `${binarySize(bytesPerSecondMax)}/s`, 'per sending node')}
       ${tookMs === undefined || left > 0 ? nothing : figure('took', duration(tookMs))}
     </dl>`

@@ -1,27 +1,37 @@
 /**
  * The "What if?" panel, which previews how much data a membership change would move.
  *
- * A preview holds for one form and one view. It is removed when the form is edited, and requested again when the view
- * changes.
+ * A preview holds for one form and one state of the cluster. It is removed when the form is edited, and requested again
+ * when the view or the health changes.
  */
 import { html, nothing, render, type TemplateResult } from 'lit-html'
 import { repeat } from 'lit-html/directives/repeat.js'
 import type { Forecast } from '../forecast.ts'
 import type { Overview } from '../overview.ts'
 import { getJson, RequestError } from './api.ts'
-import { binarySize, count, list, number } from './format.ts'
+import { binarySize, count, list, number, sentence } from './format.ts'
 import { failureNotice } from './sign-in.ts'
 
 /** Planning for a thousand new nodes takes several seconds. */
 const TIMEOUT_MS = 30_000
 
+/** The number of nodes that a list of the form shows without scrolling. */
+const LIST_ROWS = 3
+
 interface Preview {
   readonly query: string
-  /** The dashboard's epoch when it sent the request. */
-  readonly epoch: number
-  /** Undefined while the request is in flight. */
+  /** The change in words. */
+  readonly change: string
+  /** The result of `stateOf` when the latest request was sent. */
+  state: string
+  isInFlight: boolean
   result?: Forecast | RequestError
 }
+
+const stateOf = ({ epoch, health: { nodes, partitions, findings } }: Overview): string =>
+  JSON.stringify([epoch, nodes, partitions, findings.map(({ kind }) => kind)])
+
+const verb = (subjects: number, one: string, many: string): string => (subjects === 1 ? one : many)
 
 export class WhatIfPanel {
   readonly #element: HTMLElement
@@ -36,30 +46,49 @@ export class WhatIfPanel {
     this.#overview = overview
     this.#render()
     const preview = this.#preview
-    if (preview === undefined || preview.epoch === overview.epoch) return
+    if (preview === undefined || preview.isInFlight || preview.state === stateOf(overview)) return
     // The form changes by itself if a node that it names has left.
-    if (this.#query() === preview.query) void this.#request()
+    if (this.#readForm()?.query === preview.query) void this.#request(preview)
     else this.#clear()
   }
 
-  #query(): string | undefined {
+  #readForm(): Pick<Preview, 'query' | 'change'> | undefined {
     const form = this.#element.querySelector('form')
     if (form === null) return undefined
-    const fields = [...new FormData(form)].filter(([, value]) => value !== '' && value !== '0')
-    return new URLSearchParams(fields as [string, string][]).toString()
+    const data = new FormData(form)
+    const values = (name: string): string[] => (data.getAll(name) as string[]).filter(value => value !== '')
+    const [crashed, zones, drained, doubled] = [values('remove'), values('zone'), values('drain'), values('double')]
+    const join = Number(data.get('join'))
+    const inZone = this.#overview!.nodes.flatMap(({ zone, address }) => (zones.includes(zone) ? address : []))
+    const fields = {
+      join: [String(join)],
+      remove: [...new Set([...crashed, ...inZone])],
+      drain: drained,
+      double: doubled
+    }
+    const query = new URLSearchParams(Object.entries(fields).flatMap(([name, all]) => all.map(value => [name, value])))
+    const parts = [
+      join > 0 && `${count(join, 'node')} ${verb(join, 'joins', 'join')}`,
+      crashed.length > 0 && `${list(crashed)} ${verb(crashed.length, 'crashes', 'crash')}`,
+      zones.length > 0 && `the zone ${list(zones)} fails`,
+      drained.length > 0 && `${list(drained)} ${verb(drained.length, 'drains', 'drain')}`,
+      doubled.length > 0 && `the weight of ${list(doubled)} doubles`
+    ].filter(part => part !== false)
+    return { query: query.toString(), change: parts.length === 0 ? 'nothing changes' : parts.join(', and ') }
   }
 
-  async #request(): Promise<void> {
-    const preview: Preview = { query: this.#query()!, epoch: this.#overview!.epoch }
-    this.#preview = preview
-    this.#render()
+  async #request(preview: Preview): Promise<void> {
+    Object.assign(preview, { state: stateOf(this.#overview!), isInFlight: true })
     preview.result = await getJson<Forecast>(`forecast?${preview.query}`, { timeoutMs: TIMEOUT_MS })
+    preview.isInFlight = false
     this.#render()
   }
 
   readonly #submit = (event: SubmitEvent): void => {
     event.preventDefault()
-    void this.#request()
+    this.#preview = { ...this.#readForm()!, state: '', isInFlight: false }
+    this.#render()
+    void this.#request(this.#preview)
   }
 
   readonly #clear = (): void => {
@@ -74,20 +103,25 @@ export class WhatIfPanel {
   #panel({ nodes, leaders }: Overview): TemplateResult {
     if (leaders.length === 0) return html`<h2>What if?</h2><p class="quiet">There is nothing to move yet.</p>`
     // The options are keyed, so that a selection stays with its node when the list changes.
-    const options = html`<option value="">none</option>${repeat(
-      nodes,
-      ({ address }) => address,
-      ({ address }) => html`<option value=${address}>${address}</option>`
-    )}`
+    const options = (names: readonly string[]): unknown =>
+      repeat(
+        names,
+        name => name,
+        name => html`<option value=${name}>${name}</option>`
+      )
+    const addresses = nodes.map(({ address }) => address)
+    const zones = [...new Set(nodes.map(({ zone }) => zone))].filter(zone => zone !== '')
+    const none = html`<option value="">none</option>`
     // The field named 'remove' shadows the form's `remove()` method, which lit calls, so wrap the form in a div.
     return html`
       <h2>What if? <small>a preview, which changes nothing</small></h2>
       <div>
         <form @submit=${this.#submit} @input=${this.#clear}>
-          <label>add nodes <input type="number" name="join" min="0" max="1000" value="3"></label>
-          <label>crash <select name="remove">${options}</select></label>
-          <label>drain <select name="drain">${options}</select></label>
-          <label>double the weight of <select name="double">${options}</select></label>
+          <label>add nodes <input type="number" name="join" min="0" max="1000" value="0"></label>
+          <label>crash nodes <select name="remove" multiple size=${LIST_ROWS}>${options(addresses)}</select></label>
+          ${zones.length === 0 ? nothing : html`<label>crash a zone <select name="zone">${none}${options(zones)}</select></label>`}
+          <label>drain nodes <select name="drain" multiple size=${LIST_ROWS}>${options(addresses)}</select></label>
+          <label>double the weight of <select name="double">${none}${options(addresses)}</select></label>
           <button>Preview</button>
         </form>
         <div aria-live="polite">${this.#result()}</div>
@@ -98,14 +132,10 @@ export class WhatIfPanel {
     const forecast = this.#preview?.result
     if (forecast === undefined) return nothing
     if (forecast instanceof RequestError) return failureNotice(forecast, 'previews')
-    const { epoch, moves, lowerBound, bytes: moved, fewestLiveReplicas, withoutMajority, withoutRoom } = forecast
-    return html`<p>From epoch ${epoch}, ${count(moves, 'replica')} would move${lowerBound === moves ? ' (the minimum possible)' : ` (minimum ${number(lowerBound)})`}${
+    const { epoch, moves, lowerBound, bytes: moved, fewestLiveReplicas, warnings, withoutRoom } = forecast
+    return html`<p>If ${this.#preview!.change} after epoch ${epoch}, ${count(moves, 'replica')} would move${lowerBound === moves ? ' (the minimum possible)' : ` (minimum ${number(lowerBound)})`}${
       moved === undefined ? '' : `: about ${binarySize(moved)}`
-    }. During the change each partition keeps at least ${count(fewestLiveReplicas, 'live replica')}${
-      withoutMajority === 0
-        ? ''
-        : `; ${count(withoutMajority, 'partition')} would be unavailable until the missing node returns`
-    }. Fault tolerance afterwards: ${forecast.faultTolerance.summary}.</p>${
+    }. During the change each partition keeps at least ${count(fewestLiveReplicas, 'live replica')}. Fault tolerance afterwards: ${forecast.faultTolerance.summary}.</p>${warnings.map(warning => html`<p class="problem">${sentence(warning)}</p>`)}${
       withoutRoom.length === 0
         ? nothing
         : html`<p class="problem">Not enough disk space on ${list(withoutRoom)}: the handovers would wait.</p>`

@@ -507,6 +507,7 @@ describe('partitions in transition', () => {
       }))
     }
     const clock = {
+      now: () => 0,
       setTimer: (_ms: number, run: () => void) => {
         run()
         return () => {}

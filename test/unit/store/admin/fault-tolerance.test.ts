@@ -8,9 +8,9 @@ import {
   type Group,
   type Layout,
   layoutWarning,
-  machineOf,
-  toleranceAfter
+  machineOf
 } from '../../../../store/admin/fault-tolerance.ts'
+import { forecastOutage, type OutageForecast } from '../../../../store/admin/outage-forecast.ts'
 import { seedsToRun } from '../../../effort.ts'
 
 interface Node {
@@ -185,14 +185,15 @@ test('a host has one spelling, and different hosts stay different', () => {
 })
 
 describe('a prediction', () => {
-  const predict = (nodes: string, joins: number, ...remove: string[]): ReturnType<typeof toleranceAfter> => {
+  const predict = (nodes: string, joins: number, ...remove: string[]): OutageForecast => {
     const before = cluster(nodes)
     const join = Array.from({ length: joins }, (_, index) => ({
       storeId: `new-${index}` as StoreId,
       incarnation: 1,
       metadata: { weight: 1, zone: '' }
     }))
-    return toleranceAfter(before, whatIf(before.placement, { join, remove: remove as StoreId[] }).after)
+    const lost = remove as StoreId[]
+    return forecastOutage([], before, lost, whatIf(before.placement, { join, remove: lost }).after)
   }
 
   test('gives each new node a machine, except on a laptop', () => {

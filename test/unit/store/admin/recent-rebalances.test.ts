@@ -83,7 +83,7 @@ test('a report fetches the rest of a burst that began before the recent rebalanc
     asked.push(since)
     return [{ node: node.address, status: { ...status, burst, rebalancesSince: since ?? 27 } }]
   }
-  const { nodes } = await reportCluster(db.view, [], query, { setTimer: () => () => {} })
+  const { nodes } = await reportCluster(db.view, [], query, { now: () => 0, setTimer: () => () => {} })
   expect(asked).toEqual([undefined, 10])
   expect(nodes).toMatchObject([{ status: { rebalancesSince: 10 } }])
 })

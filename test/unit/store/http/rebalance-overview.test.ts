@@ -12,7 +12,7 @@ const stats = (epoch: number, counts: Partial<RebalanceStatus>): RebalanceStatus
   planned: 0,
   done: 0,
   superseded: 0,
-  snapshots: 0,
+  snapshots: counts.done ?? 0,
   restarted: 0,
   repaired: 0,
   duplicates: 0,
@@ -36,6 +36,15 @@ test("shows the current view's rebalance, including the moves of unresponsive me
     planned: 10,
     done: 5
   })
+})
+
+test('does not show the view changes of a restart once they have ended without a full transfer', () => {
+  const real = stats(2, { ...joined, planned: 10, done: 10 })
+  const lent = stats(3, { ...joined, planned: 10, superseded: 10 })
+  const returned = { ...joined, planned: 10, snapshots: 0, bytes: 500 }
+  expect(shown(4, [real, lent], [stats(4, { ...returned, done: 9 })])).toMatchObject({ epoch: 4 })
+  expect(shown(4, [real, lent], [stats(4, { ...returned, done: 10 })])).toMatchObject({ epoch: 2 })
+  expect(shown(4, [real, lent], [stats(4, { ...returned, done: 10, snapshots: 1 })])).toMatchObject({ epoch: 4 })
 })
 
 test('keeps showing an unfinished rebalance after a view change that moves nothing', () => {

@@ -54,7 +54,7 @@ describe('two of three nodes are dead', () => {
         definite: true,
         waitingFor: [`store-${seats[0]![0]}`, `store-${seats[1]![0]}`]
       })
-      expect(error.message).toContain(`${seats[0]} refuses connections`)
+      expect(error.message).toContain(`${seats[0]} (refuses connections`)
       expect(error.message).not.toContain('NOT_LEADER')
     }
   )
