@@ -9,6 +9,7 @@ import type { BroadcasterFactory } from './dissemination/broadcaster.ts'
 import { backoff, jitter } from './base/backoff.ts'
 import { delay } from './environment/delay.ts'
 import type { Address, CancelTimer, Environment } from './environment/environment.ts'
+import { BOOTSTRAP_ADVICE } from './joining/bootstrap-guard.ts'
 import { MembershipError } from './base/errors.ts'
 import { areStaticSeeds, SeedList } from './environment/seeds.ts'
 import { describeCluster } from './joining/cluster-probe.ts'
@@ -132,7 +133,7 @@ export class Lifecycle<State> {
         'This directory has taken part in a bootstrap vote: start it with the expect option and without found, or use an empty directory.'
       throw new MembershipError('MEMBERSHIP_ALREADY_FOUNDED', text)
     }
-    const seeds = await this.#seeds()
+    const seeds = await (found && stored === undefined ? this.#allSeeds() : this.#seeds())
     if (runner.stopped) return
     runner.attach()
     if (votes) {
@@ -260,6 +261,24 @@ export class Lifecycle<State> {
     }
     this.#seedProblems = problems
     return addresses
+  }
+
+  /**
+   * Repeats the lookup until it succeeds for every seed, because any of them may belong to the cluster (rule M8).
+   * @throws {MembershipError} MEMBERSHIP_JOIN_TIMEOUT
+   */
+  async #allSeeds(): Promise<readonly Address[]> {
+    const { environment, runner } = this.#components
+    const deadlineMs = environment.clock.now() + this.#options.joinTimeoutMs
+    for (;;) {
+      const seeds = await this.#seeds()
+      if (this.#seedProblems.length === 0 || runner.stopped) return seeds
+      if (environment.clock.now() >= deadlineMs) {
+        const text = `No cluster was bootstrapped, because the seeds may belong to one and cannot be looked up${this.seedProblems}. ${BOOTSTRAP_ADVICE}.`
+        throw new MembershipError('MEMBERSHIP_JOIN_TIMEOUT', text)
+      }
+      await new Promise<void>(resolve => environment.clock.setTimer(this.#options.joinRetryMaxMs, resolve))
+    }
   }
 
   /** The current seed problems, as a suffix for a message. */

@@ -24,7 +24,7 @@ export interface PlacementOptions {
   /**
    * The number of partitions, a power of two from 1 to 65,536. It is fixed when the cluster is bootstrapped. More
    * partitions spread the load more evenly, and each costs some memory. 256 are enough for 100 stores.
-   * @default 1024
+   * @default 256
    */
   readonly partitions?: number | undefined
   /**
@@ -35,8 +35,8 @@ export interface PlacementOptions {
   readonly replicas?: number | undefined
 }
 
-/** The default {@link PlacementOptions}: 1024 partitions with 3 replicas each. */
-export const PLACEMENT_DEFAULTS: Filled<PlacementOptions> = Object.freeze({ partitions: 1024, replicas: 3 })
+/** The default {@link PlacementOptions}: 256 partitions with 3 replicas each. */
+export const PLACEMENT_DEFAULTS: Filled<PlacementOptions> = Object.freeze({ partitions: 256, replicas: 3 })
 
 /**
  * The fields of a member that a placement depends on. Member IDs and addresses are not among them, so they can change
@@ -171,11 +171,13 @@ export function placementFold<S extends Placement>(
     encode: (state: S) => strategy.encode(state),
     decode: (bytes: Uint8Array) => {
       const state = strategy.decode(bytes)
-      if (state.partitions !== complete.partitions || state.replicas !== complete.replicas) {
+      // Without the option, an existing cluster keeps its count.
+      const partitions = options?.partitions ?? state.partitions
+      if (state.partitions !== partitions || state.replicas !== complete.replicas) {
         throw new RingError(
           'RING_INVALID_STATE',
           `the placement has ${plainCount(state.partitions, 'partition')} of ` +
-            `${plainCount(state.replicas, 'replica')}, but this process is configured for ${complete.partitions} of ` +
+            `${plainCount(state.replicas, 'replica')}, but this process is configured for ${partitions} of ` +
             `${complete.replicas}`
         )
       }

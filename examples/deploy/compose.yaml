@@ -9,8 +9,7 @@ x-node: &node
   image: coterie
   # create-secret builds the image. Never pull it: a registry image with this name would not be ours.
   pull_policy: never
-  # An existing cluster must keep its partition count, which is 1024 if it was created without --partitions.
-  command: ["start", "--expect", "3", "--partitions", "256", "--seed", "dns:coterie:7000"]
+  command: ["start", "--expect", "3", "--seed", "dns:coterie:7000"]
   # A shared DNS name that resolves to all running nodes.
   networks:
     default:
@@ -31,7 +30,7 @@ services:
       context: ../..
       dockerfile: examples/deploy/Dockerfile
     pull_policy: build
-    entrypoint: ["sh", "-c", "umask 077; test -s /etc/coterie/secret || coterie secret > /etc/coterie/secret"]
+    entrypoint: ["sh", "-c", "test -s /etc/coterie/secret || coterie secret > /etc/coterie/secret"]
     volumes: ["secret:/etc/coterie"]
     network_mode: none
     read_only: true

@@ -75,8 +75,7 @@ spec:
         - name: coterie
           image: coterie
           imagePullPolicy: IfNotPresent
-          # An existing cluster must keep its partition count, which is 1024 if it was created without --partitions.
-          args: ["start", "--expect", "3", "--partitions", "256", "--seed", "dns:coterie:7000"]
+          args: ["start", "--expect", "3", "--seed", "dns:coterie:7000"]
           env:
             # Each pod has its own address, so only the zone tells Coterie which pods share a machine. It then keeps the
             # replicas of a partition on different machines, and coterie status warns if it cannot.

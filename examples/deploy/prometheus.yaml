@@ -9,7 +9,9 @@ rule_files:
 
 scrape_configs:
   - job_name: coterie
-    # Create the token with: coterie token prometheus --secret-file FILE --monitor > /etc/prometheus/coterie-token
+    # Create the token, and give its file to the user that runs Prometheus:
+    #   coterie token prometheus --secret-file FILE --monitor --out /etc/prometheus/coterie-token
+    #   chown prometheus /etc/prometheus/coterie-token
     # For a cluster without a secret, remove these two lines.
     authorization:
       credentials_file: /etc/prometheus/coterie-token

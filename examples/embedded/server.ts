@@ -6,6 +6,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 
 const { PORT = '8080', DIRECTORY = 'data', LISTEN, SEEDS, DEV, SECRET_FILE, TLS, LEAVE_ON_STOP } = process.env
 if (!SEEDS && DEV !== 'true') throw new Error('set SEEDS to the addresses of the three nodes, or DEV=true to run alone')
+if (TLS === '') throw new Error('set TLS to the directory of the certificates, or unset it')
 /** How long the load balancer takes to notice that a process is no longer ready. */
 const UNREADY_MS = 1000
 
@@ -13,7 +14,6 @@ const node = await startNodeInThread(
   {
     directory: DIRECTORY,
     listen: LISTEN,
-    partitions: 256, // Fixed at the first start. For an existing cluster, keep its count.
     secretFile: SECRET_FILE,
     ...(SEEDS ? { seeds: SEEDS.split(','), expect: 3 } : { dev: true })
   },

@@ -68,7 +68,7 @@ Forms a cluster and writes data to it. Then some nodes join, and a rack of nodes
   --key TEMPLATE   the key of each record, such as '\${country}/\${name}' (its "key" field, or else its number)
   --delimiter C    the CSV field separator, or "tab" (detected)
   --encoding NAME  the text encoding of the file, such as windows-1251 (detected)
-  --partitions Q   number of partitions, a power of two (1024)
+  --partitions Q   number of partitions, a power of two (256)
   --replicas R     number of replicas of each partition (3)
   --speed F        scale all clocks so that the machine seems F times as fast, from 0.1 to 100 (1)
   --processes      run every node in its own process, and crash it with SIGKILL
@@ -159,7 +159,7 @@ export function parseOptions(argv: readonly string[]): Options | undefined {
 
   const nodes = number('nodes', 100, 1, 1000)
   const replicas = number('replicas', 3, 1, 16)
-  const partitions = number('partitions', 1024, 1, 65_536)
+  const partitions = number('partitions', 256, 1, 65_536)
   if ((partitions & (partitions - 1)) !== 0)
     throw new UsageError(`--partitions must be a power of two, not ${partitions}`)
   if (nodes < replicas)

@@ -5,8 +5,8 @@
  * the same time, the lower cluster ID wins and the other process joins. Seeds that refuse connections or are joining
  * themselves are ignored.
  *
- * The check ends when every seed has responded, or at its deadline. A silent seed may not exist yet or may be
- * unreachable. The two cases cannot be told apart, so the process bootstraps the cluster and logs the silent seeds.
+ * The check ends when every seed has responded. A silent seed may be a member that is unreachable, so bootstrapping
+ * fails if one is still silent at the join timeout.
  *
  * Pure: time is an argument.
  */
@@ -19,8 +19,11 @@ import { clusterToJoin, type ClusterName, type JoinResponse, type JoinAsk } from
 import type { ResolvedOptions } from '../model/options.ts'
 import { WIRE_VERSIONS } from '../base/versions.ts'
 
-/** How many times each seed is asked, since it may still be starting. */
+/** How many times each seed is asked within `foundingCheckMs`, since it may still be starting. */
 const ROUNDS = 4
+
+export const BOOTSTRAP_ADVICE =
+  'To create a new cluster, use the found option without seeds, or give all processes the expect option instead'
 
 /** The result of the check: bootstrap the cluster, join the cluster that another process is bootstrapping, or fail. */
 export type BootstrapVerdict = 'found' | 'join' | MembershipError
@@ -35,6 +38,8 @@ export class BootstrapGuard {
   /** Seeds that may still turn out to be members, with the connection error if there is one. */
   readonly #open: Map<Address, string | undefined>
   #nextMs: number
+  /** When to log the silent seeds. Infinity once that is done. */
+  #noticeMs: number
 
   constructor(
     self: Member,
@@ -48,7 +53,8 @@ export class BootstrapGuard {
     this.#cluster = { clusterId, clusterName: options.clusterName }
     this.#out = out
     this.#open = new Map(seeds.filter(seed => seed !== self.address).map(seed => [seed, undefined]))
-    this.#deadlineMs = now + options.foundingCheckMs
+    this.#deadlineMs = now + options.joinTimeoutMs
+    this.#noticeMs = now + options.foundingCheckMs
     this.#roundMs = options.foundingCheckMs / ROUNDS
     this.#nextMs = now
     this.#ask = {
@@ -65,12 +71,14 @@ export class BootstrapGuard {
   advance(now: number): BootstrapVerdict | undefined {
     if (this.#open.size === 0) return 'found'
     if (now >= this.#deadlineMs) {
-      const silent = [...this.#open].map(([seed, reason]) => (reason === undefined ? seed : `${seed} (it ${reason})`))
-      this.#out.warn(
-        `bootstrapping a new cluster '${this.#cluster.clusterName}' without a response from ${listAddresses(silent)}: if a cluster with that name is running ` +
-          'there, this is a second cluster; in that case stop this process and restart it on an empty directory, without the found option'
+      return new MembershipError(
+        'MEMBERSHIP_JOIN_TIMEOUT',
+        `No cluster was bootstrapped, because there is no response from ${this.#silentSeeds}, where the cluster '${this.#cluster.clusterName}' may already be running. ${BOOTSTRAP_ADVICE}.`
       )
-      return 'found'
+    }
+    if (now >= this.#noticeMs) {
+      this.#noticeMs = Infinity
+      this.#out.warn(`waiting for a response from ${this.#silentSeeds} before bootstrapping a new cluster`)
     }
     if (now >= this.#nextMs) {
       this.#nextMs = now + this.#roundMs
@@ -79,8 +87,14 @@ export class BootstrapGuard {
     return undefined
   }
 
+  get #silentSeeds(): string {
+    return listAddresses(
+      [...this.#open].map(([seed, reason]) => (reason === undefined ? seed : `${seed} (it ${reason})`))
+    )
+  }
+
   get nextAtMs(): number {
-    return Math.min(this.#nextMs, this.#deadlineMs)
+    return Math.min(this.#nextMs, this.#noticeMs, this.#deadlineMs)
   }
 
   /** Nothing is listening at the address, or the address is this process's own. */

@@ -125,7 +125,8 @@ export interface MembershipTuning {
    */
   readonly joinTimeoutMs: number
   /**
-   * How long a bootstrapping process waits for silent seeds, which may already belong to the cluster.
+   * How long a bootstrap by vote waits for silent seeds, which may already belong to the cluster. A process with `found`
+   * logs its silent seeds after this time, and waits for them until `joinTimeoutMs`.
    * @default 3000
    */
   readonly foundingCheckMs: number

@@ -25,7 +25,7 @@ export function accessLines(nodes: readonly AccessStatus[]): string[] {
     text => `access: ${text} on ${count(texts.filter(other => other === text).length, 'node')}`
   )
   if (!nodes.some(isEnabled))
-    return [...lines, '  next: run coterie secret > secret, and start every node with --secret-file secret']
+    return [...lines, '  next: run coterie secret --out secret, and start every node with --secret-file secret']
   const anonymous = nodes.filter(isEnabled).reduce((sum, node) => sum + node.anonymousConnections, 0)
   const revoked = [...new Set(nodes.flatMap(node => node.revoked))]
   if (nodes.some(node => node.anonymous !== 'none')) lines.push(`access: ${count(anonymous, 'anonymous connection')}`)

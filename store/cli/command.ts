@@ -52,6 +52,8 @@ export interface Terminal {
   readonly columns?: number | undefined
   /** Whether standard output is a TTY, where control characters must be escaped. @default false */
   readonly interactive?: boolean
+  /** The file descriptor of standard output, if it has one. */
+  readonly outputDescriptor?: number
   /** Whether standard error is a TTY. @default false */
   readonly interactiveErrors?: boolean
   /**

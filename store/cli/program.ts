@@ -62,6 +62,7 @@ const terminal: Terminal = {
   // A terminal of unknown width has 0 columns.
   columns: process.stdout.columns || undefined,
   interactive: process.stdout.isTTY,
+  outputDescriptor: process.stdout.fd,
   interactiveErrors: process.stderr.isTTY,
   outliveReaders: () => {
     stdout.outliveReader()

@@ -28,11 +28,14 @@ import { checkLevel, membershipStorageError } from '../storage/directory/open.ts
 import type { LevelRange } from '../protocol/levels.ts'
 import { tryLockName, type Unlock } from '../storage/directory/socket-lock.ts'
 import { claimOf, isReservedForAnother, reservationOf, runsAsOriginal } from './copy-claims.ts'
-import { DEFAULT_PARTITIONS, DEV_PARTITIONS, type ResolvedNodeOptions } from './options.ts'
+import type { ResolvedNodeOptions } from './options.ts'
 
 /** True for a development node whose seeds, if any, are known in advance. A `restored` node joins nothing by itself. */
 const needsCopyCheck = ({ dev, restored, seeds }: ResolvedNodeOptions): boolean =>
   dev && !restored && areStaticSeeds(seeds)
+
+/** Reads stored data: the default partition counts of the releases whose directories have no recorded home. */
+const OLD_PARTITIONS = Object.freeze({ dev: 64, other: 1024 })
 
 const isLocal = (address: string): boolean => isAddress(address) && isLoopback(parseAddress(address).host)
 
@@ -211,8 +214,8 @@ export function mayHaveGrown(
   const listensLocally = isLoopback(parseListenAddress(options.advertise ?? options.listen).host)
   if (listensLocally && former !== undefined && !isLocal(former)) return false
   if (settings.expect !== 1 && settings.expect !== options.expect) return false
-  if (options.partitions !== undefined || options.expect !== undefined || settings.partitions === DEV_PARTITIONS)
+  if (options.partitions !== undefined || options.expect !== undefined || settings.partitions === OLD_PARTITIONS.dev)
     return true
   // Only the first start needs the option `partitions`, but a directory that is newer than its contents is a copy.
-  return settings.partitions !== DEFAULT_PARTITIONS && createdAt <= viewChangedAt
+  return settings.partitions !== OLD_PARTITIONS.other && createdAt <= viewChangedAt
 }

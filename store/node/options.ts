@@ -9,6 +9,7 @@ import { type Address, areStaticSeeds, seedsProblem, type Seeds } from '../../me
 import type { MembershipOptions, Role } from '../../membership/index.ts'
 import type { Metadata, StoreId } from '../../membership/model/index.ts'
 import { type AccessOptions, originsProblem } from '../../membership/transport/index.ts'
+import { PLACEMENT_DEFAULTS } from '../../ring/index.ts'
 import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import { LOG_ENTRIES } from '../log/log.ts'
 import type { Durability } from '../replication/protocol/effects.ts'
@@ -18,9 +19,7 @@ import { checkAddress, checkListenAddress } from '../protocol/address.ts'
 import { RESERVED_TAGS } from '../protocol/force-order.ts'
 import type { Identity } from '../storage/database/layout.ts'
 
-/** Enough for 25 nodes. A cluster starts and grows several times faster than with the default count. */
-export const DEV_PARTITIONS = 64
-export const DEFAULT_PARTITIONS = 1024
+export const DEFAULT_PARTITIONS: number = PLACEMENT_DEFAULTS.partitions
 
 /**
  * The first argument of `startNode` and `createNode`. Every node needs a `directory`. To bootstrap a cluster, set
@@ -29,7 +28,8 @@ export const DEFAULT_PARTITIONS = 1024
  */
 export interface NodeOptions extends AccessOptions {
   /**
-   * The `host:port` to listen on, for other nodes, clients and HTTP. Port 0 picks a free port.
+   * The `host:port` to listen on, for other nodes, clients and HTTP. Port 0 picks a free port. A host other than
+   * loopback needs a secret, mutual TLS or `anonymous: 'all'`.
    * @default '127.0.0.1:0'
    */
   readonly listen?: string | undefined
@@ -84,9 +84,9 @@ export interface NodeOptions extends AccessOptions {
    */
   readonly expect?: number | undefined
   /**
-   * The number of partitions: a power of two up to 65,536. Use 256 for a new cluster that will have up to 100 nodes.
+   * The number of partitions: a power of two up to 65,536. Use 1024 for a new cluster of more than 100 nodes.
    * The count is fixed when the cluster is bootstrapped, and a node that joins must omit it or state the same.
-   * @default 1024, or 64 for a `dev` node that starts alone
+   * @default 256
    */
   readonly partitions?: number | undefined
   /**
@@ -454,7 +454,7 @@ export function membershipOptions(
   // Rule R1: the cluster compares these settings, and refuses a node that would place partitions differently. The
   // number of replicas can change later, so a node that joins does not state it.
   const defaults = {
-    partitions: options.dev && startsAlone(options) ? DEV_PARTITIONS : DEFAULT_PARTITIONS,
+    partitions: DEFAULT_PARTITIONS,
     replicas: replicas ?? 3,
     expect: expect ?? 1
   }

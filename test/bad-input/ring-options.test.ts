@@ -201,3 +201,11 @@ test('treats undefined as the default', () => {
   sharder.apply(first)
   expect(sharder.placement).toMatchObject({ partitions: 16, replicas: 1 })
 })
+
+test('a fold without the option partitions keeps the count of an existing placement', async () => {
+  const stored = foldPlacement.encode(foldPlacement.first(first, { partitions: 1024 }))
+  expect(placementFold(foldPlacement).decode(stored).partitions).toBe(1024)
+  expect(await refusal(() => placementFold(foldPlacement, { partitions: 256 }).decode(stored))).toMatchObject({
+    code: 'RING_INVALID_STATE'
+  })
+})

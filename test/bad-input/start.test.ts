@@ -409,11 +409,6 @@ describe('aborting a start', () => {
 })
 
 describe('joining', () => {
-  /**
-   * How long a bootstrapping node waits for its seeds to respond. The preset's 200 ms is too short on a busy machine.
-   */
-  const membership = { foundingCheckMs: WAIT_TIMEOUT_MS }
-
   test('a node with a different number of partitions is refused with the reason', async () => {
     const { address } = await nodes.found()
     const { code, message } = await failure(nodes.start({ seeds: [address], partitions: 16 }))
@@ -438,7 +433,7 @@ describe('joining', () => {
   test('bootstrapping is refused if a seed already belongs to the cluster', async () => {
     const { address } = await nodes.found()
     await nodes.start({ seeds: [address] })
-    expect((await failure(nodes.found({ seeds: [address], membership }))).code).toBe('MEMBERSHIP_ALREADY_FOUNDED')
+    expect((await failure(nodes.found({ seeds: [address] }))).code).toBe('MEMBERSHIP_ALREADY_FOUNDED')
   })
 
   test('when two nodes bootstrap at once, one creates the cluster and the other joins', async () => {
@@ -453,7 +448,7 @@ describe('joining', () => {
     const one = await nodes.found()
     const two = await nodes.found()
     await Promise.all([one, two].map(({ address }) => nodes.start({ seeds: [address] })))
-    const { code } = await failure(nodes.found({ seeds: [one.address, two.address], membership }))
+    const { code } = await failure(nodes.found({ seeds: [one.address, two.address] }))
     expect(code).toBe('MEMBERSHIP_ALREADY_FOUNDED')
     const joiner = await nodes.start({ seeds: [one.address, two.address] })
     const chosen = [one, two].find(node => node.status().clusterId === joiner.status().clusterId)

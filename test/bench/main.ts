@@ -413,8 +413,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
       )
   },
   partitions: {
-    summary:
-      'moves, a bulk load and restarts with 256 partitions and with the default of 1,024 (--n RECORDS, --runs N)',
+    summary: 'moves, a bulk load and restarts with 256 and with 1,024 partitions (--n RECORDS, --runs N)',
     run: values =>
       inScratchDirectory(() =>
         partitionsBench({

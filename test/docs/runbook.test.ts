@@ -167,7 +167,10 @@ test.runIf(POSIX)('rebuilds a lost cluster from the backup', async () => {
   await lose(...NAMES)
   // The procedure begins with a link to this command, which runs on each machine.
   const section = read('store/docs/operations/deploy.md').split('\n## Start a cluster\n')[1]!
-  const command = blocksOf(section)[0]!.code.replace(/10\.0\.0\.(\d):7000/g, (_, n) => addresses[NAMES[Number(n) - 1]!])
+  // The other procedures omit the credentials, which loopback does not need.
+  const command = blocksOf(section)[0]!
+    .code.replace(' --secret-file secret', '')
+    .replace(/10\.0\.0\.(\d):7000/g, (_, n) => addresses[NAMES[Number(n) - 1]!])
   await Promise.all(
     NAMES.map(name =>
       start(command.replace(/--directory \S+ --listen \S+/, `--directory data/${name} --listen ${addresses[name]}`))

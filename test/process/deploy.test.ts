@@ -63,7 +63,7 @@ test('the Kubernetes manifest matches its schemas', () => {
 })
 
 test('all files start nodes with the same command, and define the DNS name that it uses as the seed', () => {
-  expect(command).toEqual(['start', '--expect', '3', '--partitions', '256', '--seed', SEED])
+  expect(command).toEqual(['start', '--expect', '3', '--seed', SEED])
   for (const node of Object.values(composeNodes)) {
     expect(node.command).toEqual(command)
     expect(node.networks.default.aliases).toEqual(['coterie'])

@@ -13,7 +13,7 @@ export interface AccessOptions {
   /**
    * The cluster secret, from `coterie secret`: its text, `file:path`, or a function that returns the text. Nodes prove
    * it to each other, and accept the tokens that it signed. It does not encrypt the traffic; TLS does.
-   * @default none, so every peer is trusted
+   * @default none, so every peer is trusted. Listening beyond loopback then needs mutual TLS or `anonymous: 'all'`.
    */
   readonly secret?: SecretSource | undefined
   /**
@@ -25,7 +25,8 @@ export interface AccessOptions {
   /**
    * What a peer without a token may do: `'none'`, `'monitor'`, `'read'`, `'write'` or `'all'`. Only `'all'` lets it
    * join the cluster; use that while you turn access control on in a running cluster.
-   * @default 'none' with a secret, 'write' with only `nodeCertificateName`, and otherwise 'all'
+   * @default 'none' with a secret, 'write' with only `nodeCertificateName`, and otherwise 'all' on loopback
+   * or with mutual TLS. Any other listener has no default, and is refused.
    */
   readonly anonymous?: AnonymousAccess | undefined
 }
@@ -79,8 +80,9 @@ export function resolveAccessOptions(
 /** True if a listener on this host would grant everything to other machines, without even a certificate. */
 export function isExposedAt(host: string, access: AccessSettings, tls: (() => TransportTls) | undefined): boolean {
   if (isLoopback(host) || access.anonymous !== 'all') return false
-  const { requestCert = false, rejectUnauthorized = true } = tls?.() ?? {}
-  return !requestCert || !rejectUnauthorized
+  const { requestCert = false, rejectUnauthorized = true, ca, pfx } = tls?.() ?? {}
+  // Without an authority of its own, a listener trusts the public ones, from which anyone can get a certificate.
+  return !requestCert || !rejectUnauthorized || !(ca ?? pfx)
 }
 
 /** Rejects a token that is malformed, or whose file is unreadable. A function is not called. */

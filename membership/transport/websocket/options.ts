@@ -8,7 +8,7 @@ import { type Filled, describeValue } from '../../base/validation.ts'
 import { checkEnvironment, optionChecks } from '../../base/option-validation.ts'
 import { parseAddress } from '../../environment/address.ts'
 import { misspelledNameProblem } from '../../base/option-names.ts'
-import { type AccessOptions, type AccessSettings, resolveAccessOptions } from '../access/options.ts'
+import { type AccessOptions, type AccessSettings, isExposedAt, resolveAccessOptions } from '../access/options.ts'
 import type { TokenSource } from '../access/tokens.ts'
 import { originsProblem } from './request-guard.ts'
 import { reloadingTls, type TlsSource, type TransportTls } from '../tls/options.ts'
@@ -204,7 +204,7 @@ function checkListen(listen: unknown): void {
 /**
  * Fills in the defaults and validates the options.
  * @throws {MembershipError} MEMBERSHIP_INVALID_OPTIONS naming the first option that is unknown, of the wrong type or
- * out of range
+ * out of range, or if `listen` is beyond loopback without a secret, mutual TLS or `anonymous`
  * @throws {TransportError} TRANSPORT_ADDRESS_INVALID if `advertise` is invalid, or is required and missing
  * @throws {TransportError} TRANSPORT_ORIGIN_INVALID if an entry of `allowedOrigins` is not an origin
  */
@@ -237,6 +237,13 @@ export function resolveWebSocketOptions(options: WebSocketTransportOptions): Web
   if (listen !== undefined && options.token !== undefined)
     optionChecks.fail('token is only for a transport that does not listen: members prove the secret')
   const currentTls = tls === undefined ? undefined : reloadingTls(tls, log)
+  const access = resolveAccessOptions(options, { log, tls: currentTls }, optionChecks)
+  if (listen !== undefined && options.anonymous === undefined && isExposedAt(listen.host, access, currentTls)) {
+    optionChecks.fail(
+      `a transport that listens on '${listen.host}' would let in any process that can reach it: set the option secret, ` +
+        "or mutual TLS (tls.requestCert and tls.ca). To let everyone in, set anonymous: 'all'"
+    )
+  }
   return {
     ...(listen === undefined ? {} : { listen: { host: listen.host, port: portOf(listen.port) as number } }),
     ...(advertise === undefined ? {} : { advertise }),
@@ -255,7 +262,7 @@ export function resolveWebSocketOptions(options: WebSocketTransportOptions): Web
     allowedOrigins,
     tls: currentTls,
     guards: options[NODE_GUARDS] ?? NO_GUARDS,
-    access: resolveAccessOptions(options, { log, tls: currentTls }, optionChecks),
+    access,
     clock,
     random,
     log

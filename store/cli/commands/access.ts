@@ -4,6 +4,7 @@ import { checkTokenName, createToken } from '../../access/permissions.ts'
 import { decodeAgreedState } from '../../protocol/agreed-state.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, type OptionSpec, UsageError } from '../command.ts'
 import { fetchStatuses, parseTarget, withClient } from '../connection.ts'
+import { OUT_OPTION, outputCredential } from '../credential-output.ts'
 import { jsonLine } from '../text.ts'
 
 const repeatable = (value: string, help: string): OptionSpec => ({
@@ -16,13 +17,12 @@ const repeatable = (value: string, help: string): OptionSpec => ({
 export const secretCommand: CliCommand = {
   name: 'secret',
   usage: '',
-  summary: 'print a new cluster secret, for coterie start --secret-file',
+  summary: 'create a cluster secret, for coterie start --secret-file',
   positionals: [0, 0],
-  options: { json: CLIENT_OPTIONS.json! },
-  examples: ['(umask 077; coterie secret > secret)'],
+  options: { out: OUT_OPTION, json: CLIENT_OPTIONS.json! },
+  examples: ['coterie secret --out secret'],
   async run(given, terminal) {
-    const secret = createSecret()
-    terminal.out(given.flag('json') ? jsonLine({ ok: true, secret }) : secret)
+    outputCredential(given, terminal, 'secret', createSecret())
     return EXIT.ok
   }
 }
@@ -30,7 +30,7 @@ export const secretCommand: CliCommand = {
 export const tokenCommand: CliCommand = {
   name: 'token',
   usage: '<name>',
-  summary: 'print a signed token that grants permissions to a client',
+  summary: 'create a signed token that grants permissions to a client',
   positionals: [1, 1],
   options: {
     'secret-file': { type: 'string', value: 'file', help: 'cluster secret; the first secret in it signs; required' },
@@ -49,10 +49,11 @@ export const tokenCommand: CliCommand = {
       time: 'seconds',
       help: 'how long the token is valid, such as 90d (default: until it is revoked or its secret is removed)'
     },
+    out: OUT_OPTION,
     json: CLIENT_OPTIONS.json!
   },
   examples: [
-    'coterie token shop --secret-file secret --read catalog/ --write orders/ --for 90d',
+    'coterie token shop --secret-file secret --read catalog/ --write orders/ --for 90d --out shop.token',
     'coterie token prometheus --secret-file secret --monitor'
   ],
   async run(given, terminal) {
@@ -73,7 +74,7 @@ export const tokenCommand: CliCommand = {
     // An unset shell variable would otherwise grant every key unnoticed.
     for (const access of ['read', 'write'])
       if (given.texts(access).includes('')) terminal.error(`note: --${access} '' covers all keys`)
-    terminal.out(given.flag('json') ? jsonLine({ ok: true, name, token }) : token)
+    outputCredential(given, terminal, 'token', token, { name })
     return EXIT.ok
   }
 }

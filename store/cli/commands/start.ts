@@ -300,7 +300,7 @@ export const startCommand: CliCommand = {
     partitions: {
       type: 'string',
       value: 'n',
-      help: 'number of partitions, a power of two; fixed when the cluster is created (default 1024). Use 256 for up to 100 nodes. A --dev node that starts alone creates 64'
+      help: 'number of partitions, a power of two; fixed when the cluster is created (default 256). Use 1024 for more than 100 nodes'
     },
     replicas: {
       type: 'string',
@@ -416,8 +416,8 @@ export const startCommand: CliCommand = {
   },
   examples: [
     'coterie start --dev --directory data',
-    'coterie start --directory data --listen 10.0.0.1:7000 --expect 3 --partitions 256 --seed 10.0.0.1:7000 --seed 10.0.0.2:7000 --seed 10.0.0.3:7000',
-    'coterie start --directory data --listen 10.0.0.4:7000 --seed 10.0.0.1:7000',
+    'coterie start --directory data --listen 10.0.0.1:7000 --secret-file secret --expect 3 --seed 10.0.0.1:7000 --seed 10.0.0.2:7000 --seed 10.0.0.3:7000',
+    'coterie start --directory data --listen 10.0.0.4:7000 --secret-file secret --seed 10.0.0.1:7000',
     'coterie start --dev --directory data --commands ./commands.mjs'
   ],
   run: start

@@ -17,7 +17,7 @@ export const NODE_ACCESS_OPTIONS: OptionSpecs = Object.freeze({
     type: 'string',
     value: 'level',
     choices: ['none', 'monitor', 'read', 'write', 'all'],
-    help: 'what a peer without a token may do: none, monitor, read, write, or all, which includes joining as a node (default none with --secret-file)'
+    help: 'what a peer without a token may do: none, monitor, read, write, or all, which includes joining as a node (default none with --secret-file). A node that listens beyond loopback needs --secret-file, --tls-verify or --anonymous all'
   }
 })
 

@@ -9,7 +9,7 @@ import { type OptionSpec, type OptionSpecs, type Setting, unitAdvice, UsageError
 import { containsCredential } from '../../../membership/transport/index.ts'
 import { replacementOf } from '../removed-options.ts'
 import { suggestOption } from './names.ts'
-import { parseBoolean, type Warn } from './values.ts'
+import { isProtection, parseBoolean, type Warn } from './values.ts'
 
 const EXAMPLE = '{ "listen": "0.0.0.0:7000", "seed": ["10.0.0.1:7000"] }'
 const STRING = /"(?:[^"\\\r\n]|\\.)*"/.source
@@ -117,8 +117,7 @@ export function fileSettings(specs: OptionSpecs, path: string, read: (path: stri
     const setting = { name, source: 'file', origin: `'${name}' in ${path}` } as const
     const shown = containsCredential(JSON.stringify(value)) ? 'a secret or a token' : JSON.stringify(value)
     const refuse = (next: string): never => fail(`has '${name}': ${shown}`, next)
-    // Ignoring it would start the node without protection.
-    if (value === '' && name === 'secret-file') refuse('write the path of the secret file, or remove the option')
+    if (value === '' && isProtection(name)) refuse(`write a value for '${name}', or remove the option`)
     if (value === '') warn(`${setting.origin} is empty and was ignored`)
     if (value === null || value === '') return []
     if (spec.type === 'boolean') {

@@ -23,6 +23,9 @@ const PLACEHOLDER =
 /** Options whose value is one of a few lower-case words. */
 const KEYWORDS: readonly string[] = ['role', 'durability', 'when-slow', 'preset', 'log', 'log-level', 'anonymous']
 
+/** True for the options that must not be empty, because ignoring them would turn a protection off. */
+export const isProtection = (name: string): boolean => name === 'secret-file' || name.startsWith('tls-')
+
 /** Removes surrounding white space and one pair of quotation marks. */
 export const unquote = (text: string): string =>
   text

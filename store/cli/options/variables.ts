@@ -7,7 +7,7 @@ import { type CliCommand, type OptionSpecs, type Setting, unitAdvice, UsageError
 import { REMOVED_OPTIONS, replacementOf } from '../removed-options.ts'
 import { CREDENTIAL_OPTIONS } from './access.ts'
 import { nearMissOf, suggestOption } from './names.ts'
-import { parseBoolean, unquote, type Warn } from './values.ts'
+import { isProtection, parseBoolean, unquote, type Warn } from './values.ts'
 
 const PREFIX = 'COTERIE_'
 /** Also matches near misses: lower case, another separator, or a byte order mark left by an environment file. */
@@ -99,11 +99,17 @@ export function refuseNearMisses(nodeSpecs: OptionSpecs, environment: NodeJS.Pro
   }
 }
 
+/** @throws {UsageError} */
+function refuseEmptyProtection(name: string): void {
+  if (!isProtection(name)) return
+  throw new UsageError(`${variableOf(name)} is empty`, `set it to the value for --${name}, or unset it`)
+}
+
 /** Wrapper scripts may have their own `COTERIE_DEV`, which must not keep a node from starting. */
 const LENIENT_OPTION = 'dev'
 
 /**
- * Reads a node's options. An empty variable counts as unset. An unknown variable that `refuseNearMisses` has let
+ * Reads a node's options. Most empty variables count as unset. An unknown variable that `refuseNearMisses` has let
  * pass only causes a warning, because it may belong to a wrapper script.
  * @throws {UsageError}
  */
@@ -112,10 +118,7 @@ export function nodeVariables(specs: OptionSpecs, environment: NodeJS.ProcessEnv
   return ownVariables(environment).flatMap(([variable, text]) => {
     const name = names.find(known => variableOf(known) === variable)
     if (unquote(text) === '') {
-      // Ignoring it would start the node without protection.
-      if (name === 'secret-file')
-        throw new UsageError(`${variable} is empty`, 'set it to the path of the secret file, or unset it')
-      if (name?.startsWith('tls-') === true) warn(`${variable} is empty and was ignored`)
+      if (name !== undefined) refuseEmptyProtection(name)
       return []
     }
     if (name === LENIENT_OPTION && parseBoolean(text) === undefined) {
@@ -139,6 +142,7 @@ export function nodeVariables(specs: OptionSpecs, environment: NodeJS.ProcessEnv
 /**
  * Reads a client command's options. Warns about variables that look like attempts to set an option that is unset.
  * @param given the names of the options on the command line
+ * @throws {UsageError}
  */
 export function clientVariables(
   specs: OptionSpecs,
@@ -148,8 +152,12 @@ export function clientVariables(
 ): Setting[] {
   const missing = CLIENT_VARIABLES.filter(name => Object.hasOwn(specs, name) && !given.includes(name))
   const settings = missing.flatMap(name => {
-    const text = environment[variableOf(name)] ?? ''
-    return unquote(text) === '' ? [] : settingOf(name, specs, variableOf(name), text)
+    const text = environment[variableOf(name)]
+    if (text === undefined) return []
+    if (unquote(text) !== '') return settingOf(name, specs, variableOf(name), text)
+    // A client without credentials only gets fewer rights.
+    if (name !== 'secret-file') refuseEmptyProtection(name)
+    return []
   })
   for (const [variable, text] of ownVariables(environment)) {
     if (unquote(text) === '' || CLIENT_VARIABLES.some(name => variableOf(name) === variable)) continue

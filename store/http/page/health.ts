@@ -41,7 +41,7 @@ function exposureWarning(addresses: readonly string[]): TemplateResult | typeof 
   if (addresses.length === 0) return nothing
   return html`<div class="health exposed"><span class="sign" aria-hidden="true">!</span><p>
     <b>${list(addresses, 3)} ${addresses.length === 1 ? 'is' : 'are'} unprotected:</b> any program that can reach the port can read, write and administer the cluster.
-    Next: run <code>coterie secret > secret</code>, and restart the nodes with <code>--secret-file secret</code>.</p></div>`
+    Next: run <code>coterie secret --out secret</code>, and restart the nodes with <code>--secret-file secret</code>.</p></div>`
 }
 
 const isWarning = ({ kind }: Finding): boolean =>

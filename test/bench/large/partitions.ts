@@ -2,9 +2,8 @@
  * Benchmark: what three nodes pay for the recommended partition count and for the default. The counts take turns, each
  * on new clusters. Linux only.
  */
-import { DEFAULT_PARTITIONS } from '../../../store/node/options.ts'
 import { UsageError } from '../../program.ts'
-import { PARTITIONS } from '../partition-count.ts'
+import { LARGE_PARTITIONS, PARTITIONS } from '../partition-count.ts'
 import { ratio } from '../samples.ts'
 import { cpuTimeMs } from '../store/cpu-time.ts'
 import { CLIENTS } from './growth.ts'
@@ -56,7 +55,7 @@ async function loaded(subject: CoterieSubject, options: PartitionsOptions): Prom
 /** The table `ratios` divides the figures of the first count by those of the second in the same run. */
 export async function partitionsBench(options: PartitionsOptions = {}): Promise<Row[]> {
   if (process.platform !== 'linux') throw new UsageError('partitions needs Linux: it reads CPU times from /proc')
-  const { counts = [PARTITIONS, DEFAULT_PARTITIONS], runs = 3, progress = () => {} } = options
+  const { counts = [PARTITIONS, LARGE_PARTITIONS], runs = 3, progress = () => {} } = options
   return await repeat(runs, progress, async report => {
     const figures: [Figures, Figures] = [{}, {}]
     for (const measure of [nearlyEmpty, loaded]) {

@@ -10,7 +10,6 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { Level } from 'level'
-import { DEFAULT_PARTITIONS } from '../../../store/node/options.ts'
 import { TestCluster } from '../../../store/testing/test-cluster.ts'
 import { openSocialGraph, person } from '../../unit/store/client/social-graph.ts'
 import { EtcdCluster } from '../peers/etcd-cluster.ts'
@@ -23,6 +22,7 @@ import { repeat, type Row } from './report.ts'
 import { CoterieSubject } from './subjects.ts'
 import { sum, untilIdle } from './usage.ts'
 import { mix } from './workloads.ts'
+import { LARGE_PARTITIONS } from '../partition-count.ts'
 
 export const SCAN_PARTS = ['short', 'E', 'full', 'beside', 'puts', 'quadstore', 'growth'] as const
 type Part = (typeof SCAN_PARTS)[number]
@@ -271,7 +271,7 @@ class Run {
     try {
       // All nodes share one CPU, so the test preset would mistake slow nodes for crashed nodes.
       const options = { membership: { preset: 'wan' } } as const
-      const founder = cluster.startNode({ ...options, found: true, expect: nodes, partitions: DEFAULT_PARTITIONS })
+      const founder = cluster.startNode({ ...options, found: true, expect: nodes, partitions: LARGE_PARTITIONS })
       const others = Array.from({ length: nodes - 1 }, () => cluster.startNode({ ...options, seeds: ['node-1:7000'] }))
       await Promise.all([founder, ...others])
       const db = await cluster.connect({ deadlineMs: 120_000, attemptTimeoutMs: 30_000 })
@@ -302,7 +302,7 @@ class Run {
       this.#report({
         table: 'growth',
         nodes,
-        partitions: DEFAULT_PARTITIONS,
+        partitions: LARGE_PARTITIONS,
         busyCpuMs,
         busyCpuMsPerNode: busyCpuMs / nodes,
         idleCpuMs

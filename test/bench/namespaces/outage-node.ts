@@ -14,6 +14,7 @@ const print = (line: Omit<MemberLine, 'atMs' | 'address'>): void => {
 
 const node = createNode({
   listen: address,
+  anonymous: 'all',
   directory,
   ...(seed === undefined
     ? { found: true, expect: Number(nodes), partitions: PARTITIONS, replicas: 3 }

@@ -25,7 +25,7 @@ const [host, port] = listen.split(':') as [string, string]
 
 const clock = createSystemClock()
 const random = createSystemRandom()
-const transport = createWebSocketTransport({ listen: { host, port: Number(port) }, clock, random })
+const transport = createWebSocketTransport({ listen: { host, port: Number(port) }, anonymous: 'all', clock, random })
 await transport.start()
 const address = transport.address!
 const print = (line: Omit<MemberLine, 'atMs' | 'address'>): void => {

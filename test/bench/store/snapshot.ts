@@ -7,11 +7,10 @@
  */
 import { setTimeout as delay } from 'node:timers/promises'
 import { type Client, connect } from '../../../store/index.ts'
-import { DEFAULT_PARTITIONS } from '../../../store/node/options.ts'
 import { TestCluster } from '../../../store/testing/test-cluster.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { median, rounded } from '../samples.ts'
-import { PARTITIONS } from '../partition-count.ts'
+import { LARGE_PARTITIONS, PARTITIONS } from '../partition-count.ts'
 
 export interface SnapshotRow {
   readonly nodes: number
@@ -32,7 +31,7 @@ const PROCESSES_MAX = 5
 
 const CLIENT_OPTIONS = Object.freeze({ deadlineMs: 60_000, attemptTimeoutMs: 10_000 })
 
-const partitionsFor = (nodes: number): number => (nodes <= PROCESSES_MAX ? PARTITIONS : DEFAULT_PARTITIONS)
+const partitionsFor = (nodes: number): number => (nodes <= PROCESSES_MAX ? PARTITIONS : LARGE_PARTITIONS)
 
 async function startCluster(nodes: number): Promise<{ connect(): Promise<Client>; close(): Promise<unknown> }> {
   if (nodes <= PROCESSES_MAX) {

@@ -10,7 +10,6 @@ import { once } from 'node:events'
 import { setTimeout as delay } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { eventually, WAIT_TIMEOUT_MS } from '../../../store/testing/verify/eventually.ts'
-import { DEFAULT_PARTITIONS } from '../../../store/node/options.ts'
 import { TestCluster } from '../../../store/testing/test-cluster.ts'
 import { UsageError } from '../../program.ts'
 import { keyOf, randomBelow, randomValue } from '../large/records.ts'
@@ -21,6 +20,7 @@ import { killOnExit, isInstalled } from '../peers/server.ts'
 import { median, ratio, rounded } from '../samples.ts'
 import { closedLoop } from './closed-loop.ts'
 import { cpuTimeMs } from './cpu-time.ts'
+import { LARGE_PARTITIONS } from '../partition-count.ts'
 
 export const WATCH_PARTS = ['watchers', 'nodes'] as const
 
@@ -113,7 +113,7 @@ async function measureSize(cluster: TestCluster, nodes: number, windowMs: number
   // One process runs all nodes, so their failure detectors must be patient.
   const membership = { preset: 'wan' } as const
   await Promise.all([
-    cluster.startNode({ found: true, expect: nodes, partitions: DEFAULT_PARTITIONS, membership }),
+    cluster.startNode({ found: true, expect: nodes, partitions: LARGE_PARTITIONS, membership }),
     ...Array.from({ length: nodes - 1 }, () => cluster.startNode({ seeds: ['node-1:7000'], membership }))
   ])
   const db = await cluster.connect({ deadlineMs: WAIT_TIMEOUT_MS })
@@ -144,7 +144,7 @@ async function measureSize(cluster: TestCluster, nodes: number, windowMs: number
   return {
     table: 'nodes',
     nodes,
-    partitions: DEFAULT_PARTITIONS,
+    partitions: LARGE_PARTITIONS,
     watchers: WATCHERS_OF_LARGE_CLUSTERS,
     streamsPerWatcher: sum(cluster.nodes.map(node => node.watchStreams)) / WATCHERS_OF_LARGE_CLUSTERS,
     startMsPerWatcher: rounded(median(startMs)),

@@ -190,6 +190,28 @@ describe('membership', () => {
     expect(warnings.filter(text => text.includes('dns:coterie.svc:7000'))).toHaveLength(1)
   })
 
+  test.each([
+    [2, 20_000, 'founded'],
+    [Infinity, 100, expect.stringMatching(/^MEMBERSHIP_JOIN_TIMEOUT: No cluster was bootstrapped.*dns:coterie.svc/)]
+  ])('bootstraps only once its seeds can be looked up (%d failures)', async (failures, joinTimeoutMs, outcome) => {
+    const transport = createMemoryHub().transport('10.0.0.1:7000')
+    await transport.start()
+    let lookups = 0
+    const lookup = async (host: string): Promise<readonly string[]> =>
+      ++lookups <= failures ? await failLookup(host) : ['10.0.0.1']
+    const membership = new Membership(
+      { environment: { clock, random: createSystemRandom(), log: silentLog, transport, lookup } },
+      { clusterName: 's', preset: 'test', joinTimeoutMs, found: true, seeds: ['dns:coterie.svc:7000'] }
+    )
+    onTestFinished(() => transport.close())
+    onTestFinished(() => membership.close())
+    const result = await membership.start().then(
+      () => (lookups > failures ? 'founded' : 'founded too early'),
+      (error: Error & { code: string }) => `${error.code}: ${error.message}`
+    )
+    expect(result).toEqual(outcome)
+  })
+
   test('reports the problems with its seeds when the join times out', async () => {
     const transport = createMemoryHub().transport('10.0.0.2:7000')
     await transport.start()

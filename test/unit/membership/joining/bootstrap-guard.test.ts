@@ -15,8 +15,11 @@ import { makeMember } from '../../../../store/testing/plugins/members.ts'
 
 const [DOWN, AWAY, OWN] = ['10.0.0.1:7000', '10.0.0.2:7000', 'localhost:7000'] as const
 
-/** Starts a bootstrap with the given link events. Returns when the cluster was created, and the warnings. */
-function bootstrap(seeds: readonly string[], events: readonly LinkEvent[]): { atMs: number; warnings: string[] } {
+/** Starts a bootstrap with the given link events. Returns when it ended, the warnings, and the error if it failed. */
+function bootstrap(
+  seeds: readonly string[],
+  events: readonly LinkEvent[]
+): { atMs: number; warnings: string[]; error?: Error } {
   const options = resolveOptions({ clusterName: 'test', found: true, seeds })
   const machine = new MembershipMachine<undefined>({
     self: makeMember('self'),
@@ -31,11 +34,12 @@ function bootstrap(seeds: readonly string[], events: readonly LinkEvent[]): { at
     { kind: 'found' as const, clusterId: 'new' as ClusterId, seeds },
     ...events.map(event => ({ kind: 'link' as const, event }))
   ]
-  for (let atMs = 0; atMs < 2 * LAN.foundingCheckMs; atMs += 10) {
+  for (let atMs = 0; atMs < 2 * LAN.joinTimeoutMs; atMs += 10) {
     for (const input of [...inputs.splice(0), { kind: 'tick' as const }]) {
       const effects = machine.apply(atMs, input)
       for (const effect of effects) if (effect.kind === 'warn') warnings.push(effect.message)
       if (effects.some(({ kind }) => kind === 'persist')) return { atMs, warnings }
+      for (const effect of effects) if (effect.kind === 'refused') return { atMs, warnings, error: effect.error }
     }
   }
   throw new Error('founds nothing')
@@ -49,23 +53,25 @@ test('bootstraps immediately if every seed refuses connections or is the process
   expect(bootstrap([DOWN, OWN], events)).toEqual({ atMs: 0, warnings: [] })
 })
 
-test('retries an unreachable seed until the deadline and logs it, since a cluster may be running there', () => {
-  const { atMs, warnings } = bootstrap(
+test('waits for an unreachable seed and fails at the join timeout, since a cluster may be running there', () => {
+  const { atMs, warnings, error } = bootstrap(
     [DOWN, AWAY],
     [
       { kind: 'refused', address: DOWN },
       { kind: 'unreachable', address: AWAY }
     ]
   )
-  expect(atMs).toBe(LAN.foundingCheckMs)
-  expect(warnings).toEqual([
-    expect.stringContaining(`without a response from ${AWAY}: if a cluster with that name is running there`)
-  ])
+  expect(atMs).toBe(LAN.joinTimeoutMs)
+  expect(warnings).toEqual([expect.stringContaining(`waiting for a response from ${AWAY} before`)])
+  expect(error).toMatchObject({
+    code: 'MEMBERSHIP_JOIN_TIMEOUT',
+    message: expect.stringContaining(`no response from ${AWAY}, where`)
+  })
   const expired = bootstrap(
     [AWAY],
     [{ kind: 'unreachable', address: AWAY, reason: 'has a certificate that has expired' }]
   )
   expect(expired.warnings).toEqual([
-    expect.stringContaining(`response from ${AWAY} (it has a certificate that has expired): if`)
+    expect.stringContaining(`response from ${AWAY} (it has a certificate that has expired) before`)
   ])
 })

@@ -558,7 +558,9 @@ describe('WebSocket transport: invalid peers and limits', () => {
       expect.objectContaining({ code: 'TRANSPORT_ADDRESS_INVALID' })
     )
     expect(() => createWebSocketTransport({ listen: { host: '0.0.0.0', port: 0 } })).toThrow(/advertise/)
-    await expect(createWebSocketTransport({ listen: { host: '192.0.2.1', port: 0 } }).start()).rejects.toMatchObject({
+    await expect(
+      createWebSocketTransport({ listen: { host: '192.0.2.1', port: 0 }, anonymous: 'all' }).start()
+    ).rejects.toMatchObject({
       code: 'TRANSPORT_ADDRESS_INVALID'
     })
     const { transport, links } = await node()

@@ -373,16 +373,13 @@ test('no log line, status or response contains the secret or a token', async () 
   expect(text).not.toContain('coterie-token-')
 })
 
-test('a node that is open to other machines warns once, with the remedy, and shows it in its status', async () => {
+test('a node that is open to other machines shows it in its status', async () => {
   // The node is treated as exposed, but listens only on loopback.
   const transport = createWebSocketTransport({ listen: { host: '127.0.0.1', port: 0 } })
   transport.access.isExposed = true
   const node = await cluster.start({ found: true, partitions: 1, secretFile: undefined }, { transport })
   onTestFinished(() => node.kill())
   expect(node.status().access).toMatchObject({ exposed: true, secretIds: [], anonymous: 'all' })
-  expect(cluster.logged.filter(({ message }) => String(message).includes('beyond loopback'))).toEqual([
-    expect.objectContaining({ level: 'warn', next: expect.stringContaining('--secret-file') })
-  ])
 })
 
 test.each([

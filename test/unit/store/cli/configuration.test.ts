@@ -54,8 +54,12 @@ async function expectValues(sources: Sources, values: object): Promise<void> {
 describe('precedence', () => {
   test.each<[Sources, object]>([
     [
-      { args: ['--listen', 'y:1'], env: { COTERIE_SEED: 'b:2' }, file: { seed: ['c:3'], expect: 3, listen: 'x:1' } },
-      { listen: 'y:1', seed: 'b:2', expect: '3' }
+      {
+        args: ['--listen', 'localhost:2'],
+        env: { COTERIE_SEED: 'b:2' },
+        file: { seed: ['c:3'], expect: 3, listen: 'localhost:1' }
+      },
+      { listen: 'localhost:2', seed: 'b:2', expect: '3' }
     ],
     [{ env: { COTERIE_JOIN_TIMEOUT: '90s' }, file: { 'join-timeout': '10s' } }, { 'join-timeout': '90s' }],
     [{ args: ['--join-timeout', '1s'], env: { COTERIE_JOIN_TIMEOUT: '90s' } }, { 'join-timeout': '1s' }],
@@ -174,7 +178,6 @@ describe('warnings', () => {
 
   test.each<[Sources, string]>([
     [{ env: { COTERIE_BACKUP_BUCKET: 'x' } }, 'COTERIE_BACKUP_BUCKET is not an option'],
-    [{ env: { COTERIE_TLS_CERT: '' } }, 'COTERIE_TLS_CERT is empty'],
     [{ file: { replicas: '' } }, 'is empty and was ignored'],
     [{ file: '{ "seed": "a:1", "tag": { "seed": 1 }, "seed": "b:2" }' }, "has 'seed' more than once"],
     [{ env: { COTERIE_ZONE: '$(NODE_ZONE)' } }, 'looks like an unexpanded placeholder'],
@@ -184,7 +187,8 @@ describe('warnings', () => {
     [{ file: { 'tls-verify': true } }, 'would fail on this machine: --tls-verify needs'],
     [{ file: { 'tls-ca': 'nowhere.pem' } }, 'would fail on this machine: --tls-ca'],
     [{ file: { commands: 'nowhere.mjs' } }, 'would fail on this machine: the commands module'],
-    [{ file: { listen: '0.0.0.0:0' } }, 'would fail on this machine: Listening on all interfaces']
+    [{ file: { listen: '0.0.0.0:7000' } }, 'would fail on this machine: a node that listens on 0.0.0.0:7000'],
+    [{ file: { listen: '0.0.0.0:0', anonymous: 'all' } }, 'would fail on this machine: Listening on all interfaces']
   ])('%j', async (sources, warning) => {
     expect((await configured(sources)).warnings).toEqual([expect.stringContaining(warning)])
   })

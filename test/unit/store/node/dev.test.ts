@@ -70,7 +70,7 @@ test.each([{ COTERIE_REV: '1' }, { COTERIE_DEV: 'staging' }])(
   }
 )
 
-test('a development cluster has 64 partitions, and keeps them when its nodes restart with ordinary options', async () => {
+test('a development cluster has 256 partitions, and keeps them when its nodes restart with ordinary options', async () => {
   const world = createTestWorld(2)
   await world.run(async () => {
     await world.startNode('a', { ...DEV, ...UNSET })
@@ -80,7 +80,7 @@ test('a development cluster has 64 partitions, and keeps them when its nodes res
     const names = ['a', 'b', 'c']
     for (const name of names) world.crash(name)
     await Promise.all(names.map(name => world.startNode(name, { ...UNSET, found: false, expect: 3 })))
-    expect((await db.waitFor('healthy')).summary).toContain('3 of 3 nodes, 64 partitions on 3 replicas')
+    expect((await db.waitFor('healthy')).summary).toContain('3 of 3 nodes, 256 partitions on 3 replicas')
   })
 })
 

@@ -1,4 +1,4 @@
-/** The advice on the partition count, and what happens to a node that states another count than its cluster has. */
+/** The default partition count, and what happens to a node that states another count than its cluster has. */
 import { expect, test } from 'vitest'
 import { type Log, silentLog } from '../../../../membership/index.ts'
 import { nextStep } from '../../../../store/cli/advice.ts'
@@ -19,38 +19,39 @@ function recorder(): { readonly lines: string[]; readonly log: Log } {
   return { lines, log: { ...silentLog, info: at('info'), warn: at('warn') } }
 }
 
-const ADVICE: unknown = expect.stringMatching(/^info: .* default of 1,024 partitions.* partitions to 256/)
+test.each([{}, { dev: true, found: false, seeds: [] }])('a new cluster has 256 partitions: %o', async options => {
+  const world = createTestWorld(1)
+  await world.run(async () => {
+    const node = await world.startNode('a', { ...UNSET, ...options })
+    expect(node.status().partitions.total).toBe(256)
+  })
+})
 
-test.each([
-  [{}, [ADVICE]],
-  [{ expect: 10 }, [ADVICE]],
-  [{ expect: 11 }, []],
-  [{ expect: 3, partitions: 1024 }, []],
-  [{ dev: true, found: false, seeds: [] }, []]
-])(
-  'only a small cluster with the default count gets advice, and not again after a restart: %o',
-  async (options, expected) => {
-    const [world, { lines, log }] = [createTestWorld(1), recorder()]
-    await world.run(async () => {
-      for (let start = 0; start < 2; start++) {
-        await world.startNode('a', { ...UNSET, ...options }, { log })
-        expect(lines).toEqual(expected)
-        world.crash('a')
-      }
-    })
-  }
-)
-
-test('nodes that bootstrap by vote advise at most once each, and a node that joins does not', async () => {
-  const [world, founders, joiner] = [createTestWorld(2), NAMES.map(recorder), recorder()]
+test('nodes that bootstrap by vote create 256 partitions', async () => {
+  const world = createTestWorld(2)
   const options = { ...UNSET, found: false, expect: 3, seeds: NAMES.map(name => `${name}:7000`) }
   await world.run(async () => {
-    await Promise.all(NAMES.map((name, index) => world.startNode(name, options, { log: founders[index]!.log })))
-    await world.startNode('d', { ...options, weight: 0 }, { log: joiner.log })
+    const nodes = await Promise.all(NAMES.map(name => world.startNode(name, options)))
+    expect(nodes.map(node => node.status().partitions.total)).toEqual([256, 256, 256])
   })
-  expect(founders.flatMap(({ lines }) => lines)).toContainEqual(ADVICE)
-  expect(Math.max(...founders.map(({ lines }) => lines.length))).toBe(1)
-  expect(joiner.lines).toEqual([])
+})
+
+test.each([
+  [64, { dev: true, found: false, seeds: [] }],
+  [1024, {}]
+])('a cluster keeps its %i partitions when nodes restart and join without the option', async (partitions, options) => {
+  const [world, { lines, log }] = [createTestWorld(4), recorder()]
+  await world.run(async () => {
+    await world.startNode('a', { ...options, partitions })
+    world.crash('a')
+    const nodes = [
+      await world.startNode('a', { ...options, ...UNSET }, { log }),
+      await world.startNode('b', { ...UNSET, weight: 0 }, { log }),
+      await world.startNode('c', { ...UNSET, weight: 0, expect: 3 }, { log })
+    ]
+    expect(nodes.map(node => node.status().partitions.total)).toEqual([partitions, partitions, partitions])
+  })
+  expect(lines).toEqual([])
 })
 
 test('fewer than two partitions per node is a note in a healthy cluster, until a node is drained', async () => {

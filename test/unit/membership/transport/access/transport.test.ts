@@ -167,7 +167,23 @@ test('a transport is exposed only if it would grant everything beyond loopback',
   // These transports are never started.
   const isExposed = (host: string, options: WebSocketTransportOptions = {}): boolean =>
     createWebSocketTransport({ listen: { host, port: 0 }, advertise: '127.0.0.1:1', ...options }).access.isExposed
-  expect([isExposed('0.0.0.0'), isExposed('::', { secret, anonymous: 'all' })]).toEqual([true, true])
+  expect([isExposed('0.0.0.0', { anonymous: 'all' }), isExposed('::', { secret, anonymous: 'all' })]).toEqual([
+    true,
+    true
+  ])
   expect([isExposed('127.0.0.1'), isExposed('0.0.0.0', { secret })]).toEqual([false, false])
-  expect(isExposed('0.0.0.0', { tls: { ...CLUSTER, requestCert: true } })).toBe(false)
+  expect(isExposed('0.0.0.0', { tls: { ...CLUSTER, ca: CLUSTER.cert, requestCert: true } })).toBe(false)
+})
+
+test.each<[string, WebSocketTransportOptions]>([
+  ['0.0.0.0', {}],
+  ['::', { secret: undefined, anonymous: undefined }],
+  ['node.invalid', {}],
+  ['0.0.0.0', { tls: CLUSTER }],
+  ['0.0.0.0', { tls: { ...CLUSTER, ca: CLUSTER.cert, requestCert: true, rejectUnauthorized: false } }],
+  ['0.0.0.0', { tls: { ...CLUSTER, requestCert: true } }]
+])('a transport on %s that would let everyone in is refused when it is created (%#)', (host, options) => {
+  expect(() => createWebSocketTransport({ listen: { host, port: 0 }, advertise: '127.0.0.1:1', ...options })).toThrow(
+    expect.objectContaining({ code: 'MEMBERSHIP_INVALID_OPTIONS', message: expect.stringMatching(/secret.*anonymous/) })
+  )
 })
