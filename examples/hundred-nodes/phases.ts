@@ -156,7 +156,7 @@ export async function load(context: DemoContext, client: Client): Promise<Loaded
 async function loadDataset(context: DemoContext, client: Client, dataset: Dataset): Promise<Loaded> {
   const { options, progress, signal } = context
   const { records, keys, bytes } = dataset
-  const importer = new Importer(client, { deadlineMs: BATCH_DEADLINE_MS })
+  const importer = new Importer(client, { deadlineMs: BATCH_DEADLINE_MS, keepLast: true })
   progress.step(() => `writing ${records} records from ${options.input!.path}: ${importer.progress.records}`)
   const startMs = performance.now()
   await dataset.write(importer, signal)

@@ -20,7 +20,7 @@ import { bindContext } from './async-context.ts'
 import type { Address, Clock, HostLookup } from './environment.ts'
 import { systemLookup } from './host-lookups.ts'
 import { unlessAborted } from './unless-aborted.ts'
-import { splitLines, decodeText } from '../base/text-file.ts'
+import { splitLines, decodeText } from './text-file.ts'
 import { messageOf } from '../base/callbacks.ts'
 
 /**
@@ -215,7 +215,6 @@ function checkSeeds(found: unknown, name: string): CheckedSeeds {
   for (const seed of found as readonly unknown[]) {
     const problem =
       seedProblem(seed) ??
-      ((seed as string).includes('\uFFFD') ? `${seed as string} is not valid UTF-8` : undefined) ??
       (name !== '' && (seed as string).startsWith(FILE) ? 'a seed file cannot refer to another file' : undefined)
     if (problem === undefined) valid.push(seed as string)
     else problems.push(problem)
@@ -228,7 +227,7 @@ function checkSeeds(found: unknown, name: string): CheckedSeeds {
 async function readSeeds(path: string): Promise<readonly string[]> {
   const bytes = await readFile(path)
   if (bytes.length > FILE_BYTES_MAX) throw new Error(`is ${bytes.length} bytes long; the limit is ${FILE_BYTES_MAX}`)
-  return splitLines(decodeText(bytes)).flatMap(line =>
+  return splitLines(decodeText(bytes, 'the file')).flatMap(line =>
     line
       .replace(/#.*/, '')
       .split(/[\s,;]+/)

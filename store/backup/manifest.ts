@@ -8,7 +8,8 @@
 import { createHash } from 'node:crypto'
 import { readdir, readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { decodeText, wire } from '../../membership/base/index.ts'
+import { wire } from '../../membership/base/index.ts'
+import { decodeText } from '../../membership/environment/index.ts'
 import { PARTITIONS_MAX } from '../../ring/index.ts'
 import { StoreError } from '../base/errors.ts'
 import { FORMAT_VERSIONS } from '../protocol/versions.ts'
@@ -141,7 +142,7 @@ async function tryManifest(path: string): Promise<Manifest | StoreError | undefi
 function decodeManifest(bytes: Buffer, path: string): Manifest {
   let parsed: Record<string, unknown> | null
   try {
-    parsed = JSON.parse(decodeText(bytes)) as Record<string, unknown> | null
+    parsed = JSON.parse(decodeText(bytes, path)) as Record<string, unknown> | null
   } catch (error) {
     if (error instanceof SyntaxError) throw damaged(path, 'is truncated, or is not JSON')
     throw error

@@ -1,12 +1,13 @@
 /**
- * Detects the delimiter and the header row of a CSV or TSV file from its first lines.
+ * Detects the delimiter and the header row of a CSV or TSV file from its first lines. Text above the header is
+ * skipped only if the expected names identify the header. Otherwise the first row is the header.
  *
  * Pure.
  */
 import { columnNames } from './csv-columns.ts'
 import { type Dialect, isNumber, splitRows, widthOf } from './csv-syntax.ts'
 import { lineBreaksIn } from './decoding.ts'
-import { InputError, quoted } from './input-error.ts'
+import { InputError, quoted, quotedList } from './input-error.ts'
 
 const DELIMITERS = [',', ';', '\t', '|'] as const
 /** Number of rows to examine, including blank rows. */
@@ -38,6 +39,8 @@ interface ScoredLayout extends Layout {
    * Without a header, the first and third are whether most rows are split, and how many.
    */
   readonly score: readonly number[]
+  /** Set if the header was only guessed from the shape of the rows, and is not the first row. */
+  readonly guess?: { readonly title: SampleRow; readonly header: SampleRow } | undefined
 }
 
 /**
@@ -47,7 +50,7 @@ interface ScoredLayout extends Layout {
  * @param quoting false if quotation marks are ordinary text
  * @param columns the column names, if the file has no header
  * @returns undefined if all lines are blank
- * @throws {InputError} if two delimiters fit equally well
+ * @throws {InputError} if two delimiters fit equally well, or if the first row may be a title
  */
 export function layoutOf(
   sample: string,
@@ -73,7 +76,14 @@ export function layoutOf(
       `the delimiter could be ${quoted(best.delimiter)} or ${quoted(second.delimiter)}; name it with --delimiter`
     )
   }
-  return best
+  if (best?.guess === undefined) return best
+  const { title, header } = best.guess
+  throw new InputError(
+    title.line,
+    `${quoted(title.raw.trim())} does not fit the rows below it, and may be a title or a comment above the header on line ${header.line} ` +
+      `(${quotedList(header.cells.slice(0, header.width))}); remove the text above the header, or use one of its columns in --key. ` +
+      `If line ${title.line} is the header, give each column a name, and quote the values that contain ${quoted(best.delimiter)}`
+  )
 }
 
 function candidateOf(
@@ -92,7 +102,12 @@ function candidateOf(
   // A metadata line above the table may also contain a column name, but it is narrower than the table.
   const isTitle = (row: SampleRow): boolean =>
     row.width < width && named.some(other => other.width >= width && isLabels(other))
-  const header = named.find(row => !isTitle(row)) ?? headerByShape(rows, width)
+  const first = rows[0]!
+  const identified = named.find(row => !isTitle(row))
+  // A header may have unnamed columns, such as the index that pandas writes.
+  const isFirstFull = first.width >= width && !first.raw.startsWith('# ')
+  const header = identified ?? (isFirstFull ? first : headerByShape(rows, width))
+  const guess = identified === undefined && header !== first ? { title: first, header } : undefined
   const fitting = rows.filter(row => row.line >= header.line && row.width <= header.width)
   const full = fitting.filter(row => row.cells.length >= header.width)
   const padded = isPadded(header, delimiter)
@@ -107,7 +122,7 @@ function candidateOf(
     preamble.length === 0 ? 1 : 0,
     splits ? header.width : 1
   ]
-  return { delimiter, line: header.line, padded, preamble, score }
+  return { delimiter, line: header.line, padded, preamble, score, guess }
 }
 
 /** Nothing marks the first record, so only comments and a Markdown code fence above it are skipped. */

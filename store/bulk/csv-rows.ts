@@ -164,8 +164,6 @@ function checkEnd(
   // Only warn, because the row could also be a company named Total.
   if (/^(grand )?(totals?|sum):?$/i.test(last.cells[0]!.trim()))
     note(`line ${last.line} looks like a row of totals, and was read as a record like any other`)
-  else if (last.cells.length < header.length && last.ending === '')
-    note(`line ${last.line} is short and has no line ending, so the file may be truncated`)
   else if (last.cells.length === 1 && header.length > 1)
     note(`line ${last.line} has only one field and may be a footer, but was read as a record like any other`)
 }
@@ -275,6 +273,11 @@ class Table {
     // A CR in an unquoted cell splits its row in two.
     if (isShort && this.#ending !== '\r' && [row, previous].some(near => near?.ending === '\r'))
       throw this.#misfit(row, 'a value that contains a carriage return needs quotation marks')
+    if (isShort && row.ending === '')
+      throw this.#misfit(
+        row,
+        'the file ends in the middle of this row; if the row is complete, end it with a line break'
+      )
     const fields = Object.create(null) as Record<string, string>
     // Build the JSON manually, because an object would move integer-like names such as "2024" to the front.
     const members: string[] = []

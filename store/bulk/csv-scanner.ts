@@ -158,8 +158,6 @@ class Scanner {
     const line = this.#line
     if (cells.length >= CELLS_MAX || cells.reduce((sum, cell) => sum + cell.length, 0) > RECORD_TEXT_MAX)
       throw this.#tooLarge()
-    if (text.includes('\0'))
-      throw new InputError(line, 'the row contains a NUL character; the file is damaged, or needs --encoding')
     if (this.#width === 0) {
       this.#width = widthOf(cells)
       this.#mayBeUnquoted = this.#quoting === undefined && this.#layout.delimiter === '\t' && !text.startsWith('"')

@@ -3,28 +3,20 @@
  *
  * Pure.
  */
-import { isAscii, isUtf8 } from 'node:buffer'
 import { TextDecoder } from 'node:util'
+import { decoderFor } from '../../membership/environment/index.ts'
 import { StoreError } from '../base/errors.ts'
 import { InputError } from './input-error.ts'
 
-/** Magic numbers, in hexadecimal, of files that are not text or use an unsupported encoding. */
-const UNREADABLE: readonly (readonly [signature: RegExp, reason: string])[] = [
+/** Magic numbers, in hexadecimal, of files that no encoding makes readable. They only select the error's message. */
+const NOT_TEXT: readonly (readonly [signature: RegExp, reason: string])[] = [
   [
     /^(1f8b|28b52ffd|fd377a585a|425a683\d314159)/,
     'the file is compressed; decompress it into a pipe, as in `zcat FILE | coterie import`'
   ],
   [/^(504b0304|d0cf11e0)/, 'the file is a spreadsheet or a ZIP archive; save or extract it as CSV'],
-  [/^(fffe0000|0000feff)/, 'the file is UTF-32; save it as UTF-8']
+  [/^(fffe0000|0000feff)/, 'the file is UTF-32, which --encoding does not support; save it as UTF-8']
 ]
-
-/** Approximately matches a multi-byte UTF-8 sequence in bytes that were decoded as Latin-1. */
-const UTF8_SEQUENCE = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}/
-/**
- * Bytes that Windows-1252 does not define, or a run of non-ASCII bytes that suggests another script, such as Cyrillic
- * or Japanese.
- */
-const NOT_WESTERN = /[\x81\x8d\x8f\x90\x9d]|[\x80-\xff]{4}/
 
 /** Returns the canonical name for an encoding label. @throws {StoreError} STORE_INVALID_OPTIONS */
 export function encodingNamed(label: string): string {
@@ -39,28 +31,6 @@ export function encodingNamed(label: string): string {
   }
 }
 
-/**
- * Detects the encoding from a file's first bytes, if they are conclusive. @throws {InputError} if the file is not text
- */
-export function encodingOf(head: Buffer): string | undefined {
-  const start = head.toString('hex', 0, 8)
-  const unreadable = UNREADABLE.find(([signature]) => signature.test(start))
-  if (unreadable !== undefined) throw new InputError(1, unreadable[1])
-  if (start.startsWith('efbbbf')) return 'utf-8'
-  if (start.startsWith('fffe')) return 'utf-16le'
-  if (start.startsWith('feff')) return 'utf-16be'
-  // In UTF-16 without a BOM, delimiters and line endings put NUL bytes on one side of each code unit.
-  const sample = head.subarray(0, 1024)
-  const [even, odd] = [0, 1].map(side => sample.filter((byte, at) => byte === 0 && at % 2 === side).length) as [
-    number,
-    number
-  ]
-  if (even + odd < Math.max(2, sample.length / 50)) return undefined
-  if (odd > 4 * even) return 'utf-16le'
-  if (even > 4 * odd) return 'utf-16be'
-  throw new InputError(1, 'the file is binary; expected JSON Lines, a JSON array, CSV or TSV')
-}
-
 export const withUnixLines = (text: string): string => (text.includes('\r') ? text.replace(/\r\n?/g, '\n') : text)
 
 /** Counts LF, CR LF and CR. */
@@ -71,55 +41,32 @@ export function lineBreaksIn(text: string): number {
   return count
 }
 
-export interface DecodingOptions {
-  /** Undefined means UTF-8, or Windows-1252 if `fallBack` is given and the first non-ASCII text is not UTF-8. */
-  readonly encoding: string | undefined
-  /** Enables the Windows-1252 fallback, and is called with the line that triggered it. */
-  readonly fallBack: ((line: number) => void) | undefined
-}
-
 /**
- * Yields the decoded text, up to the first invalid line. A CR LF is never split between two texts.
+ * Yields the decoded text of each chunk, up to the first invalid line, but nothing if that is in the first chunk. A
+ * CR LF is never split between two texts.
+ * @param chunks the first must have at least three bytes, unless it is the only one
+ * @param encoding applies if the file has no byte order mark
  * @throws {InputError} at that line
  */
-export async function* decode(
-  chunks: AsyncIterable<Buffer>,
-  { encoding, fallBack }: DecodingOptions
-): AsyncGenerator<string> {
-  let decoder = new TextDecoder(encoding, { fatal: true })
-  let undecided = encoding === undefined && fallBack !== undefined
-  let guessed = false
+export async function* decode(chunks: AsyncIterable<Buffer>, encoding: string | undefined): AsyncGenerator<string> {
+  let decoder: TextDecoder | undefined
+  let magic = ''
   let line = 1
   /** Decoded but not yet yielded. It starts on `line`. */
   let text = ''
-  const invalid = (): InputError =>
-    new InputError(
-      line + lineBreaksIn(text),
-      guessed
-        ? 'the file is neither UTF-8 nor Windows-1252, or mixes the two; name its encoding with --encoding, such as windows-1251 or shift_jis'
-        : `the text is not valid ${decoder.encoding.toUpperCase()}; if the file has another encoding, name it with --encoding, such as windows-1252`
-    )
+  const invalid = (reason: string): InputError =>
+    new InputError(line + lineBreaksIn(text), NOT_TEXT.find(([signature]) => signature.test(magic))?.[1] ?? reason)
 
-  for await (const chunk of wholeCharacters(chunks)) {
-    if (undecided && !isAscii(chunk)) {
-      undecided = false
-      guessed = !isUtf8(chunk) && !linesOf(chunk, 'utf-8').some(isUtf8Text)
-      if (guessed) {
-        decoder = new TextDecoder('windows-1252')
-        const bytes = chunk.toString('latin1')
-        fallBack!(line + lineBreaksIn(text + bytes.slice(0, bytes.search(/[\x80-\xff]/))))
-      }
-    }
-    // Decode a possibly invalid chunk line by line, so that the error can name the line.
-    const parts = decoder.encoding === 'utf-8' && isUtf8(chunk) ? [chunk] : linesOf(chunk, decoder.encoding)
-    for (const part of parts) {
-      const decoded =
-        guessed && (isUtf8Text(part) || NOT_WESTERN.test(part.toString('latin1')))
-          ? undefined
-          : tryDecode(decoder, part)
-      if (decoded === undefined) {
-        yield text
-        throw invalid()
+  for await (const chunk of chunks) {
+    const isFirst = decoder === undefined
+    magic ||= chunk.toString('hex', 0, 8)
+    decoder ??= decoderFor(chunk, encoding)
+    // Line by line, so that the error can name the line.
+    for (const bytes of linesOf(chunk, decoder.encoding)) {
+      const decoded = tryDecode(decoder, bytes)
+      if (decoded === undefined || decoded.includes('\0')) {
+        if (!isFirst) yield text
+        throw invalid(decoded === undefined ? invalidBytes(decoder) : HAS_NUL)
       }
       text += decoded
     }
@@ -129,11 +76,15 @@ export async function* decode(
     yield ready
   }
   yield text
-  if (tryDecode(decoder, undefined) === undefined)
-    throw new InputError(line + lineBreaksIn(text), 'the file ends in the middle of a character')
+  if (decoder !== undefined && tryDecode(decoder, undefined) === undefined)
+    throw invalid(`the file ends in the middle of a character, so ${invalidBytes(decoder)}`)
 }
 
-const isUtf8Text = (bytes: Buffer): boolean => isUtf8(bytes) && UTF8_SEQUENCE.test(bytes.toString('latin1'))
+const HAS_NUL =
+  'the text contains a NUL character, so the file is damaged or is not UTF-8; for UTF-16 without a byte order mark, pass --encoding utf-16le or utf-16be'
+
+const invalidBytes = ({ encoding }: TextDecoder): string =>
+  `the text is not valid ${encoding.toUpperCase()}; if the file has another encoding, name it with --encoding, such as windows-1252`
 
 /** Decodes the next bytes, or flushes the decoder if `bytes` is undefined. Returns undefined for invalid input. */
 function tryDecode(decoder: TextDecoder, bytes: Buffer | undefined): string | undefined {
@@ -146,26 +97,11 @@ function tryDecode(decoder: TextDecoder, bytes: Buffer | undefined): string | un
 }
 
 /** Splits after each line ending. Splitting at a byte that only looks like one is harmless: the decoder is stateful. */
-function linesOf(chunk: Buffer, encoding: string): Buffer[] {
+function* linesOf(chunk: Buffer, encoding: string): Generator<Buffer> {
   const after = encoding === 'utf-16le' ? 2 : 1
-  const lines: Buffer[] = []
   let from = 0
   for (let at = 0; at < chunk.length; at++) {
-    if (chunk[at] === 0x0a || chunk[at] === 0x0d) lines.push(chunk.subarray(from, (from = at + after)))
+    if (chunk[at] === 0x0a || chunk[at] === 0x0d) yield chunk.subarray(from, (from = at + after))
   }
-  return [...lines, chunk.subarray(from)]
-}
-
-/** Adjusts chunk boundaries so that no UTF-8 character is split. */
-async function* wholeCharacters(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
-  let rest: Buffer = Buffer.alloc(0)
-  for await (const next of chunks) {
-    const chunk = rest.length === 0 ? next : Buffer.concat([rest, next])
-    const tail = Math.max(0, chunk.length - 3)
-    const lead = chunk.subarray(tail).findLastIndex(byte => byte >= 0xc0)
-    const end = lead < 0 ? chunk.length : tail + lead
-    rest = chunk.subarray(end)
-    yield chunk.subarray(0, end)
-  }
-  yield rest
+  yield chunk.subarray(from)
 }

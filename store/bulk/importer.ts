@@ -1,16 +1,18 @@
 /**
- * Writes a stream of records to a cluster in large, pipelined batches, and counts duplicate keys.
+ * Writes a stream of records to a cluster in large, pipelined batches, and detects duplicate keys.
  *
- * The last record for a key always wins: a batch applies its operations in order, and is not sent while an earlier
- * batch that shares a key with it is in flight.
+ * With `keepLast`, the last record for a key wins: a batch applies its operations in order, and is not sent while an
+ * earlier batch that shares a key with it is in flight.
  *
  * Owns: the batches in flight, until `run` settles.
  */
 import { h64Raw } from '../../membership/base/index.ts'
 import { type ClientInternals, INTERNALS } from '../client/internals.ts'
 import { Pace } from '../client/pace.ts'
+import { InputError, quoted } from './input-error.ts'
 import type { InputRecord } from './records.ts'
-import { SeenKeys } from './seen-keys.ts'
+import { SEEN_KEYS_MAX, SeenKeys } from './seen-keys.ts'
+import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import { forCaller } from '../base/caller-stack.ts'
 
 const BATCH_RECORDS_MAX = 10_000
@@ -37,9 +39,9 @@ export interface ImportProgress {
   readonly bytes: number
   /** The line on which the last imported record starts, or 0 if nothing has been imported. */
   readonly line: number
-  /** The number of imported records that repeat the key of an earlier record. */
+  /** With `keepLast`, the number of imported records that repeat the key of an earlier record. */
   readonly duplicates: number
-  /** False if the input has more than 6 million distinct keys. `duplicates` is then a lower bound. */
+  /** False with `keepLast` if the input has more than 6 million distinct keys. `duplicates` is then a lower bound. */
   readonly duplicatesExact: boolean
   /** The first few records that repeat a key. */
   readonly duplicateExamples: readonly Duplicate[]
@@ -83,13 +85,14 @@ class ImportBatch {
 
 /**
  * Bulk-loads records into a cluster, as `coterie import` does. Records are written in large batches, several at a time.
- * If a key occurs more than once, its last record wins. An import is not atomic, but it is idempotent: after a failure,
+ * The import fails at a record that repeats a key. It is not atomic, but it is idempotent: after a failure,
  * run it again with a new `Importer`.
  */
 export class Importer {
   readonly #client: BatchTarget
   readonly #deadlineMs: number | undefined
-  readonly #seen = new SeenKeys()
+  readonly #keepsLast: boolean
+  readonly #seen: SeenKeys
   readonly #examples: Duplicate[] = []
   #pace: Pace | undefined
   #read = 0
@@ -100,9 +103,19 @@ export class Importer {
 
   /**
    * @param client the client or sublevel to write to
-   * @param options `deadlineMs` is the deadline for each batch, and defaults to the client's deadline
+   * @param options `deadlineMs` is the deadline for each batch, and defaults to the client's deadline. With
+   * `keepLast: true`, a key may occur more than once, and its last record wins.
+   * @throws {StoreError} STORE_INVALID_OPTIONS
    */
-  constructor(client: BatchTarget, options: { readonly deadlineMs?: number | undefined } = {}) {
+  constructor(
+    client: BatchTarget,
+    options: { readonly deadlineMs?: number | undefined; readonly keepLast?: boolean | undefined } = {}
+  ) {
+    refuseUnknownNames(options, ['deadlineMs', 'keepLast'])
+    const { keepLast = false } = options
+    this.#keepsLast = optionChecks.boolean(keepLast, 'keepLast')
+    // A count of duplicates may be a lower bound, but a refusal must not miss one.
+    this.#seen = new SeenKeys(keepLast ? SEEN_KEYS_MAX : Infinity)
     this.#client = client
     this.#deadlineMs = options.deadlineMs
   }
@@ -116,7 +129,8 @@ export class Importer {
    * Writes all records. If reading fails, the records before the failure are still written. No batch is in flight once
    * the promise settles.
    * @param records the records to write, usually from {@link readRecords}
-   * @throws the error of the first failed batch, or otherwise the error thrown by `records`
+   * @throws the error of the first failed batch, or otherwise the error thrown by `records`, or STORE_INVALID_INPUT
+   * for a repeated key
    */
   async run(records: AsyncIterable<InputRecord>): Promise<void> {
     this.#pace = paceOf(this.#client, this.#deadlineMs)
@@ -147,11 +161,19 @@ export class Importer {
 
   #add(batch: ImportBatch, record: InputRecord, bytes: number): void {
     const hash = h64Raw(record.key)
+    const isRepeated = this.#seen.checkAndAdd(hash)
+    if (isRepeated && !this.#keepsLast) {
+      throw new InputError(
+        record.line,
+        `record ${this.#read + 1} repeats the key ${quoted(record.key.toString())}; use a key template that is unique, ` +
+          'or pass --keep-last (the option keepLast) to keep the last record of each key'
+      )
+    }
     batch.records.push(record)
     batch.hashes.add(hash)
     batch.bytes += bytes
     this.#read++
-    if (!this.#seen.checkAndAdd(hash)) return
+    if (!isRepeated) return
     batch.duplicates++
     if (this.#examples.length < EXAMPLES_MAX)
       this.#examples.push({ key: record.key, line: record.line, record: this.#read })

@@ -1,6 +1,6 @@
 /**
  * Reads JSON objects from a text stream: JSON Lines, an array of objects, or concatenated objects in any layout. For
- * json-arrays.ts, it reads arrays in the same way.
+ * json-arrays.ts, it reads arrays in the same way. It reads each member of a map as a record in the native format.
  *
  * The splitter only finds where each object ends; `JSON.parse` validates it. Each object keeps its source text, minus
  * the whitespace between tokens, so that large integers and spellings such as `1.10` are preserved.
@@ -11,7 +11,7 @@ import { parseJsonError } from '../../membership/base/index.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { withUnixLines } from './decoding.ts'
 import { InputError, quoted } from './input-error.ts'
-import { RECORD_OVERHEAD_MAX, RECORD_TEXT_MAX, type Row } from './row.ts'
+import { MAP_HINT, RECORD_OVERHEAD_MAX, RECORD_TEXT_MAX, type Row } from './row.ts'
 
 /** An export may need six characters for each byte of a value, as in `\u0000`. */
 const ESCAPED_BYTES_MAX = 6 * WIRE_LIMITS.valueBytesMax + RECORD_OVERHEAD_MAX
@@ -32,8 +32,11 @@ const isBare = (code: number): boolean =>
   code !== OPEN_OBJECT &&
   code !== CLOSE_OBJECT
 
+/** Whitespace includes the BOM of a concatenated file. Some Windows programs end a file with Ctrl-Z. */
+const isFiller = (character: string): boolean => character.trim() === '' || character === '\x1a'
+
 /** What the records are. Objects may or may not be inside an array, but for arrays that must be known. */
-export type RecordKind = 'objects' | 'arrays' | 'wrapped arrays'
+export type RecordKind = 'objects' | 'arrays' | 'wrapped arrays' | 'members'
 
 /**
  * Yields the records, up to the first malformed one. The `fields` of an array are its elements.
@@ -69,6 +72,8 @@ class Splitter {
   /** Nesting depth in the current object; 0 between objects. */
   #depth = 0
   #firstLine = 0
+  /** The number of records that have begun. */
+  #records = 0
   /** The current object's text from earlier chunks. A string built from millions of pieces takes far more memory. */
   #earlier: Buffer[] = []
   /**
@@ -92,10 +97,14 @@ class Splitter {
     return this.#depth > 0 || this.#position !== 'outside'
   }
 
+  get #mayBeMap(): boolean {
+    return this.#kind === 'objects' && this.#position === 'outside' && this.#records === 1
+  }
+
   *read(text: string): Generator<Row> {
     for (let at = 0; at < text.length; ) {
       if (this.#depth === 0) {
-        at = this.#readBetweenObjects(text, at)
+        at = this.#kind === 'members' ? this.#readBetweenMembers(text, at) : this.#readBetweenObjects(text, at)
         continue
       }
       at = this.#readObject(text, at)
@@ -120,13 +129,50 @@ class Splitter {
     if (bytes <= bytesMax) return
     const hint =
       tokens > NATIVE_TOKENS_MAX ? '. If it wraps a list of records, extract them first, such as with jq' : ''
-    throw new InputError(this.#firstLine, `the record is too large: values are limited to 8 MiB${hint}`)
+    const ifMap = this.#mayBeMap ? MAP_HINT : ''
+    throw new InputError(this.#firstLine, `the record is too large: values are limited to 8 MiB${hint}${ifMap}`)
   }
 
   end(): void {
     if (this.#depth > 0) throw new InputError(this.#firstLine, 'the file ends in the middle of this record')
-    if (this.#position !== 'outside')
-      throw new InputError(this.#line, 'the file ends before the closing ] of the array')
+    const closing = this.#kind === 'members' ? '} of the map' : '] of the array'
+    if (this.#position !== 'outside') throw new InputError(this.#line, `the file ends before the closing ${closing}`)
+  }
+
+  #begin(bracket: string): void {
+    this.#records++
+    this.#depth = 1
+    this.#firstLine = this.#line
+    this.#object = bracket
+    this.#size = { bytes: 0, escapeBytes: 0, tokens: 0 }
+    this.#previous = bracket.charCodeAt(0)
+    if (this.#position !== 'outside') this.#position = 'element'
+  }
+
+  /** Like `#readBetweenObjects`. Each member is then read as an object that has only this member. */
+  #readBetweenMembers(text: string, at: number): number {
+    const character = text[at]!
+    const place = this.#position
+    if (character === '"' && place !== 'outside') {
+      this.#begin('{')
+      return at
+    }
+    if (character === '\n') this.#line++
+    else if (character === '{' && place === 'outside') this.#position = 'opened'
+    else if (character === '}' && place !== 'outside') this.#position = 'outside'
+    else if (character === ',' && place === 'element') this.#position = 'comma'
+    else if (!isFiller(character))
+      throw this.#unexpected(
+        place === 'outside' ? 'a map, which is a JSON object' : 'a key in quotation marks',
+        text,
+        at
+      )
+    return at + 1
+  }
+
+  #unexpected(expected: string, text: string, at: number, hint = ''): InputError {
+    const found = quoted(text.slice(at, at + 100).split('\n')[0]!)
+    return new InputError(this.#line, `expected ${expected}, but found ${found}${hint}`)
   }
 
   /** Reads one character between objects. @returns the next position */
@@ -136,25 +182,15 @@ class Splitter {
     const kind = this.#kind
     if (character === '\n') this.#line++
     else if (character === '[' && place === 'outside' && kind !== 'arrays') this.#position = 'opened'
-    else if (character === (kind === 'objects' ? '{' : '[') && place !== 'element') {
-      this.#depth = 1
-      this.#firstLine = this.#line
-      this.#object = character
-      this.#size = { bytes: 0, escapeBytes: 0, tokens: 0 }
-      this.#previous = character.charCodeAt(0)
-      if (place !== 'outside') this.#position = 'element'
-    } else if (character === ']' && place !== 'outside') this.#position = 'outside'
+    else if (character === (kind === 'objects' ? '{' : '[') && place !== 'element') this.#begin(character)
+    else if (character === ']' && place !== 'outside') this.#position = 'outside'
     else if (character === ',' && place === 'element') this.#position = 'comma'
-    // Whitespace includes the BOM of a concatenated file. Some Windows programs end a file with Ctrl-Z.
-    else if (character.trim() !== '' && character !== '\x1a') {
+    else if (!isFiller(character)) {
       const record = `a record, which is a JSON ${kind === 'objects' ? 'object' : 'array'}`
       const expected = place === 'element' ? 'a comma or ] after the record' : record
       const hint =
         kind === 'objects' && place === 'opened' ? '; if the rows are arrays, name their elements with --columns' : ''
-      throw new InputError(
-        this.#line,
-        `expected ${expected}, but found ${quoted(text.slice(at, at + 100).split('\n')[0]!)}${hint}`
-      )
+      throw this.#unexpected(expected, text, at, hint)
     }
     return at + 1
   }
@@ -177,6 +213,10 @@ class Splitter {
         if (at > from) this.#object += text.slice(from, at)
         from = at + 1
         this.#spaced = true
+      } else if (this.#depth === 1 && this.#kind === 'members' && (code === COMMA || code === CLOSE_OBJECT)) {
+        this.#depth = 0
+        this.#object += `${text.slice(from, at)}}`
+        return at
       } else {
         this.#token(code)
       }
@@ -212,7 +252,8 @@ class Splitter {
     const json = this.#earlier.length > 0 ? Buffer.concat(this.#earlier.splice(0)).toString() : this.#object
     this.#object = ''
     try {
-      return { line: this.#firstLine, json, fields: JSON.parse(json) as Row['fields'] }
+      const row = { line: this.#firstLine, json, fields: JSON.parse(json) as Row['fields'], mayBeMap: this.#mayBeMap }
+      return this.#kind === 'members' ? asNative(row) : row
     } catch (error) {
       if (!(error instanceof SyntaxError)) throw error
       // The position refers to the text without whitespace, so quote that text instead of the number.
@@ -226,6 +267,13 @@ class Splitter {
   #invalid(reason: string): InputError {
     return new InputError(this.#firstLine, `the record is not valid JSON: ${reason}`)
   }
+}
+
+/** Turns an object with one member into a record with `key` and `value`. */
+function asNative({ line, json, fields }: Row): Row {
+  const colon = closingQuote(json, 1) + 1
+  const [key, value] = Object.entries(fields)[0]!
+  return { line, json: `{"key":${json.slice(1, colon)},"value"${json.slice(colon)}`, fields: { key, value } }
 }
 
 /** Returns the source texts of the elements of `json`, a valid array without whitespace that is not empty. */

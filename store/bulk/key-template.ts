@@ -6,7 +6,7 @@
 import { StoreError } from '../base/errors.ts'
 import { InputError, quoted, quotedList } from './input-error.ts'
 import { memberText } from './json-rows.ts'
-import type { Row } from './row.ts'
+import { MAP_HINT, type Row } from './row.ts'
 
 /** Expands to the 1-based record number, unless the record has a field with this name. */
 const NUMBER = '#'
@@ -57,12 +57,14 @@ export class KeyTemplate {
   }
 }
 
-/** Advice for a file such as `{"data":[...]}`, which is read as a single record. */
-export function wrapperHint(fields: Row['fields']): string {
+/** Advice for a file such as `{"data":[...]}` or `{"ada":{...}}`, which is read as a single record. */
+export function wrapperHint({ fields, mayBeMap }: Row): string {
   const name = Object.keys(fields).find(name => Array.isArray(fields[name]) && typeof fields[name][0] === 'object')
-  return name === undefined
-    ? ''
-    : `. If the records are in ${quoted(name)}, extract them first, as in: jq -c '.[${quoted(name)}][]' FILE`
+  const ifList =
+    name === undefined
+      ? ''
+      : `. If the records are in ${quoted(name)}, extract them first, as in: jq -c '.[${quoted(name)}][]' FILE`
+  return mayBeMap === true ? ifList + MAP_HINT : ifList
 }
 
 const isObject = (value: unknown): value is Row['fields'] =>
@@ -79,7 +81,8 @@ function memberNamed(object: Row['fields'], name: string): string | undefined {
  * Returns a field as text, with numbers and booleans spelled as in the file. `a.b` refers to a nested field, unless a
  * field has that exact name.
  */
-export function fieldText({ line, json, fields }: Row, name: string): string {
+export function fieldText(row: Row, name: string): string {
+  const { line, json, fields } = row
   const path: string[] = []
   let value: unknown = fields
   for (const step of memberNamed(fields, name) === undefined ? name.split('.') : [name]) {
@@ -89,7 +92,7 @@ export function fieldText({ line, json, fields }: Row, name: string): string {
         path.length > 0 && isObject(value) ? [quoted(path.join('.')), value] : ['the record', fields]
       throw new InputError(
         line,
-        `the key needs the field ${quoted(name)}, but ${holder} has ${quotedList(Object.keys(object)) || 'no fields'}${wrapperHint(fields)}`
+        `the key needs the field ${quoted(name)}, but ${holder} has ${quotedList(Object.keys(object)) || 'no fields'}${wrapperHint(row)}`
       )
     }
     path.push(member)

@@ -1,13 +1,14 @@
 /**
- * Streams the records of an input file: detects its encoding and format, and assigns each record its key.
+ * Streams the records of an input file: decodes it, detects its format, and assigns each record its key.
  *
  * The caller opens and closes the source.
  */
 import { StoreError } from '../base/errors.ts'
+import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'
 import { asBuffer, count, unawaited } from '../../membership/base/index.ts'
 import { csvRows } from './csv-rows.ts'
-import { decode, encodingNamed, encodingOf, withUnixLines } from './decoding.ts'
+import { decode, encodingNamed, withUnixLines } from './decoding.ts'
 import { quoted } from './input-error.ts'
 import { arrayRows, hasArrayRows } from './json-arrays.ts'
 import { jsonRows } from './json-rows.ts'
@@ -15,13 +16,16 @@ import { KeyTemplate, wrapperHint } from './key-template.ts'
 import { checkSize, type InputRecord, isNative, keyedRecord, nativeRecord, withNativeNames } from './records.ts'
 import type { Row } from './row.ts'
 
-/** Number of leading bytes used to detect the encoding, format, delimiter and header. */
+/** Number of leading bytes used to detect the format, delimiter and header. */
 const HEAD_BYTES = 64 * 1024
 
 /** An object on a line of its own, below nothing but comments or a Markdown code fence. */
 const HIDDEN_JSON = /^(?:(?:#|\/\/|```).*\n|\n)*\{ *"[^\t\n]*\}(?:\n|$)/
 
-const FORMATS: readonly string[] = ['jsonl', 'json', 'csv', 'tsv']
+const FORMATS: readonly string[] = ['jsonl', 'json', 'map', 'csv', 'tsv']
+
+const TEXT_OPTIONS = Object.freeze(['key', 'defaultKey', 'prefix', 'name', 'format', 'delimiter', 'encoding'] as const)
+const OPTION_NAMES = Object.freeze([...TEXT_OPTIONS, 'columns', 'quoting', 'note'])
 
 /** Options for {@link readRecords}. */
 export interface InputOptions {
@@ -44,8 +48,8 @@ export interface InputOptions {
   /** The file name. Its extension helps to detect the format. */
   readonly name?: string | undefined
   /**
-   * The file format: `jsonl`, `json`, `csv` or `tsv`.
-   * @default detected
+   * The file format: `jsonl`, `json`, `csv`, `tsv`, or `map` for a JSON object whose members are the keys and values.
+   * @default detected, but never `map`
    */
   readonly format?: string | undefined
   /**
@@ -64,8 +68,8 @@ export interface InputOptions {
    */
   readonly quoting?: boolean | undefined
   /**
-   * The text encoding, as a WHATWG label such as `windows-1251`.
-   * @default detected
+   * The text encoding of a file without a byte order mark, as a WHATWG label such as `windows-1252`.
+   * @default 'utf-8'
    */
   readonly encoding?: string | undefined
   /** Called with notes for the user about how the file was read, such as a title line that was skipped. */
@@ -73,7 +77,7 @@ export interface InputOptions {
 }
 
 /**
- * Streams records from JSON Lines, a JSON array of objects, CSV or TSV, in bounded memory. Pass the result to
+ * Streams records from JSON Lines, a JSON array or map, CSV or TSV, in bounded memory. Pass the result to
  * {@link Importer.run} to write the records to a cluster.
  * @param source the bytes of the file, such as a stream from `fs.createReadStream`
  * @returns the records in file order. The iteration throws STORE_INVALID_INPUT when it reaches a malformed record.
@@ -83,22 +87,27 @@ export function readRecords(
   source: AsyncIterable<Uint8Array>,
   options: InputOptions = {}
 ): AsyncGenerator<InputRecord> {
+  refuseUnknownNames(options, OPTION_NAMES)
+  for (const name of TEXT_OPTIONS)
+    if (options[name] !== undefined && typeof options[name] !== 'string') optionChecks.fail(`${name} must be a string`)
   const { format, delimiter } = options
   if (format !== undefined && !FORMATS.includes(format))
-    throw new StoreError('STORE_INVALID_OPTIONS', `the format must be jsonl, json, csv or tsv, not '${format}'`)
+    throw new StoreError('STORE_INVALID_OPTIONS', `the format must be jsonl, json, map, csv or tsv, not '${format}'`)
   if (delimiter !== undefined && !/^[^"\r\n]$/.test(delimiter)) {
     throw new StoreError(
       'STORE_INVALID_OPTIONS',
       `the delimiter must be one character other than a quotation mark, not '${delimiter}'`
     )
   }
-  if (delimiter !== undefined && format?.startsWith('json') === true)
+  if (delimiter !== undefined && format !== undefined && isJson(format))
     throw new StoreError('STORE_INVALID_OPTIONS', 'a delimiter applies only to CSV')
   if (options.quoting !== undefined && typeof options.quoting !== 'boolean')
     throw new StoreError('STORE_INVALID_OPTIONS', 'quoting must be true or false')
   // Other CSV parsers take `columns: true` to mean that the file has a header.
   const hasHeader = options.columns == null || typeof options.columns === 'boolean'
   const columns = hasHeader ? undefined : checkColumns(options.columns)
+  if (format === 'map' && (options.key !== undefined || columns !== undefined))
+    optionChecks.fail('the keys of a map are the names of its members: omit --key and --columns, or use --prefix')
   const encoding = options.encoding === undefined ? undefined : encodingNamed(options.encoding)
   const [template, fallback] = [options.key, options.defaultKey].map(text =>
     text === undefined ? undefined : new KeyTemplate(text)
@@ -107,6 +116,8 @@ export function readRecords(
   const rows = rowsOf(source, { ...options, columns, encoding, note }, template?.names ?? ['key', 'value'])
   return recordsOf(rows, Buffer.from(options.prefix ?? ''), template, fallback, note)
 }
+
+const isJson = (format: string): boolean => format !== 'csv' && format !== 'tsv'
 
 /** Returns the names, trimmed like those of a header. @throws {StoreError} STORE_INVALID_OPTIONS */
 function checkColumns(columns: unknown): string[] {
@@ -137,7 +148,7 @@ async function* recordsOf(
       isScan = true
       continue
     }
-    if (++number === 1 && template !== undefined) firstHint = wrapperHint(row.fields)
+    if (++number === 1 && template !== undefined) firstHint = wrapperHint(row)
     const plain =
       template === undefined ? nativeRecord(row, number === 1) : keyedRecord(row, template.keyOf(row, number))
     const record = prefix.length === 0 ? plain : { ...plain, key: Buffer.concat([prefix, plain.key]) }
@@ -162,36 +173,22 @@ async function* rowsOf(
   const { quoting, columns, note = () => {} } = options
   const chunks = buffersOf(source)
   try {
-    const head = await headOf(chunks)
-    const encoding = encodingOf(head) ?? options.encoding
-    const sample = withUnixLines(new TextDecoder(encoding).decode(head, { stream: true }))
-    const all = (async function* () {
-      yield head
-      yield* chunks
-    })()
+    const { sample, isWhole, texts } = await sampled(chunks, options.encoding)
     const format = formatOf(sample, options)
     const isDetected = options.format === undefined && options.delimiter === undefined
-    const isArrays = isDetected && format === 'csv' && hasArrayRows(sample, head.length < HEAD_BYTES, columns ?? [])
+    const isArrays = isDetected && format === 'csv' && hasArrayRows(sample, isWhole, columns ?? [])
     if (isArrays) note('read the rows as JSON arrays; use --format csv if their brackets are ordinary text')
-    if (isArrays || format.startsWith('json')) {
-      const texts = decode(all, { encoding, fallBack: undefined })
-      yield* columns === undefined ? jsonRows(texts) : arrayRows(texts, { sample, columns, note })
+    if (isArrays || isJson(format)) {
+      const kind = format === 'map' ? 'members' : 'objects'
+      yield* columns === undefined ? jsonRows(texts, kind) : arrayRows(texts, { sample, columns, note })
       return
     }
     if (isDetected && columns?.length !== 1 && HIDDEN_JSON.test(sample))
       note('the input has JSON objects, but is read as CSV; remove any text above them, and use --format json')
-    const fallBack = (line: number): void => {
-      note(`line ${line} is not UTF-8, so the file is read as Windows-1252; use --encoding if that is wrong`)
-    }
     const delimiter = options.delimiter ?? (format === 'tsv' ? '\t' : undefined)
-    // The column names in the sample must be decoded like those in the file.
-    const legible =
-      encoding === undefined && sample.includes('\ufffd') && names.some(name => !sample.includes(name))
-        ? withUnixLines(new TextDecoder('windows-1252').decode(head, { stream: true }))
-        : sample
     const isOptional = options.key === undefined && options.defaultKey !== undefined
-    yield* csvRows(decode(all, { encoding, fallBack }), {
-      sample: legible,
+    yield* csvRows(texts, {
+      sample,
       delimiter,
       hasTsvName: /\.tsv$/i.test(options.name ?? ''),
       quoting,
@@ -219,6 +216,28 @@ async function* buffersOf(source: AsyncIterable<Uint8Array>): AsyncGenerator<Buf
     const bytes = asBuffer(chunk)
     for (let at = 0; at < bytes.length; at += HEAD_BYTES) yield bytes.subarray(at, at + HEAD_BYTES)
   }
+}
+
+/**
+ * Decodes the start of the input in advance, so that a file in the wrong encoding usually fails before its first record.
+ * @returns that sample with Unix line endings, whether it is the whole input, and the text of the whole input
+ */
+async function sampled(
+  chunks: AsyncGenerator<Buffer>,
+  encoding: string | undefined
+): Promise<{ sample: string; isWhole: boolean; texts: AsyncIterable<string> }> {
+  const head = await headOf(chunks)
+  const isWhole = head.length < HEAD_BYTES
+  const rest = decode(startingWith(head, chunks), encoding)
+  let start = ''
+  if (isWhole) for await (const text of rest) start += text
+  else start = (await rest.next()).value as string
+  return { sample: withUnixLines(start), isWhole, texts: startingWith(start, rest) }
+}
+
+async function* startingWith<T>(first: T, rest: AsyncIterable<T>): AsyncGenerator<T> {
+  yield first
+  yield* rest
 }
 
 async function headOf(chunks: AsyncIterator<Buffer>): Promise<Buffer> {

@@ -84,7 +84,8 @@ export function checkSize({ key, value, line }: InputRecord): void {
   }
 }
 
-function notNative({ line, fields }: Row, isFirst: boolean): InputError {
+function notNative(row: Row, isFirst: boolean): InputError {
+  const { line, fields } = row
   const names = Object.keys(fields)
   const missing = ['key', 'value'].find(name => !names.includes(name))
   const problem =
@@ -99,7 +100,7 @@ function notNative({ line, fields }: Row, isFirst: boolean): InputError {
     names.find(name => /^(key|_?id)$/i.test(name)) ?? names.find(name => /^[\w ]{1,40}$/.test(name)) ?? '#'
   return new InputError(
     line,
-    `${problem}. To store each record as a JSON value, give a key template, such as --key '\${${example}}'${wrapperHint(fields)}`
+    `${problem}. To store each record as a JSON value, give a key template, such as --key '\${${example}}'${wrapperHint(row)}`
   )
 }
 

@@ -17,4 +17,9 @@ export interface Row {
   readonly fields: Readonly<Record<string, unknown>>
   /** True if a CSV row omits its last cells, which were read as empty. */
   readonly isShort?: boolean
+  /** True for the first JSON object of a file, unless it is in an array. */
+  readonly mayBeMap?: boolean
 }
+
+/** A map looks like a file with one record, so only the user can tell. */
+export const MAP_HINT = '. If the file is one object from keys to values, use --format map'

@@ -1,13 +1,13 @@
 /**
- * Detects duplicate keys in bounded memory by keeping their 64-bit hashes in an open-addressing table.
+ * Detects duplicate keys by keeping their 64-bit hashes in an open-addressing table.
  *
- * With 6 million keys the chance of any collision is one in a million, and a collision only overstates the duplicate
- * count by one.
+ * With 6 million keys the chance of any collision is one in a million. A collision makes a key count as a duplicate, so
+ * it never hides one.
  *
  * Pure.
  */
 
-/** Maximum number of distinct keys to track. The table then takes 64 MiB. */
+/** The number of distinct keys to track if duplicates are only counted. The table then takes 64 MiB. */
 export const SEEN_KEYS_MAX = 6_000_000
 const LOAD_MAX = 0.75
 
@@ -43,7 +43,7 @@ export class SeenKeys {
 
   #slotOf(hash: bigint): number {
     const mask = this.#slots.length - 1
-    let slot = Number(BigInt.asUintN(30, hash)) & mask
+    let slot = Number(BigInt.asUintN(31, hash)) & mask
     while (this.#slots[slot] !== 0n && this.#slots[slot] !== hash) slot = (slot + 1) & mask
     return slot
   }

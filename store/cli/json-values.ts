@@ -3,6 +3,7 @@
  *
  * Pure.
  */
+import { decodeText } from '../../membership/environment/index.ts'
 import { UsageError } from './command.ts'
 
 /** @param what names the value in the error @param example a valid command line @throws {UsageError} */
@@ -22,4 +23,13 @@ export function unsafeIntegerIn(json: string): string | undefined {
   // Strings are matched too, so that their digits are skipped.
   const tokens = json.replace(/\\./g, '').match(/"[^"]*"|[\d.e+-]+/gi)
   return tokens?.find(token => /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token)))?.slice(0, 40)
+}
+
+/** Decodes the bytes of standard input. @throws {UsageError} */
+export function inputText(bytes: Uint8Array): string {
+  try {
+    return decodeText(bytes, 'standard input')
+  } catch (error) {
+    throw new UsageError((error as Error).message, 'convert it to UTF-8, as in iconv -f windows-1252 -t utf-8')
+  }
 }

@@ -5,6 +5,7 @@
  * Pure.
  */
 import { unknownNameProblem } from '../../membership/base/index.ts'
+import { decodeText } from '../../membership/environment/index.ts'
 import { HttpError } from './responses.ts'
 
 export type Fields = Readonly<Record<string, unknown>>
@@ -19,7 +20,7 @@ export const isObject = (value: unknown): value is Fields =>
 /** @param explains adds the parser's message, which quotes a few characters of the body */
 export function parseJson(body: Uint8Array, example: string, explains = false): unknown {
   try {
-    return JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(body))
+    return JSON.parse(decodeText(body, 'It'))
   } catch (error) {
     refuseBody(`The body must be JSON in UTF-8, such as ${example}.${explains ? ` ${(error as Error).message}.` : ''}`)
   }

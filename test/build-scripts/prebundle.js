@@ -8,6 +8,8 @@
  *
  * `#prom-client` always resolves to the file written here, since the package would add about 80 files to every import.
  *
+ * So does `#exodus-bytes`, whose package is only an ES module and declares a later Node.js than Coterie needs.
+ *
  * The stand-in's script needs no other file, so that a process can keep its text and run it again.
  */
 import { createRequire, isBuiltin } from 'node:module'
@@ -26,6 +28,7 @@ const allOf = name => `import all from ${pathOf(name)}\nexport const { ${Object.
 /** The code of each package's entry. */
 const ENTRIES = {
   'abstract-level': allOf('abstract-level'),
+  'exodus-bytes': `export { getBOMEncoding } from ${pathOf('@exodus/bytes/encoding-lite.js')}`,
   ws: allOf('ws'),
   'prom-client': `export { default as Registry } from ${pathOf('prom-client/lib/registry')}
     export { default as collectDefaultMetrics } from ${pathOf('prom-client/lib/defaultMetrics')}`

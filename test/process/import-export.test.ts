@@ -106,7 +106,10 @@ test('a round trip preserves binary keys, binary values and remaining TTLs, and 
 
 test('--prefix is prepended on import and filters on export, and duplicates are reported', async () => {
   await db.put(Buffer.from('other'), Buffer.from('x'))
-  const imported = await run(['import', '-', '--key', '${id}', '--prefix', 'p:', '--json'], 'id;n\n1;a\n2;b\n1;c\n')
+  const imported = await run(
+    ['import', '-', '--key', '${id}', '--prefix', 'p:', '--keep-last', '--json'],
+    'id;n\n1;a\n2;b\n1;c\n'
+  )
   expect(JSON.parse(imported.stdout)).toMatchObject({
     ok: true,
     imported: 3,

@@ -38,8 +38,8 @@ test.each([
 
 test.each([
   ['store/http/page', ['lit-html', 'uplot']],
-  ['prebundled', ['abstract-level', 'ws', 'prom-client', '@opentelemetry/api']],
-  ['commonjs', ['lit-html', 'uplot', 'prom-client', '@opentelemetry/api']]
+  ['prebundled', ['abstract-level', 'ws', 'prom-client', '@opentelemetry/api', '@exodus/bytes']],
+  ['commonjs', ['lit-html', 'uplot', 'prom-client', '@opentelemetry/api', '@exodus/bytes']]
 ])('dist/%s has the licenses of %j', (folder, packages) => {
   const read = (...path: string[]): string => readFileSync(join(...path), 'utf8')
   // The dashboard's files are string literals, with escaped line breaks and quotation marks.

@@ -407,10 +407,10 @@ describe('coterie/client', () => {
   }
 
   /**
-   * Packages that bundle without native code, banners or warnings. `#ws` and `#abstract-level` are explained in
+   * Packages that bundle without native code, banners or warnings. The names with `#` are explained in
    * test/build-scripts/prebundle.js.
    */
-  const PACKAGES = ['#abstract-level', '#ws', 'msgpackr/pack', 'xxhash-wasm']
+  const PACKAGES = ['#abstract-level', '#exodus-bytes', '#ws', 'msgpackr/pack', 'xxhash-wasm']
   const FOLDERS = /^(?:ring|membership\/(?:base|environment|model|transport)|store\/(?:base|client|protocol))\//
   const SERVER =
     /^node:(?:https?|cluster|worker_threads|child_process|module|vm)$|\/listener\.ts$|^store\/(?:start|index)\.ts$/

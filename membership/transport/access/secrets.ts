@@ -10,7 +10,7 @@ import { createHmac, hkdfSync, timingSafeEqual } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import type { Checks } from '../../base/validation.ts'
 import { optionChecks } from '../../base/option-validation.ts'
-import { decodeText, splitLines } from '../../base/text-file.ts'
+import { decodeText, splitLines } from '../../environment/text-file.ts'
 import { bindContext } from '../../environment/async-context.ts'
 import type { Log } from '../../environment/environment.ts'
 import { createSystemRandom } from '../../environment/system.ts'
@@ -96,7 +96,7 @@ export function parseSecrets(text: string): Secret[] {
 /** Reads a file with secrets or a token. @throws {Error} */
 export function readCredentialFile(path: string): string {
   if (containsCredential(path)) throw new Error('expected the path of a file, not its contents')
-  return decodeText(readFileSync(path))
+  return decodeText(readFileSync(path), 'its file')
 }
 
 function readSource(source: SecretSource): string {

@@ -9,6 +9,7 @@ import { fileURLToPath } from 'node:url'
 import type { Clock } from '../../environment/environment.ts'
 import { createSystemClock } from '../../environment/system.ts'
 import { describeValue } from '../../base/validation.ts'
+import { decodeText } from '../../environment/text-file.ts'
 import { optionChecks } from '../../base/option-validation.ts'
 import { checkTlsNames, type TransportTls } from './options.ts'
 
@@ -32,9 +33,18 @@ const pathOf = (file: string | URL | undefined): string | undefined =>
 
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g
 
+function readPem(path: string): string {
+  const bytes = readFileSync(path)
+  try {
+    return decodeText(bytes, 'the file')
+  } catch (cause) {
+    return optionChecks.fail(`${path} is not in PEM format: ${(cause as Error).message}`, cause)
+  }
+}
+
 /** Reads and parses the certificates of authorities, because `node:tls` silently ignores damaged certificates. */
 function readAuthorities(path: string): string {
-  const text = readFileSync(path, 'utf8')
+  const text = readPem(path)
   const certificates = text.match(CERTIFICATE) ?? []
   if (certificates.length === 0) optionChecks.fail(`${path} has no certificate in PEM format`)
   try {

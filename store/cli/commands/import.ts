@@ -38,7 +38,11 @@ export const importCommand: CliCommand = {
       help: 'store each record as a JSON value under this key, such as \'${country}/${name}\'; ${#} is the record number (default: each record has "key" and "value", as written by coterie export)'
     },
     prefix: { type: 'string', value: 'text', help: 'prepend this text to every key' },
-    format: { type: 'string', value: 'name', help: 'jsonl, json, csv or tsv (default: detected)' },
+    format: {
+      type: 'string',
+      value: 'name',
+      help: 'jsonl, json, csv, tsv, or map for a JSON object from keys to values (default: detected, but never map)'
+    },
     delimiter: {
       type: 'string',
       value: 'character',
@@ -55,7 +59,12 @@ export const importCommand: CliCommand = {
       choices: ['on', 'off'],
       help: 'whether quotation marks enclose fields, or are ordinary text (default: on for CSV, detected for TSV)'
     },
-    encoding: { type: 'string', value: 'name', help: 'the text encoding, such as windows-1251 (default: detected)' },
+    encoding: {
+      type: 'string',
+      value: 'name',
+      help: 'the text encoding of a file without a byte order mark, such as windows-1252 (default utf-8)'
+    },
+    'keep-last': { type: 'boolean', help: 'if a key occurs more than once, keep its last record instead of failing' },
     ...CLIENT_OPTIONS,
     deadline: {
       ...CLIENT_OPTIONS.deadline!,
@@ -66,6 +75,7 @@ export const importCommand: CliCommand = {
     'coterie import data.jsonl',
     "coterie import cities.csv --key '${country}/${name}' --prefix city:",
     'coterie import pairs.tsv --columns key,value',
+    'coterie import users.json --format map',
     'zcat data.jsonl.gz | coterie import -'
   ],
   async run(given, terminal) {
@@ -99,7 +109,7 @@ export const importCommand: CliCommand = {
         }
       )
       await withBytesClient(target, async client => {
-        const importer = new Importer(client, { deadlineMs })
+        const importer = new Importer(client, { deadlineMs, keepLast: given.flag('keep-last') })
         const signal = terminal.interruption()
         // Aborts a read that is blocked on a pipe. The importer receives the error from its iterator.
         addAbortSignal(

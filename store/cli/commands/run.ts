@@ -1,10 +1,9 @@
 /** `coterie run`: runs a server-side command and prints its result. */
-import { decodeText } from '../../../membership/base/index.ts'
 import { jsonResult } from '../../http/json-values.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
 import { parseTarget, withClient } from '../connection.ts'
-import { parseJson, unsafeIntegerIn } from '../json-values.ts'
+import { inputText, parseJson, unsafeIntegerIn } from '../json-values.ts'
 import { jsonLine } from '../text.ts'
 
 const EXAMPLE = 'coterie run transfer \'{"from":"ada","to":"ben","amount":30}\' --tag bank'
@@ -40,7 +39,7 @@ export const runCommand: CliCommand = {
     if (argument !== undefined && given.flag('stdin'))
       throw new UsageError('pass the input either as an argument or with --stdin', 'use only one of them')
     const target = parseTarget(given, terminal)
-    const text = given.flag('stdin') ? decodeText(await terminal.input(INPUT_BYTES_MAX)) : (argument ?? 'null')
+    const text = given.flag('stdin') ? inputText(await terminal.input(INPUT_BYTES_MAX)) : (argument ?? 'null')
     const input = parseJson(text, 'the command input', EXAMPLE)
     // Refusing the integer would break existing scripts. So would a bigint, on which `JSON.stringify` and `+ 1` throw.
     const rounded = unsafeIntegerIn(text)

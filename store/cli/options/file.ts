@@ -4,7 +4,8 @@
  *
  * Pure: the caller supplies the function that reads the file.
  */
-import { decodeText, parseJsonError, splitLines } from '../../../membership/base/index.ts'
+import { parseJsonError } from '../../../membership/base/index.ts'
+import { decodeText, splitLines } from '../../../membership/environment/index.ts'
 import { type OptionSpec, type OptionSpecs, type Setting, unitAdvice, UsageError } from '../command.ts'
 import { containsCredential } from '../../../membership/transport/index.ts'
 import { replacementOf } from '../removed-options.ts'
@@ -91,7 +92,13 @@ export function fileSettings(specs: OptionSpecs, path: string, read: (path: stri
         : 'check the --config path and the permissions of the file'
     )
   }
-  const json = strictJson(decodeText(bytes))
+  let text: string
+  try {
+    text = decodeText(bytes, `the configuration file ${path}`)
+  } catch (error) {
+    throw new UsageError((error as Error).message, 'save the file as UTF-8')
+  }
+  const json = strictJson(text)
   const content = parse(path, json)
   for (const key of repeatedKeys(json))
     if (!COMMENT_KEY.test(key))
@@ -127,7 +134,6 @@ export function fileSettings(specs: OptionSpecs, path: string, read: (path: stri
     const values =
       valuesOf(name, spec, value) ??
       refuse(`write ${spec.multiple === true ? 'a list of strings' : 'a string or a number'} for '${name}'`)
-    if (values.some(one => one.includes('\uFFFD'))) fail(`is not valid UTF-8 at '${name}'`, 'save the file as UTF-8')
     const filled = values.filter(one => one !== '')
     return filled.length === 0 ? [] : [{ ...setting, values: filled }]
   })

@@ -280,7 +280,7 @@ describe('quoted cells', () => {
 })
 
 test('a TSV header below a title may contain a line break', async () => {
-  expect((await read('Year\t2024\nid\t"unit\nprice"\tstock\n1\t5\t40\n2\t6\t7\n')).rows).toEqual(
+  expect((await read('Year\t2024\nid\t"unit\nprice"\tstock\n1\t5\t40\n2\t6\t7\n', { key: '${id}' })).rows).toEqual(
     rowsOf('1|5|40', '2|6|7')
   )
 })
@@ -296,16 +296,13 @@ describe('short rows', () => {
     })
   })
 
-  test.each([
-    ['a,b,c\n1,2,3\n4,5', 'may be truncated'],
-    ['a,b,c\n1,2,3\n(1 row)\n', 'may be a footer']
-  ])('at the end of %j get a note of their own', async (file, note) => {
-    expect((await read(file)).notes.at(-1)).toContain(note)
+  test('get a note of their own if the last may be a footer', async () => {
+    expect((await read('a,b,c\n1,2,3\n(1 row)\n')).notes.at(-1)).toContain('may be a footer')
   })
 
   test('do not hide the delimiter of a table below comments', async () => {
     const file = `${'# One, two\n'.repeat(5)}#code\tzone\tnote\nAD\tAndorra\nAE,OM\tDubai\nAF\tKabul\n`
-    expect((await read(file)).rows).toEqual(rowsOf('AD|Andorra|', 'AE,OM|Dubai|', 'AF|Kabul|'))
+    expect((await read(file, { key: '${zone}' })).rows).toEqual(rowsOf('AD|Andorra|', 'AE,OM|Dubai|', 'AF|Kabul|'))
   })
 })
 

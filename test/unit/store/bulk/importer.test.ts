@@ -32,9 +32,25 @@ class SlowStore implements BatchTarget {
   }
 }
 
-test('the last record of a key wins, within a batch and across batches', async () => {
+test.each([2, 10_001])('a key that line %i repeats fails the import, and keeps its first value', async repeated => {
   const store = new SlowStore()
   const importer = new Importer(store)
+  await expect(importer.run(records(20_000, line => (line === repeated ? 1 : line)))).rejects.toMatchObject({
+    code: 'STORE_INVALID_INPUT',
+    message: expect.stringMatching(`^line ${repeated}: .*repeats the key "1".*--keep-last`)
+  })
+  expect([store.data.get('1'), store.data.size, importer.progress.records]).toEqual(['1', repeated - 1, repeated - 1])
+})
+
+test.each([{ prefix: 'a' }, { keepLast: 'yes' }])('refuses the options %j', options => {
+  expect(() => new Importer(new SlowStore(), options as never)).toThrow(
+    expect.objectContaining({ code: 'STORE_INVALID_OPTIONS' })
+  )
+})
+
+test('with keepLast, the last record of a key wins, within a batch and across batches', async () => {
+  const store = new SlowStore()
+  const importer = new Importer(store, { keepLast: true })
   await importer.run(records(50_000, line => (line === 2 || line === 20_001 ? 1 : line)))
   expect(store.data.get('1')).toBe('20001')
   expect(store.data.size).toBe(49_998)

@@ -54,9 +54,6 @@ const SAVED: Record<string, string | Buffer> = {
   'no final newline': CSV.trimEnd(),
   'UTF-16LE': utf16(`\ufeff${ending(CSV, '\r\n')}`),
   'UTF-16BE': utf16(`\ufeff${CSV}`).swap16(),
-  'UTF-16LE without a BOM': utf16(CSV),
-  'UTF-16BE without a BOM': utf16(CSV).swap16(),
-  'Windows-1252': windows1252(CSV),
   semicolons: SEMICOLONS,
   tabs: SEMICOLONS.replaceAll(';', '\t'),
   'a sep= line': `sep=:\n${SEMICOLONS.replaceAll(';', ':')}`,
@@ -84,7 +81,7 @@ const SAVED: Record<string, string | Buffer> = {
 }
 
 describe('a file yields the same records', () => {
-  test.each(Object.entries(SAVED))('with %s', async (_name, file) => {
+  test.each(Object.entries(SAVED))('with %s', async (name, file) => {
     expect(await read(file, ID)).toMatchObject({
       error: undefined,
       pairs: [
@@ -92,23 +89,23 @@ describe('a file yields the same records', () => {
         ['8', VALUES[1]]
       ]
     })
-    expect(await read(file, { defaultKey: '${#}' })).toMatchObject({
-      error: undefined,
-      pairs: [
-        ['1', VALUES[0]],
-        ['2', VALUES[1]]
-      ]
-    })
+    // Without a column in the template, nothing identifies a header below other text.
+    const numbered = await read(file, { defaultKey: '${#}' })
+    if (/title|metadata|fence|comments/.test(name)) {
+      expect(numbered.error?.message).toMatch(/^line \d: ".*(Prices|4711|csv).*" .* may be a title/)
+      expect(numbered.pairs).toEqual([])
+    } else expect(numbered).toMatchObject({ error: undefined, pairs: VALUES.map((value, at) => [`${at + 1}`, value]) })
   })
 
   test.each([
-    ['CSV', (text: string) => Buffer.from(text), CSV],
-    ['UTF-16', utf16, CSV],
-    ['Windows-1252', windows1252, CSV],
-    ['JSON', (text: string) => Buffer.from(text), JSON_LINES]
-  ])('regardless of chunk boundaries in %s', async (_name, encode, text) => {
+    ['utf-8', (text: string) => Buffer.from(text), CSV],
+    ['utf-16le', utf16, CSV],
+    ['utf-16be', (text: string) => utf16(text).swap16(), CSV],
+    ['windows-1252', windows1252, CSV],
+    ['utf-8', (text: string) => Buffer.from(text), JSON_LINES]
+  ])('regardless of chunk boundaries in %s (%#)', async (encoding, encode, text) => {
     const padded = ending(text.replace('\n', `\n${' '.repeat(HEAD_BYTES / encode(' ').length)}\n`), '\r\n')
-    const { records, error } = await read(encode(padded), ID)
+    const { records, error } = await read(encode(padded), { ...ID, encoding })
     expect(error).toBeUndefined()
     expect(records.map(({ value }) => value.toString())).toEqual(VALUES)
     expect(records[1]!.line).toBe(text === CSV ? 4 : 3)
@@ -116,9 +113,8 @@ describe('a file yields the same records', () => {
 })
 
 test('guesses and skipped text are reported', async () => {
-  expect((await read(windows1252(`Prices\n${CSV}Total,,6\n`), ID)).notes).toEqual([
+  expect((await read(`Prices\n${CSV}Total,,6\n`, ID)).notes).toEqual([
     'the header is on line 2; skipped the text above it: "Prices"',
-    expect.stringContaining('line 3 is not UTF-8, so the file is read as Windows-1252'),
     expect.stringContaining('line 6 looks like a row of totals')
   ])
   expect((await read('a,1\nb,2\n', { key: '${#}' })).notes).toEqual([
@@ -145,6 +141,15 @@ test.each<[string, string | Buffer, InputOptions, string, string]>([
   ['a header in another case', 'Title\nID,2024,__proto__\n1,2,3', ID, '1', '{"ID":"1","2024":"2","__proto__":"3"}'],
   ['a single column', 'id\na;b\n', ID, 'a;b', '{"id":"a;b"}'],
   ['an unnamed index column', ',id\n0,a\n', ID, 'a', '{"column1":"0","id":"a"}'],
+  [
+    'an unnamed index column with numbered keys',
+    ',name\n0,Ada\n',
+    { key: '${#}' },
+    '1',
+    '{"column1":"0","name":"Ada"}'
+  ],
+  ['unnamed columns above text', ',,c\nx,y,z\n', { key: '${column1}' }, 'x', '{"column1":"x","column2":"y","c":"z"}'],
+  ['a BOM that contradicts the option', '\ufeffid\nü', { ...ID, encoding: 'windows-1252' }, 'ü', '{"id":"ü"}'],
   ['an inch mark', 'id,size\n1,5" nail\n', ID, '1', '{"id":"1","size":"5\\" nail"}'],
   ['TSV without quoting', 'id\tname\n1\t"Big" Ben\n', ID, '1', '{"id":"1","name":"\\"Big\\" Ben"}'],
   [
@@ -157,7 +162,7 @@ test.each<[string, string | Buffer, InputOptions, string, string]>([
   [
     'a Windows-1252 column in the template',
     windows1252('Größe;b\n1;2\n'),
-    { key: '${Größe}' },
+    { key: '${Größe}', encoding: 'windows-1252' },
     '1',
     '{"Größe":"1","b":"2"}'
   ],
@@ -192,6 +197,37 @@ test('the native format preserves any bytes', async () => {
   )
 })
 
+test('a map yields its members in any layout, with strings as text and other values as JSON', async () => {
+  const property = fc.asyncProperty(fc.dictionary(fc.string(), fc.jsonValue()), fc.nat(2), async (map, indent) => {
+    const pairs = Object.entries(map).map(([key, value]) => [
+      key,
+      typeof value === 'string' ? value : JSON.stringify(value)
+    ])
+    // The padding moves the map to where it arrives byte by byte.
+    for (const padding of ['', ' '.repeat(HEAD_BYTES)])
+      expect(await read(padding + JSON.stringify(map, null, indent), { format: 'map' })).toMatchObject({
+        pairs,
+        error: undefined
+      })
+  })
+  await fc.assert(property, { seed: 1, numRuns: 40 })
+  expect((await read('{"__proto__": 12345678901234567890}', { format: 'map', prefix: 'p:' })).pairs).toEqual([
+    ['p:__proto__', '12345678901234567890']
+  ])
+})
+
+test('with numbered keys, every row below the first is a record, or the import fails before the first', async () => {
+  const row = fc.array(fc.constantFrom('', 'a', 'b', '1', '2'), { minLength: 3, maxLength: 3 })
+  const filled = row.filter(cells => cells.join('') !== '')
+  const property = fc.asyncProperty(filled, fc.array(filled, { minLength: 1 }), async (header, rows) => {
+    const lines = [header.map(name => name && `${name}0`), ...rows].map(cells => `${cells.join()}\n`)
+    const { records, error } = await read(lines.join(''), { key: '${#}' })
+    expect(records.map(({ line }) => line)).toEqual(error === undefined ? rows.map((_, index) => index + 2) : [])
+    if (header[2] !== '') expect(error).toBeUndefined()
+  })
+  await fc.assert(property, { seed: 1, numRuns: 300 })
+})
+
 const GOOD = '{"key":"a","value":"b"}\n'
 
 test.each<[string, string | Buffer, InputOptions, number, RegExp]>([
@@ -206,22 +242,26 @@ test.each<[string, string | Buffer, InputOptions, number, RegExp]>([
   ['an empty key', 'id,a\n1,x\n,y\n', ID, 1, /^line 3: the record has no key/],
   ['an unknown column', 'a,b\n1,2\n', ID, 0, /^line 2: the key needs the field "id", but the record has "a" and "b"/],
   ['no template', 'id,a\n1,2\n', {}, 0, /--key '\$\{id\}'/],
+  ['Windows-1252', windows1252('id\na\nü\n'), ID, 0, /^line 3: the text is not valid UTF-8.*--encoding/],
+  ['Windows-1252 in the last byte', windows1252('id\na\ncafé'), ID, 0, /^line 3: .*not valid UTF-8.*--encoding/],
   [
-    'UTF-8 and then Windows-1252',
-    Buffer.concat([Buffer.from('id\nü\n'), windows1252('ü\n')]),
+    'Windows-1252 after the sample',
+    windows1252(`id\na\n${' '.repeat(HEAD_BYTES)}\nb\nüber\n`),
     ID,
-    1,
-    /^line 3: the text is not valid UTF-8/
+    2,
+    /^line 5: the text is not valid UTF-8/
   ],
-  ['Windows-1251', Buffer.from('id\na\n\xcc\xee\xf1\xea\xe2\xe0\n', 'latin1'), ID, 1, /^line 3: .*--encoding/],
-  ['invalid UTF-16', utf16('\ufeffid\na\n\ud800b\n'), ID, 1, /^line 3: the text is not valid UTF-16LE/],
-  [
-    'invalid UTF-8 in JSON',
-    windows1252(`${GOOD}{"key":"ü","value":""}`),
-    {},
-    1,
-    /^line 2: the text is not valid UTF-8/
-  ],
+  ['UTF-16LE without a BOM', utf16('id\na\n'), ID, 0, /^line 1: .*NUL.*--encoding utf-16le/],
+  ['JSON in UTF-16BE without a BOM', utf16(GOOD).swap16(), {}, 0, /^line 1: .*NUL.*--encoding/],
+  ['invalid UTF-16', utf16('\ufeffid\na\n\ud800b\n'), ID, 0, /^line 3: the text is not valid UTF-16LE/],
+  ['invalid UTF-8 in JSON', windows1252(`${GOOD}{"key":"ü","value":""}`), {}, 0, /^line 2: .*not valid UTF-8/],
+  ['a file that ends in mid-row', 'id,a,b\n1,x,y\n2,x', ID, 1, /^line 3: .*ends in the middle of this row/],
+  ['a map without its format', '{"ada":{"born":1815}}', {}, 0, /use --format map$/],
+  ['a truncated map', '{"a":1,\n"b":12', { format: 'map' }, 1, /^line 2: the file ends in the middle/],
+  ['an unclosed map', '{"a":1,', { format: 'map' }, 1, /closing \} of the map/],
+  ['a map without a comma', '{"a":"x"\n"b":2}', { format: 'map' }, 0, /^line 1: the record is not valid JSON/],
+  ['a map without a value', '{"a"}', { format: 'map' }, 0, /^line 1: the record is not valid JSON/],
+  ['an array as a map', '[{"a":1}]', { format: 'map' }, 0, /^line 1: expected a map/],
   ['gzip', gzipSync(GOOD), {}, 0, /^line 1: the file is compressed/],
   ['a truncated line', `${GOOD}{"key":"b"\n${GOOD}`, {}, 1, /^line 2: the record is not valid JSON/],
   ['a truncated string', `${GOOD}{"key":"b\n${GOOD}`, {}, 1, /^line 2: .*a string is still open/],
@@ -254,7 +294,10 @@ test.each<InputOptions>([
   { key: '${id' },
   { format: 'xml' },
   { delimiter: ';;' },
-  { encoding: 'klingon' }
+  { encoding: 'klingon' },
+  { format: 'map', key: '${id}' },
+  { prefx: 'a' } as InputOptions,
+  { prefix: [1] } as never
 ])('refuses the options %j', options => {
   expect(() => readRecords(Readable.from([]), options)).toThrow(
     expect.objectContaining({ code: 'STORE_INVALID_OPTIONS' }) as Error

@@ -142,7 +142,8 @@ describe('values as people and templates write them', () => {
   ])('%j', expectValues)
 
   const text = '{\r\n  "zone": "östlich"\r\n}\r\n'
-  test.each(['', '\uFEFF'])('a UTF-8 or UTF-16 file with the BOM %j', async mark => {
+  test('a UTF-8 or UTF-16 file with a BOM', async () => {
+    const mark = '\uFEFF'
     for (const file of [
       Buffer.from(mark + text),
       Buffer.from(mark + text, 'utf16le'),
@@ -266,6 +267,8 @@ test.each<[Sources, string]>([
   [{ file: '{ "directory": "C:\\temp" }' }, 'has a control character'],
   [{ file: '{\n"directory": "C:\\data" }' }, 'write each backslash twice'],
   [{ file: Buffer.from('{ "zone": "östlich" }', 'latin1') }, 'is not valid UTF-8'],
+  [{ file: Buffer.from('{ "zone": "a" }', 'utf16le') }, 'is not UTF-8 text'],
+  [{ file: { 'tls-cert': '', 'tls-key': '' } }, "has 'tls-cert'"],
   [{ file: { joinTimeout: '3s' } }, "has the unknown option 'joinTimeout'; did you mean 'join-timeout'?"],
   [{ file: { clusterName: 'a' } }, "did you mean 'cluster'?"],
   [{ file: { constructor: 'x' } }, "unknown option 'constructor'"],
