@@ -156,7 +156,7 @@ class Sessions {
         if (origin === undefined && isPlain) this.#warnOnce('touch', TOUCH_IGNORED)
         return
       }
-      if (await succeeds(this.#put(key, record, entry.version))) {
+      if (await succeeds(this.#put(key, record, { ifVersion: entry.version }))) {
         if (origin !== undefined) this.#remember(key, session, record.session.cookie)
         return
       }
@@ -208,8 +208,8 @@ class Sessions {
     return { expiresAt: expiryOf(session.cookie) ?? Date.now() + this.#ttlMs, session }
   }
 
-  #put(key: string, record: SessionRecord, ifVersion?: number): Promise<void> {
-    return this.#db.put(key, record, { ...RECORD, ttlMs: toTtlMs(record.expiresAt - Date.now()), ifVersion })
+  #put(key: string, record: SessionRecord, condition?: { readonly ifVersion: number }): Promise<void> {
+    return this.#db.put(key, record, { ...RECORD, ttlMs: toTtlMs(record.expiresAt - Date.now()), ...condition })
   }
 }
 

@@ -6,14 +6,12 @@ import { CallOrder } from './call-order.ts'
 import { prefixOf, type PrefixOptions, succeeds, TEXT, toTtlMs } from './keyspace.ts'
 import { expiresAt, isLive, textOf } from './keyv-values.ts'
 import { nameCallers } from '../base/caller-stack.ts'
+import { optionChecks } from '../base/validation.ts'
 
 export type { PrefixOptions } from './keyspace.ts'
 
 /** The number of keys that a bulk method handles at a time, so that none waits past its deadline for the others. */
 const PAGE_KEYS = 1000
-
-const SHARED =
-  'Keyvs with different namespaces share one CoterieKeyv, which cannot tell them apart. Every call, including clear(), uses the namespace that was set last: create one adapter for each Keyv'
 
 async function inPages<Item, Result>(items: Item[], handle: (page: Item[]) => Promise<Result[]>): Promise<Result[]> {
   const results: Result[] = []
@@ -35,7 +33,6 @@ export class CoterieKeyv extends EventEmitter {
   #isKeyv5 = false
   /** The number of error listeners once the first Keyv has adopted this adapter. Every further Keyv adds one. */
   #listenersOfOneKeyv: number | undefined
-  #isShared = false
 
   /** @throws {StoreError} STORE_INVALID_OPTIONS */
   constructor(db: AnyClient, options: PrefixOptions = {}) {
@@ -73,17 +70,17 @@ export class CoterieKeyv extends EventEmitter {
     return undefined
   }
 
-  /** Set by Keyv. */
+  /** Set by Keyv. A second Keyv with another namespace fails with STORE_INVALID_OPTIONS. */
   get namespace(): string | undefined {
     return this.#namespace
   }
 
   set namespace(namespace: string | undefined) {
     const hasSeveralKeyvs = this.listenerCount('error') > (this.#listenersOfOneKeyv ?? Infinity)
-    if (hasSeveralKeyvs && namespace !== this.#namespace && !this.#isShared) {
-      this.#isShared = true
-      process.emitWarning(SHARED, 'StoreWarning')
-    }
+    if (hasSeveralKeyvs && namespace !== this.#namespace)
+      optionChecks.fail(
+        'Keyvs with different namespaces cannot share one CoterieKeyv, because it cannot tell their calls apart: create one adapter for each Keyv'
+      )
     this.#namespace = namespace
   }
 
@@ -153,7 +150,7 @@ export class CoterieKeyv extends EventEmitter {
     return this.#isKeyv5 ? existed.every(Boolean) : existed
   }
 
-  /** Deletes the keys of the namespace. If several Keyvs share this adapter, that is the one that was set last. */
+  /** Deletes the keys of the namespace. */
   async clear(): Promise<void> {
     const prefix = this.#scope
     await this.#order.settled()

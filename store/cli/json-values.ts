@@ -8,18 +8,22 @@ import { UsageError } from './command.ts'
 
 /** @param what names the value in the error @param example a valid command line @throws {UsageError} */
 export function parseJson(text: string, what: string, example: string): unknown {
+  let value: unknown
   try {
-    return JSON.parse(text) as unknown
+    value = JSON.parse(text) as unknown
   } catch (error) {
     throw new UsageError(
       `${what} is not valid JSON: ${(error as Error).message}`,
       `wrap it in single quotes, and use double quotes for strings: ${example}`
     )
   }
+  const rounded = unsafeIntegerIn(text)
+  if (rounded !== undefined) throw new UsageError(`the integer ${rounded} would be rounded`, 'pass it as a string')
+  return value
 }
 
 /** Returns the first integer of 2^53 or more in valid JSON, cut to a length that suits a message. */
-export function unsafeIntegerIn(json: string): string | undefined {
+function unsafeIntegerIn(json: string): string | undefined {
   // Strings are matched too, so that their digits are skipped.
   const tokens = json.replace(/\\./g, '').match(/"[^"]*"|[\d.e+-]+/gi)
   return tokens?.find(token => /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token)))?.slice(0, 40)

@@ -1,16 +1,16 @@
 /** Sends a command to the leader of its tag's partition, and decodes the result. */
-import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
+import { optionChecks } from '../base/validation.ts'
 import { StoreError } from '../base/errors.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { type CommandError, decodeOutcome, encodeInput } from '../protocol/command-outcome.ts'
-import type { WarnOnce } from '../base/warnings.ts'
 import { blamed } from './calls/blame.ts'
 import type { CallOptions } from './options.ts'
 import { isCommandTimeout } from './outages.ts'
 import { checkKey } from './requests.ts'
 import { type PerformOptions, PURPOSE } from './calls/call.ts'
 import type { Runner } from './calls/runner.ts'
+import { OPTIONS } from './method-options.ts'
 
 export interface RunOptions extends CallOptions {
   /**
@@ -53,8 +53,6 @@ export type CommandResult<C, Name, Untyped> = unknown extends C
     ? Received<Awaited<Returned>>
     : never
 
-const RUN_NAMES = Object.freeze(['tag', 'deadlineMs', 'signal'])
-
 /** Rebuilds the error that a command threw, from its name, message and code. */
 function causeOf({ name, message, code }: CommandError): Error {
   const error = Object.assign(new Error(message), { name }, code === undefined ? {} : { code })
@@ -68,22 +66,21 @@ export async function runCommand(
   runner: Runner,
   name: string,
   input: unknown,
-  options: Partial<RunOptions> & PerformOptions = {},
-  warn?: WarnOnce
+  options?: Partial<RunOptions> & PerformOptions
 ): Promise<CommandEntry<unknown>> {
-  refuseUnknownNames(options, RUN_NAMES)
-  const { tag, ...call } = options
+  OPTIONS.run.check(options)
+  const { tag, ...call } = options ?? {}
   if (typeof name !== 'string' || name === '' || name.length > WIRE_LIMITS.commandNameMax)
     optionChecks.fail(`the name of a command is a string of 1 to ${WIRE_LIMITS.commandNameMax} characters`)
   if (typeof tag !== 'string' && !(tag instanceof Uint8Array))
     return optionChecks.fail(
       'the option tag is required: text or bytes that the keys of the command have in common, as in {tag}'
     )
-  const routing = typeof tag === 'string' ? Buffer.from(tag) : tag
+  const routing = Buffer.from(tag)
   checkKey(routing)
   const isBuiltIn = name.startsWith(BUILT_IN)
   if (!isBuiltIn) call[PURPOSE] = 'userCode'
-  const encoded = encodeInput(input, isBuiltIn ? undefined : warn)
+  const encoded = encodeInput(input)
   const payload = { kind: 'run', command: name, tag: routing, input: encoded } as const
   const response = await runner.perform(
     payload,

@@ -59,13 +59,21 @@ function warnOfListener(emitter: EventEmitter, event: string | symbol, error: un
   warn(error)
 }
 
+/** Runs before a method, and may replace its arguments. Returns a rejected promise to refuse the call. */
+export type PrepareCall = (target: object, args: unknown[]) => Promise<never> | undefined
+
 /** Wraps methods of an object or a prototype, so that their errors are completed and name the caller. */
-export function completeErrors<Target extends object>(target: Target, names: readonly (keyof Target)[]): Target {
+export function completeErrors<Target extends object>(
+  target: Target,
+  names: readonly (keyof Target)[],
+  prepareFor?: (name: keyof Target) => PrepareCall | undefined
+): Target {
   for (const name of names) {
     const method = target[name] as (...args: unknown[]) => unknown
-    function value(this: unknown, ...args: unknown[]): unknown {
+    const prepare = prepareFor?.(name)
+    function value(this: object, ...args: unknown[]): unknown {
       try {
-        const result = method.apply(this, args)
+        const result = prepare?.(this, args) ?? method.apply(this, args)
         return result instanceof Promise ? result.catch(rethrow) : result
       } catch (error) {
         throw forCaller(complete(error))

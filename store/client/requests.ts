@@ -8,21 +8,12 @@ import { isInternalKey, checkNotInternalKey } from '../protocol/internal-keys.ts
 import { optionChecks } from '../base/validation.ts'
 import { StoreError } from '../base/errors.ts'
 import { type CallPayload, type PerformOptions, PURPOSE } from './calls/call.ts'
-import {
-  callConsistency,
-  CLIENT_LIMITS,
-  conditionOf,
-  type PutOptions,
-  type ReadOptions,
-  refuseMisspelt,
-  ttlOf,
-  type UnknownOptionListener
-} from './options.ts'
+import { callConsistency, CLIENT_LIMITS, conditionOf, type WriteOptions, type ReadOptions, ttlOf } from './options.ts'
 import type { Runner } from './calls/runner.ts'
 import { TTLS, type Versioned, VERSIONS } from './versions.ts'
 
 export type Bytes = Buffer | Uint8Array
-export type BatchEntry = PutOptions &
+export type BatchEntry = WriteOptions &
   ({ readonly type: 'put'; readonly key: Bytes; readonly value: Bytes } | { readonly type: 'del'; readonly key: Bytes })
 
 /** With this option a read only checks which keys exist, and returns an empty value for each. */
@@ -45,7 +36,7 @@ export type ByteReadOptions = ReadOptions &
     readonly [BYTES_MAX]?: number
     readonly [LOG_INDEXES]?: number[]
   }
-export type ByteWriteOptions = PutOptions & PerformOptions & Versioned
+export type ByteWriteOptions = WriteOptions & PerformOptions & Versioned
 
 /** The keys of one call. */
 interface Group<Item> {
@@ -82,7 +73,16 @@ export function checkStep(operation: TransactionStep, options: PerformOptions | 
   )
 }
 
-const isPlain = (options: PutOptions | undefined): boolean =>
+/** @throws {StoreError} STORE_INVALID_OPTIONS if the write would bring an expired key back as a permanent one */
+export function checkKeptTtl(step: TransactionStep): void {
+  if (step.kind === 'put' && step.keepTtl === true && step.ttlMs === undefined && (step.ifVersion ?? 0) === 0)
+    optionChecks.fail(
+      'keepTtl alone would make the key permanent if it has expired: add ttlMs for that case, or ifVersion. In a ' +
+        'transaction, it is enough to have read the key and found it'
+    )
+}
+
+const isPlain = (options: WriteOptions | undefined): boolean =>
   options?.ifVersion === undefined &&
   options?.ifAbsent === undefined &&
   options?.ttlMs === undefined &&
@@ -90,13 +90,10 @@ const isPlain = (options: PutOptions | undefined): boolean =>
   options?.ephemeral === undefined
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS for a wrong condition or time to live */
-export function putOf(key: Bytes, value: Bytes, options?: PutOptions, onUnknown?: UnknownOptionListener): Operation {
-  refuseMisspelt(options, onUnknown)
+export function putOf(key: Bytes, value: Bytes, options?: WriteOptions): Operation {
   if (isPlain(options)) return { kind: 'put', key, value }
   const put = { kind: 'put', key, value, ...conditionOf('put', options), ...ttlOf('put', options) } as const
-  const { ephemeral = false } = options!
-  if (typeof ephemeral !== 'boolean') onUnknown?.('ephemeral', ephemeral)
-  if (ephemeral !== true) return put
+  if (options!.ephemeral !== true) return put
   if ((put.ttlMs ?? put.keepTtl) !== undefined)
     optionChecks.fail('an ephemeral key lives as long as its client: leave out ttlMs and keepTtl')
   // The commit fills in the session.
@@ -104,14 +101,13 @@ export function putOf(key: Bytes, value: Bytes, options?: PutOptions, onUnknown?
 }
 
 /** @throws as `putOf` */
-export function delOf(key: Bytes, options?: PutOptions, onUnknown?: UnknownOptionListener): Operation {
-  refuseMisspelt(options, onUnknown)
+export function delOf(key: Bytes, options?: WriteOptions): Operation {
   return { kind: 'del', key, ...conditionOf('del', options), ...ttlOf('del', options) }
 }
 
 /** @throws as `putOf` */
-export const operationOf = (entry: BatchEntry, onUnknown?: UnknownOptionListener): Operation =>
-  entry.type === 'put' ? putOf(entry.key, entry.value, entry, onUnknown) : delOf(entry.key, entry, onUnknown)
+export const operationOf = (entry: BatchEntry): Operation =>
+  entry.type === 'put' ? putOf(entry.key, entry.value, entry) : delOf(entry.key, entry)
 
 // Groups
 
@@ -209,6 +205,7 @@ export async function writeOne(
   options?: PerformOptions & Versioned
 ): Promise<void> {
   checkStep(operation, options)
+  checkKeptTtl(operation)
   const partition = runner.router.partitionOf(operation.key)
   const payload = { kind: 'write', operations: [operation] } as const
   const { seq } = await runner.perform(payload, partition, operationBytes(operation), options)

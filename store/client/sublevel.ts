@@ -24,16 +24,24 @@ import {
 } from '#abstract-level'
 import { whenAborted } from '../../membership/base/index.ts'
 import { openDespiteFakeTimers } from '../../membership/environment/index.ts'
-import { optionChecks } from '../base/validation.ts'
 import { forCaller } from '../base/caller-stack.ts'
 import { StoreError } from '../base/errors.ts'
 import { batchWithChecks, hasChecks } from './writes/batch-checks.ts'
 import { batchOptions, ChainedBatch } from './writes/chained-batch.ts'
-import { ignoredOptionsOf } from './writes/ignored-options.ts'
+import { forParent, hasReader, namesSublevel, prepareCall } from './call-arguments.ts'
+import { checkEncodings, isBuiltIn } from './encodings.ts'
+import { OPTIONS, refuseCallOptions } from './method-options.ts'
 import { keepContexts } from './level-contexts.ts'
 import { completeErrors, LEVEL_METHODS, callListeners, withCompleteErrors } from './level-errors.ts'
 import type { ClientBatchOperation, CountOptions, IncrementOptions, TouchOptions } from './options.ts'
-import { clearOptions, encodeCountOptions, storedKey, withEncodedPrefix } from './ranges/range.ts'
+import {
+  clearOptions,
+  encodeCountOptions,
+  iteratorOptions,
+  storedKey,
+  storedPrefix,
+  withEncodedPrefix
+} from './ranges/range.ts'
 import { type Resource, RESOURCES, type Resources } from './resources.ts'
 import { type Snapshot, type SnapshotOptions, snapshotOptions } from './snapshot/snapshot.ts'
 import { TransactionRun } from './transactions/run.ts'
@@ -41,7 +49,6 @@ import type { AnySublevel, Transaction, TransactionOptions } from './transaction
 import { lengthOf, readEntries, readEntry, type VersionedEntry, writeEntries } from './versions.ts'
 import type { SyncEvent, WatchOptions } from './watch/events.ts'
 import type { Watcher } from './watch/watcher.ts'
-import { isObjectText } from './writes/object-warning.ts'
 
 export type Format = Buffer | Uint8Array
 
@@ -83,12 +90,12 @@ const decodeWith =
  * @throws {Error} LEVEL_INVALID_KEY for null and undefined
  */
 export function bytesWatch<K, V>(db: KeySpace, prefix: K): BytesWatch<K, V> {
-  const stored = storedKey(db, prefix)
+  if (isBuiltIn(db.keyEncoding()) && typeof prefix === 'object' && prefix?.toString === Object.prototype.toString)
+    throw new StoreError('STORE_INVALID_KEY', 'the first argument of watch is the prefix; pass options as the second')
+  const stored = storedPrefix(db, prefix)
   const [keys, values] = [db.keyEncoding() as Coder<K>, db.valueEncoding() as Coder<V>]
   const own = storedKey(db, new Uint8Array(0), 'view').length
   const decodeKey = decodeWith(keys)
-  if (typeof prefix === 'object' && !ArrayBuffer.isView(prefix) && isObjectText(stored))
-    throw new StoreError('STORE_INVALID_KEY', 'the first argument of watch is the prefix; pass options as the second')
   return {
     prefix: stored,
     decodeKey: key => decodeKey(key.subarray(own)),
@@ -119,7 +126,10 @@ interface Root {
 }
 
 /** abstract-level implements these methods, but does not declare them. */
-const inherited = AbstractSublevel.prototype as object as Record<'_open' | '_clear', (options: object) => Promise<void>>
+const inherited = AbstractSublevel.prototype as object as Record<
+  '_open' | '_clear' | '_put' | '_del',
+  (...args: unknown[]) => Promise<void>
+>
 
 /** The class behind `ClientSublevel` (client.ts), which is the type that users see. */
 export class WatchableSublevel<Parent, K = string, V = string> extends AbstractSublevel<Parent, Format, K, V> {
@@ -164,16 +174,17 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
 
   static {
     keepContexts(this.prototype)
-    completeErrors(this.prototype, LEVEL_METHODS)
+    checkEncodings(this.prototype)
+    completeErrors(this.prototype, LEVEL_METHODS, prepareCall)
   }
 
   override put(key: unknown, value: unknown, options?: object): Promise<void> {
-    if (options !== undefined) ignoredOptionsOf(this).argument(options)
+    if (namesSublevel(options)) return this.batch([{ type: 'put', key, value }], options)
     return super.put(key, value, options!)
   }
 
   override del(key: unknown, options?: object): Promise<void> {
-    if (options !== undefined) ignoredOptionsOf(this).argument(options)
+    if (namesSublevel(options)) return this.batch([{ type: 'del', key }], options)
     return super.del(key, options!)
   }
 
@@ -181,15 +192,15 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
   // limit.
 
   override iterator<K2 = K, V2 = V>(options?: AbstractIteratorOptions<K2, V2>): AbstractIterator<this, K2, V2> {
-    return withCompleteErrors(super.iterator(withEncodedPrefix(this, options)))
+    return withCompleteErrors(super.iterator(iteratorOptions(this, 'iterator', options)))
   }
 
   override keys<K2 = K>(options?: AbstractKeyIteratorOptions<K2>): AbstractKeyIterator<this, K2> {
-    return withCompleteErrors(super.keys(withEncodedPrefix(this, options)))
+    return withCompleteErrors(super.keys(iteratorOptions(this, 'keys', options)))
   }
 
   override values<K2 = K, V2 = V>(options?: AbstractValueIteratorOptions<K2, V2>): AbstractValueIterator<this, K2, V2> {
-    return withCompleteErrors(super.values(withEncodedPrefix(this, options)))
+    return withCompleteErrors(super.values(iteratorOptions(this, 'values', options)))
   }
 
   override async clear(options?: AbstractClearOptions<K>): Promise<void> {
@@ -217,18 +228,18 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
     return await this.#client().count(encodeCountOptions(this, options))
   }
 
-  async increment(key: K, by?: number, options: IncrementOptions<K> = {}): Promise<number> {
+  async increment(key: K, by?: number, options?: IncrementOptions<K>): Promise<number> {
     if (this.status === 'opening') return await this.deferAsync(() => this.increment(key, by, options))
     return await this.#client().increment(this.#storedKey(key, options), by, { ...options, keyEncoding: 'view' })
   }
 
-  async touch(key: K, options: TouchOptions<K> = {}): Promise<boolean> {
+  async touch(key: K, options: TouchOptions<K>): Promise<boolean> {
     if (this.status === 'opening') return await this.deferAsync(() => this.touch(key, options))
     return await this.#client().touch(this.#storedKey(key, options), { ...options, keyEncoding: 'view' })
   }
 
-  #storedKey(key: K, options: TouchOptions<K>): Uint8Array {
-    return storedKey(this, key, optionChecks.record(options, 'options').keyEncoding)
+  #storedKey(key: K, options: IncrementOptions<K> | undefined): Uint8Array {
+    return storedKey(this, key, options?.keyEncoding)
   }
 
   #client(): Root {
@@ -243,7 +254,6 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
   override batch(...args: [] | [unknown] | [unknown, unknown]): ChainedBatch<this, K, V> & Promise<void> {
     const batch = super.batch.bind(this) as (...args: unknown[]) => ChainedBatch<this, K, V> & Promise<void>
     const [operations, options] = args
-    ignoredOptionsOf(this).argument(options)
     if (!hasChecks(operations, options)) return batch(...args)
     return batchWithChecks(this, operations, options ?? undefined, batch) as ReturnType<typeof batch>
   }
@@ -272,12 +282,12 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
   }
 
   async putEntry(key: K, value: V, options?: AbstractPutOptions<K, V>): Promise<number> {
-    const [version] = await writeEntries(this, given => this.put(key, value, given), 1, options)
+    const [version] = await writeEntries(given => this.put(key, value, given), 1, options)
     return version!
   }
 
   async delEntry(key: K, options?: AbstractDelOptions<K>): Promise<number> {
-    const [version] = await writeEntries(this, given => this.del(key, given), 1, options)
+    const [version] = await writeEntries(given => this.del(key, given), 1, options)
     return version!
   }
 
@@ -286,18 +296,32 @@ export class WatchableSublevel<Parent, K = string, V = string> extends AbstractS
     options?: AbstractBatchOptions<K, V>
   ): Promise<number[]> {
     try {
-      return await writeEntries(this, given => this.batch(operations as never[], given), lengthOf(operations), options)
+      OPTIONS.batch.check(options, hasReader(this))
+      return await writeEntries(given => this.batch(operations as never[], given), lengthOf(operations), options)
     } catch (error) {
       throw forCaller(error)
     }
+  }
+
+  _put(key: unknown, value: unknown, options: object): Promise<void> {
+    return inherited._put.call(this, key, value, forParent(this, options))
+  }
+
+  _del(key: unknown, options: object): Promise<void> {
+    return inherited._del.call(this, key, forParent(this, options))
   }
 
   /** The parent would copy the options into every operation, including those that a hook of this sublevel added. */
   async _batch(operations: readonly object[], options: object): Promise<void> {
     await (this.parent as { batch(operations: readonly object[], options: object): Promise<void> }).batch(
       operations,
-      batchOptions(options)
+      batchOptions(forParent(this, options))
     )
+  }
+
+  override sublevel(name: string | string[], options?: AbstractSublevelOptions<unknown, unknown>): never {
+    refuseCallOptions(options, 'a sublevel')
+    return super.sublevel(name, options!) as never
   }
 
   _chainedBatch(): ChainedBatch<this, K, V> {

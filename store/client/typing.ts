@@ -29,8 +29,18 @@ export interface Holding<K, V> {
 }
 
 /** The properties of an operation from which its types are inferred. Its key and value are not among them. */
-export interface TypedBy<K, V> {
-  readonly sublevel?: Holding<K, V> | undefined
+export interface TypedBy<K, V> extends InSublevel<K, V> {
   readonly keyEncoding?: string | Transcoder.PartialEncoder<K> | undefined
   readonly valueEncoding?: string | Transcoder.PartialEncoder<V> | undefined
 }
+
+/** The option of `put` and `del` that makes the write in a sublevel. */
+export interface InSublevel<K, V> {
+  readonly sublevel?: Holding<K, V> | undefined
+}
+
+/**
+ * The key encoding of a range, from which alone the type of its keys is inferred. If the bounds counted too, one that may
+ * be undefined would compile.
+ */
+export type KeysTypedBy<K> = Pick<TypedBy<K, unknown>, 'keyEncoding'>

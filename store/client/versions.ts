@@ -5,7 +5,6 @@
  * not know about versions, so the options carry an empty array, which the client fills (requests.ts).
  */
 import { optionChecks } from '../base/validation.ts'
-import { ignoredOptionsOf } from './writes/ignored-options.ts'
 
 /** A value with its version, as returned by `getEntry`. */
 export interface VersionedEntry<V> {
@@ -62,18 +61,15 @@ export async function readEntries<V, Options extends object>(
 }
 
 /**
- * @param level the client or sublevel
  * @param write calls abstract-level's `put`, `del` or `batch` with the given options
  * @param count the number of the caller's operations. Hooks may have appended more.
  * @returns the new version of each operation's key
  */
 export async function writeEntries<Options extends object>(
-  level: object,
   write: (options: Options) => Promise<void>,
   count: number,
   options: Options | undefined
 ): Promise<number[]> {
-  ignoredOptionsOf(level).argument(options)
   const versions: number[] = []
   await write(withCollectors(versions, options))
   return versions.slice(0, count)

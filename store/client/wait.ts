@@ -25,11 +25,12 @@ import {
 import { fromApplication } from '../base/caller-stack.ts'
 import { hasTrait } from '../base/error-traits.ts'
 import { StoreError } from '../base/errors.ts'
-import { callSignal, optionChecks, refuseUnknownNames } from '../base/validation.ts'
+import { callSignal, optionChecks } from '../base/validation.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
 import type { Runner } from './calls/runner.ts'
 import type { ClientComponents } from './components.ts'
-import { CALL_NAMES, callDeadlineMs } from './options.ts'
+import { callDeadlineMs } from './options.ts'
+import { OPTIONS } from './method-options.ts'
 
 /** The most nodes that are asked about silent members. */
 const WITNESSES_MAX = 3
@@ -207,8 +208,8 @@ function checkArguments(
   if (!isWaitGoal(goal))
     optionChecks.fail(`the goal must be 'available', 'healthy' or 'balanced', not ${describeValue(goal)}`)
   if (options instanceof AbortSignal) optionChecks.fail('pass the signal as an option: waitFor(goal, { signal })')
-  refuseUnknownNames(options, [...CALL_NAMES, 'onProgress'])
-  const { deadlineMs, onProgress } = options
+  OPTIONS.waitFor.check(options)
+  const { deadlineMs, onProgress } = options ?? {}
   if (onProgress !== undefined) optionChecks.callable(onProgress, 'onProgress', 'receives the progress')
   return {
     deadlineMs: callDeadlineMs({ deadlineMs }, WAIT_MS),

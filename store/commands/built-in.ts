@@ -16,7 +16,8 @@ const ttlOf = ({ ttlMs }: { readonly ttlMs?: number | null }): { ttlMs?: number 
 
 /** Adds to an integer that is stored as text. A missing key counts as 0. */
 async function increment(store: CommandStore, input: IncrementInput): Promise<number> {
-  const value = (await store.get(input.key)) ?? '0'
+  const stored = await store.get(input.key)
+  const value = stored ?? '0'
   const sum = Number(value) + input.by
   if (value.trim() === '' || !Number.isSafeInteger(Number(value)) || !Number.isSafeInteger(sum)) {
     throw new StoreError(
@@ -24,7 +25,9 @@ async function increment(store: CommandStore, input: IncrementInput): Promise<nu
       `the key has the value '${value.slice(0, 50)}': ${input.by} cannot be added, because a counter must be an integer below 2^53`
     )
   }
-  store.put(input.key, sum, { ...ttlOf(input), keepTtl: input.keepTtl })
+  // A new counter has no lifetime to keep. With `keepTtl`, its TTL is not rounded.
+  const keepTtl = input.keepTtl === true && (stored !== undefined || input.ttlMs != null)
+  store.put(input.key, sum, { ...ttlOf(input), keepTtl })
   return sum
 }
 

@@ -14,7 +14,6 @@ import type { CancelTimer, Clock, InContext } from '../../membership/environment
 import { StoreError } from '../base/errors.ts'
 import { encodeFailure, encodeResult } from '../protocol/command-outcome.ts'
 import { decodeBuiltInInput, decodeUserValue } from '../protocol/user-values.ts'
-import type { WarnOnce } from '../base/warnings.ts'
 import type { BuiltInStore, Command, CommandStore } from './command.ts'
 import { attribute, contained, uncontained, withWatchdog } from './containment.ts'
 import type { CommandRun } from './run.ts'
@@ -29,8 +28,6 @@ interface ExecutionComponents {
   readonly workers: BuiltInStore['workers']
   /** Reports an error that occurred too late to fail the command. */
   readonly report: (error: unknown) => void
-  /** Warns about the result. */
-  readonly warn?: WarnOnce | undefined
 }
 
 interface ExecutionOptions {
@@ -95,7 +92,7 @@ export class Execution {
   }
 
   start(command: RegisteredCommand, input: Uint8Array, tag: Uint8Array): void {
-    const { run, clock, commitNow, workers, warn } = this.#components
+    const { run, clock, commitNow, workers } = this.#components
     const { timeoutMs, isUserCode, hasWatchdog } = this.#options
     const store: CommandStore = {
       get: ((key, options) => this.#read(() => run.get(key, options))) as CommandRun['get'],
@@ -106,9 +103,9 @@ export class Execution {
           run.put(key, value, options)
         })
       },
-      del: key => {
+      del: (key: string | Uint8Array, options?: unknown) => {
         this.#write('del', () => {
-          run.del(key)
+          run.del(key, options)
         })
       },
       signal: this.#ending.signal
@@ -124,7 +121,7 @@ export class Execution {
       Object.assign(store, more)
     }
     const decode = isUserCode ? decodeUserValue : decodeBuiltInInput
-    const call = async (): Promise<Uint8Array> => encodeResult(await command(store, decode(input) as never), warn)
+    const call = async (): Promise<Uint8Array> => encodeResult(await command(store, decode(input) as never))
     const called = this.#asUser(
       () => (hasWatchdog ? withWatchdog(timeoutMs, call) : { result: call() }),
       command.inContext

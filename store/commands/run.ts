@@ -6,9 +6,11 @@
  * Values are copied, because the log's buffers must not be modified. A key is validated once, and keeps its text for
  * the leader's maps.
  */
-import { asBuffer, joinsMoreThan } from '../../membership/base/index.ts'
+import { asBuffer, describeValue, joinsMoreThan } from '../../membership/base/index.ts'
 import { partitionOf, routingKey } from '../../ring/index.ts'
-import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
+import { bound, flag, optional, type OptionRule, optionTables, rangeLimit } from '../base/option-table.ts'
+import { copyOfBytes, refusePromise, textForm } from '../base/stored-form.ts'
+import { optionChecks } from '../base/validation.ts'
 import { StoreError } from '../base/errors.ts'
 import { type Ballot, compareBallots, NO_BALLOT } from '../log/entries.ts'
 import type { CommandReadResult } from '../replication/protocol/effects.ts'
@@ -60,10 +62,38 @@ interface ReadValue {
 
 const RANGE_BYTES_MAX = 16 * 1024 * 1024
 
-const NAMES = Object.freeze(['valueEncoding', 'ttlMs', 'keepTtl'])
 const BOUND_NAMES = Object.freeze(['prefix', 'gt', 'gte', 'lt', 'lte'] as const)
-const RANGE_NAMES = Object.freeze([...BOUND_NAMES, 'reverse', 'limit', 'keyEncoding', 'valueEncoding'])
-const ENCODINGS: readonly unknown[] = Object.freeze(['utf8', 'json', 'view', 'buffer'])
+
+const oneOf = (...names: string[]): OptionRule =>
+  optional(
+    (value, name) =>
+      names.includes(value as string) ||
+      optionChecks.fail(`${name} must be one of ${names.join(', ')}, not ${describeValue(value)}`)
+  )
+const valueEncoding = oneOf('utf8', 'json', 'view', 'buffer')
+const CONDITIONS = [[/^(?:if.*|nx|xx)$/, 'read the key and decide, because a command is atomic']] as const
+
+const OPTIONS = optionTables({
+  get: { options: { valueEncoding } },
+  getRange: {
+    options: {
+      ...Object.fromEntries(BOUND_NAMES.map(name => [name, bound])),
+      reverse: flag,
+      limit: rangeLimit,
+      keyEncoding: oneOf('utf8', 'view', 'buffer'),
+      valueEncoding
+    }
+  },
+  put: {
+    options: {
+      valueEncoding,
+      ttlMs: optional((value, name) => optionChecks.integer(value, name, 1, WIRE_LIMITS.ttlMsMax)),
+      keepTtl: flag
+    },
+    advice: CONDITIONS
+  },
+  del: { options: {}, unlisted: { valueEncoding }, advice: CONDITIONS }
+})
 
 export class CommandRun implements Omit<CommandStore, 'signal'> {
   readonly #scope: RunScope
@@ -72,6 +102,8 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
   readonly #reads = new Map<string, ReadValue>()
   readonly #writes = new Map<string, Operation>()
   #ranges: RangeCheck[] = []
+  /** The keys that ranges have returned, as text. */
+  readonly #listed = new Set<string>()
   /** The keys and bytes that ranges have returned. A range without keys counts as one. */
   readonly #ranged = { keys: 0, bytes: 0 }
   /** The total size of the writes. */
@@ -127,7 +159,8 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
     keys: readonly (string | Uint8Array)[],
     options?: CommandReadOptions
   ): Promise<(V | undefined)[]> {
-    const encoding = this.#encoding(options)
+    OPTIONS.get.check(options)
+    const encoding = options?.valueEncoding ?? 'utf8'
     if (!Array.isArray(keys)) throw new StoreError('STORE_INVALID_KEY', 'getMany takes an array of keys')
     const wanted = Array.from(keys as readonly unknown[], key => this.#key(key))
     const missing = new Map<string, Uint8Array>()
@@ -167,14 +200,9 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
   }
 
   async getRange<V = string, K = string>(options: CommandRangeOptions): Promise<[K, V][]> {
-    refuseUnknownNames(options ?? null, RANGE_NAMES)
-    const valueEncoding = this.#encoding({ valueEncoding: options.valueEncoding })
-    const { keyEncoding = 'utf8', limit: given = Infinity } = options
-    if (!['utf8', 'view', 'buffer'].includes(keyEncoding))
-      optionChecks.fail(`keyEncoding must be one of utf8, view, buffer, not ${String(keyEncoding)}`)
-    const limit =
-      given === -1 || given === Infinity ? Infinity : optionChecks.integer(given, 'limit', 0, Number.MAX_SAFE_INTEGER)
-    const reverse = optionChecks.boolean(options.reverse ?? false, 'reverse')
+    OPTIONS.getRange.check(optionChecks.record(options, 'the options of getRange'))
+    const { keyEncoding = 'utf8', valueEncoding = 'utf8', reverse = false, limit: given = Infinity } = options
+    const limit = given === -1 ? Infinity : given
     const entries: RangeEntry[] = []
     let range: KeyRange | undefined = this.#range(options)
     while (range !== undefined && !isEmpty(range) && entries.length < limit)
@@ -233,25 +261,38 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
         `a command reads at most ${RANGE_BYTES_MAX} bytes from ranges: set a limit`
       )
     entries.push(...taken)
+    if (!this.#hasInternalKeys) for (const [key] of taken) this.#listed.add(keyText(key))
     return page.next === null ? undefined : rest(range, reverse, page.next)
   }
 
   put(key: string | Uint8Array, value: unknown, options?: CommandPutOptions): void {
-    const encoding = this.#encoding(options)
-    const ttlMs = options?.ttlMs
-    const expiring = ttlMs === undefined ? {} : { ttlMs: optionChecks.integer(ttlMs, 'ttlMs', 1, WIRE_LIMITS.ttlMsMax) }
+    OPTIONS.put.check(options)
+    const { valueEncoding: encoding = 'utf8', ttlMs, keepTtl = false } = options ?? {}
+    const expiring = ttlMs === undefined ? {} : { ttlMs }
     const put = { kind: 'put', key: this.#key(key), value: encode(value, encoding, this.#hasInternalKeys) } as const
-    if (!optionChecks.boolean(options?.keepTtl ?? false, 'keepTtl')) {
+    if (!keepTtl) {
       this.#write({ ...put, ...expiring })
       return
     }
     // Only the last write of a key is logged, so it inherits the TTL settings of an earlier put.
     const earlier = this.#writes.get(keyText(put.key))
+    // The commit checks that a key which the run has found is still there.
+    if (ttlMs === undefined && !(earlier === undefined ? this.#hasFound(put.key) : earlier.kind === 'put'))
+      optionChecks.fail(
+        'keepTtl alone would make the key permanent if it has expired: add ttlMs for that case, or read the key ' +
+          'first and use keepTtl only if it exists'
+      )
     if (earlier === undefined) this.#write({ ...put, ...expiring, keepTtl: true })
     else this.#write(earlier.kind === 'put' ? { ...earlier, ...put } : { ...put, ...expiring })
   }
 
-  del(key: string | Uint8Array): void {
+  #hasFound(key: Uint8Array): boolean {
+    const name = keyText(key)
+    return this.#reads.get(name)?.value != null || this.#listed.has(name)
+  }
+
+  del(key: string | Uint8Array, options?: unknown): void {
+    OPTIONS.del.check(options)
     this.#write({ kind: 'del', key: this.#key(key) })
   }
 
@@ -304,18 +345,11 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
     this.#validTag = tag
     return key
   }
-
-  #encoding(options: CommandPutOptions | undefined): CommandEncoding {
-    refuseUnknownNames(options, NAMES)
-    const encoding = options?.valueEncoding ?? 'utf8'
-    return ENCODINGS.includes(encoding)
-      ? encoding
-      : optionChecks.fail(`valueEncoding must be one of ${ENCODINGS.join(', ')}, not ${String(encoding)}`)
-  }
 }
 
 function checkKeyType(given: unknown): asserts given is string | Uint8Array {
-  if (typeof given === 'string' || given instanceof Uint8Array) return
+  if (typeof given === 'string') return void textForm(given, 'key')
+  if (given instanceof Uint8Array) return
   throw new StoreError('STORE_INVALID_KEY', `a key is a string or bytes, not ${given === null ? 'null' : typeof given}`)
 }
 
@@ -344,11 +378,12 @@ const tooLarge = (): StoreError =>
 /** Refuses an array that is too long before its text is built. A command's input of a few bytes can contain one. */
 function textOf(value: unknown): string {
   if (joinsMoreThan(value, 2 * WIRE_LIMITS.valueBytesMax)) throw tooLarge()
-  return String(value)
+  return textForm(value, 'value')
 }
 
 /** Like `textOf`. Each item of an array takes at least two bytes of JSON. */
 function jsonOf(value: unknown): string | undefined {
+  refusePromise(value, 'value')
   let items = 0
   return JSON.stringify(value, (_name, item: unknown) => {
     if (Array.isArray(item) && 2 * (items += item.length) > WIRE_LIMITS.valueBytesMax) throw tooLarge()
@@ -363,12 +398,12 @@ function encode(value: unknown, encoding: CommandEncoding, isRecord: boolean): U
   const text =
     encoding === 'json'
       ? (isRecord ? JSON.stringify : jsonOf)(value)
-      : typeof value === 'string' || !(value instanceof Uint8Array)
+      : !ArrayBuffer.isView(value)
         ? textOf(value)
         : undefined
   if (encoding === 'json' && text === undefined)
     throw new StoreError('STORE_INVALID_VALUE', `a ${typeof value} cannot be encoded as JSON`)
-  const bytes = text === undefined ? Buffer.from(value as Uint8Array) : Buffer.from(text)
+  const bytes = text === undefined ? copyOfBytes(value as ArrayBufferView) : Buffer.from(text)
   if (bytes.length <= WIRE_LIMITS.valueBytesMax) return bytes
   throw new StoreError(
     'STORE_INVALID_VALUE',

@@ -32,7 +32,6 @@ import { describeThrown } from '../protocol/command-outcome.ts'
 import { QUEUE_COMMAND } from '../protocol/queue-records.ts'
 import type { PageSpec } from '../protocol/scan-messages.ts'
 import type { ExecutedCommand, Request } from '../replication/state/host.ts'
-import { createWarnOnce, type WarnOnce } from '../base/warnings.ts'
 import { type ClientOrder, STILL_BEHIND } from './client-order.ts'
 import type { Command, Commands, ShardWorkers } from './command.ts'
 import { uncontained } from './containment.ts'
@@ -164,7 +163,6 @@ export class CommandRunner {
   readonly #executions = new Set<Execution>()
   /** When a late error was last logged, by command name. */
   readonly #reportedAt = new Map<string, number>()
-  readonly #warners = new Map<string, WarnOnce>()
   #lastTicket = 0
   /** The size of the uncommitted writes. */
   #bytes = 0
@@ -361,8 +359,7 @@ export class CommandRunner {
         clock: this.#components.clock,
         commitNow,
         workers: job.command === QUEUE_COMMAND ? this.#components.workersOf?.(job.scope.partition, job.tag) : undefined,
-        report,
-        warn: isUserCode ? this.#warnerOf(job.command) : undefined
+        report
       },
       {
         timeoutMs: job.command === QUEUE_COMMAND ? QUEUE_TIMEOUT_MS : this.#options.timeoutMs,
@@ -379,12 +376,6 @@ export class CommandRunner {
     } finally {
       this.#executions.delete(execution)
     }
-  }
-
-  #warnerOf(command: string): WarnOnce {
-    const warn = this.#warners.get(command) ?? createWarnOnce(this.#components.log, { command })
-    this.#warners.set(command, warn)
-    return warn
   }
 
   #report(command: string, error: unknown): void {

@@ -8,6 +8,7 @@ import { isUtf8 } from 'node:buffer'
 import type { HttpAccess } from '../access/authorize.ts'
 import type { Client } from '../client/client.ts'
 import { checkQueueName, JOB_NAMES } from '../client/queue/job-options.ts'
+import { deadLetterError } from '../client/queue/producer.ts'
 import { checkKey } from '../client/requests.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import { checkNotInternalKey } from '../protocol/internal-keys.ts'
@@ -81,7 +82,8 @@ function enqueue(encoded: string): HttpCall {
       if (value === undefined) refuseBody(`The body must have the value of the job, as in ${example}.`)
       let state: string | undefined
       const id = await client.queue(queue).add(value, { ...options, signal, onDuplicate: job => (state = job.state) })
-      return { id, added: state === undefined, ...(state === 'dead' && { dead: true }) }
+      if (state === 'dead') throw deadLetterError(queue, id)
+      return { id, added: state === undefined }
     }
   }
 }

@@ -312,7 +312,7 @@ export class KeyRoutes {
     const client = await this.#connect()
     let versions: number[]
     try {
-      versions = await client.batchEntries(operations, { atomic: true, signal })
+      versions = await client.batchEntries(operations, { signal })
     } catch (error) {
       if (!(error instanceof StoreError && error.code === 'CONDITION_FAILED')) throw error
       const { code, message, definite, operation, version } = error
@@ -343,7 +343,8 @@ export class KeyRoutes {
   async #delete(key: Buffer, { request, response, signal }: Transfer): Promise<void> {
     requireWriteHeader(request)
     await this.#conditionally(key, new Preconditions(request.headers, 'write'), signal, async (client, expected) => {
-      if (expected !== 0) return await client.del(key, { ifVersion: expected, signal })
+      if (expected !== 0)
+        return await client.del(key, { ...(expected !== undefined && { ifVersion: expected }), signal })
       // The precondition requires the key to be absent, so there is nothing to delete. Just verify it.
       const entry = await client.getEntry(key, { signal })
       if (entry !== undefined) throw conditionFailed(entry.version)

@@ -8,7 +8,6 @@
 import { describeValue, joinsMoreThan } from '../../membership/base/index.ts'
 import { decodeMessage, encodeMessage } from '../../membership/transport/client.ts'
 import { StoreError } from '../base/errors.ts'
-import type { WarnOnce } from '../base/warnings.ts'
 import { WIRE_LIMITS } from './client-messages.ts'
 import { decodeUserValue, encodeUserValue } from './user-values.ts'
 
@@ -27,12 +26,12 @@ const ERROR_TEXT_MAX = 200
 const JOINED_ITEMS_MAX = 1_000_000
 
 /** A command without an input gets null. @throws {StoreError} STORE_INVALID_VALUE */
-export const encodeInput = (value: unknown, warn?: WarnOnce): Uint8Array =>
-  encodeUserValue(value ?? null, 'the input of the command', WIRE_LIMITS.commandInputBytesMax, warn)
+export const encodeInput = (value: unknown): Uint8Array =>
+  encodeUserValue(value ?? null, 'the input of the command', WIRE_LIMITS.commandInputBytesMax)
 
 /** A command that returns nothing has the result null. @throws {StoreError} STORE_INVALID_VALUE */
-export function encodeResult(value: unknown, warn?: WarnOnce): Uint8Array {
-  const bytes = encodeMessage({ v: encodeUserValue(value ?? null, 'the result of the command', Infinity, warn) })
+export function encodeResult(value: unknown): Uint8Array {
+  const bytes = encodeMessage({ v: encodeUserValue(value ?? null, 'the result of the command') })
   if (bytes.length <= WIRE_LIMITS.commandOutcomeBytesMax) return bytes
   throw new StoreError(
     'STORE_INVALID_VALUE',

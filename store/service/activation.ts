@@ -14,7 +14,6 @@ import { StoreError } from '../base/errors.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
 import type { CallResult } from '../protocol/service-messages.ts'
 import { decodeUserValue, encodeUserValue } from '../protocol/user-values.ts'
-import type { WarnOnce } from '../base/warnings.ts'
 import { guardedSignal } from '../base/watchful-signal.ts'
 import { failure, failureOf, isLibraryError } from './call-failure.ts'
 import type { CallPacer } from './call-pacer.ts'
@@ -38,8 +37,6 @@ interface ActivationComponents<Held> {
   readonly acquireFailed: (error: unknown) => void
   /** Logs an error in the user's code, or the loss of a state. */
   readonly failed: (error: unknown, message: string) => void
-  /** Warns about an answer or a state. */
-  readonly warn?: WarnOnce
 }
 
 interface ActivationOptions {
@@ -359,12 +356,12 @@ export class Activation<Held> {
   }
 
   async #release(held: Held): Promise<Uint8Array | undefined> {
-    const { clock, user, failed, warn } = this.#components
+    const { clock, user, failed } = this.#components
     const { partition } = this.#options
     this.#releasedAtMs = clock.now()
     try {
       const state = await user.release?.(partition, { ...this.#context, held, to: this.#ending?.to })
-      return state === undefined ? undefined : encodeUserValue(state, 'the state', SERVICE_LIMITS.stateBytesMax, warn)
+      return state === undefined ? undefined : encodeUserValue(state, 'the state', SERVICE_LIMITS.stateBytesMax)
     } catch (error) {
       failed(
         error,
@@ -434,7 +431,7 @@ export class Activation<Held> {
   }
 
   async #call(call: IncomingCall): Promise<CallResult> {
-    const { user, mayAct, warn } = this.#components
+    const { user, mayAct } = this.#components
     let message: unknown
     try {
       message = decodeUserValue(call.message)
@@ -456,7 +453,7 @@ export class Activation<Held> {
           false
         )
       // Encode the result now, because the next call may modify the objects that it refers to.
-      return { kind: 'done', answer: encodeUserValue(answer ?? null, 'the answer', SERVICE_LIMITS.callBytesMax, warn) }
+      return { kind: 'done', answer: encodeUserValue(answer ?? null, 'the answer', SERVICE_LIMITS.callBytesMax) }
     } catch (error) {
       return failureOf(error)
     } finally {

@@ -150,7 +150,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
       }
     }
     const untyped = options as ResolvedServiceOptions<unknown>
-    this.#homes = dataNode && new HomeOwnership(parts, dataNode, untyped, this.#warn)
+    this.#homes = dataNode && new HomeOwnership(parts, dataNode, untyped)
     const ownership: Ownership = (this.#ownership = this.#homes ?? new OwnershipDriver(parts, untyped))
     this.#incoming = new IncomingCalls({
       port,
@@ -317,7 +317,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
   }
 
   #encode(message: Message): Uint8Array {
-    return encodeUserValue(message ?? null, 'the message', SERVICE_LIMITS.callBytesMax, this.#warn)
+    return encodeUserValue(message ?? null, 'the message', SERVICE_LIMITS.callBytesMax)
   }
 
   /**
@@ -410,7 +410,6 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
         clock,
         pacer: this.#incoming.pacer,
         user: this.#homes?.adapt(this.#options) ?? this.#options,
-        warn: this.#warn,
         mayAct: () => ownership.owns(partition),
         isDraining: () => this.#isDraining,
         releaseIsSlow: ms => {

@@ -14,7 +14,6 @@ import {
   silentLog,
   unicastToAll
 } from '../../membership/index.ts'
-import { nextTurn } from '../../membership/environment/system.ts'
 import { Client, connect, createService, planForce, startNode, StoreNode, type Survey } from '../../store/index.ts'
 import {
   checkBroadcaster,
@@ -110,7 +109,7 @@ describe('a client', () => {
     [
       'clear with a string as its limit, in a sublevel',
       () => cluster.db.sublevel('s').clear(wrong({ limit: '1' })),
-      /^limit must be a number, not '1'/
+      /^limit must be an integer .*, not '1'/
     ],
     ['an iterator from a start', () => cluster.db.iterator(wrong({ start: 'a' })).all(), /^unknown option 'start'/],
     [
@@ -123,7 +122,7 @@ describe('a client', () => {
       /^unknown option 'start'/
     ],
     ['a command without a tag', () => cluster.db.run('x', 1, wrong(undefined)), /^the option tag is required/],
-    ['touch with null', () => cluster.db.touch('n', wrong(null)), /^options must be an object .*, not null/],
+    ['touch with null', () => cluster.db.touch('n', wrong(null)), /^touch requires ttlMs/],
     [
       'a batch of undefined',
       () => cluster.db.batchEntries(wrong(undefined)),
@@ -142,34 +141,6 @@ describe('a client', () => {
   ])('%s is refused', async (_name, call, message) => {
     expect(await refusal(call)).toMatchObject(refused(message))
   })
-
-  test.each(['its log', 'standard error'])(
-    'warns once in %s when an object is stored as a string, and still stores it',
-    async where => {
-      const warnings: unknown[] = []
-      const warned = (warning: Error): void => {
-        warnings.push(warning.message)
-      }
-      process.on('warning', warned)
-      const log = {
-        ...silentLog,
-        warn: (_fields: object, message: string) => {
-          warnings.push(message)
-        }
-      }
-      await using client = await cluster.connect({ log: where === 'its log' ? log : undefined })
-      await client.batch([{ type: 'put', key: 'number', value: wrong(5) }])
-      await client.put('as json', wrong({ x: 1 }), { valueEncoding: 'json' })
-      await nextTurn()
-      expect(warnings).toEqual([])
-      await client.put(wrong({ id: 1 }), 'x')
-      await client.sublevel('s').put('object', wrong({ x: 1 }))
-      await nextTurn()
-      process.off('warning', warned)
-      expect(warnings).toEqual([expect.stringMatching(/set the encoding 'json'/)])
-      expect([await client.get('number'), await client.sublevel('s').get('object')]).toEqual(['5', '[object Object]'])
-    }
-  )
 
   test.each([
     ['returns nothing', () => undefined, /did not return a list/],

@@ -1,13 +1,19 @@
 /** `coterie get` and `coterie put`: read and write one key. */
 import { duration } from '../../../membership/base/index.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
-import { CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
+import type { DelConditions, PutOptions } from '../../client/options.ts'
+import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
 import { parseTarget, withClient } from '../connection.ts'
 import { jsonLine, printableLine } from '../text.ts'
 
 export const IF_VERSION = {
   'if-version': { type: 'string', value: 'n', help: 'only if the key has this version, as shown by coterie get --json' }
 } as const
+
+export function versionCondition(given: Arguments): DelConditions {
+  const ifVersion = given.integer('if-version')
+  return ifVersion === undefined ? {} : { ifVersion }
+}
 
 /** Encodes bytes for JSON output: as text if they are valid UTF-8, otherwise as base64. */
 function jsonValue(bytes: Buffer): { value: string; encoding: 'utf8' | 'base64' } {
@@ -83,7 +89,7 @@ export const putCommand: CliCommand = {
     },
     'keep-ttl': {
       type: 'boolean',
-      help: 'keep the remaining TTL of an existing key; --ttl then applies only to a new key'
+      help: 'keep the remaining TTL of an existing key; --ttl then applies only to a new key. Requires --ttl or --if-version'
     }
   },
   examples: [
@@ -102,12 +108,13 @@ export const putCommand: CliCommand = {
     const target = parseTarget(given, terminal)
     const value =
       argument === undefined ? Buffer.from(await terminal.input(WIRE_LIMITS.valueBytesMax)) : Buffer.from(argument)
-    const options = {
-      ifVersion: given.integer('if-version'),
-      ifAbsent: given.flag('if-absent'),
-      ttlMs: given.time('ttl'),
-      keepTtl: given.flag('keep-ttl')
-    }
+    const [condition, ttlMs, keepTtl] = [versionCondition(given), given.time('ttl'), given.flag('keep-ttl')]
+    if (keepTtl && ttlMs === undefined && condition.ifVersion === undefined)
+      throw new UsageError(
+        '--keep-ttl alone would make the key permanent if it has expired',
+        'add --ttl for that case, or --if-version'
+      )
+    const options = { ...condition, ifAbsent: given.flag('if-absent'), ttlMs, keepTtl } as PutOptions
     const version = await withClient(target, client => client.putEntry(key, value, options))
     if (given.flag('json')) terminal.out(jsonLine({ key, bytes: value.length, written: true, version }))
     return EXIT.ok

@@ -12,7 +12,7 @@ import {
 } from '../command.ts'
 import { parseTarget, withClient } from '../connection.ts'
 import { jsonLine } from '../text.ts'
-import { IF_VERSION } from './data.ts'
+import { IF_VERSION, versionCondition } from './data.ts'
 
 /** Asks the user, unless `--yes` is set. @throws {UsageError} without a terminal; {StoreError} STORE_ABORTED */
 export async function confirmDeletion(given: Arguments, { confirm }: Terminal, what: string): Promise<void> {
@@ -26,7 +26,7 @@ export async function confirmDeletion(given: Arguments, { confirm }: Terminal, w
 }
 
 async function deleteKey(given: Arguments, terminal: Terminal, key: string): Promise<void> {
-  await withClient(parseTarget(given, terminal), client => client.del(key, { ifVersion: given.integer('if-version') }))
+  await withClient(parseTarget(given, terminal), client => client.del(key, versionCondition(given)))
   if (given.flag('json')) terminal.out(jsonLine({ key, deleted: true }))
 }
 

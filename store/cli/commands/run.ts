@@ -3,7 +3,7 @@ import { jsonResult } from '../../http/json-values.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
 import { parseTarget, withClient } from '../connection.ts'
-import { inputText, parseJson, unsafeIntegerIn } from '../json-values.ts'
+import { inputText, parseJson } from '../json-values.ts'
 import { jsonLine } from '../text.ts'
 
 const EXAMPLE = 'coterie run transfer \'{"from":"ada","to":"ben","amount":30}\' --tag bank'
@@ -41,10 +41,6 @@ export const runCommand: CliCommand = {
     const target = parseTarget(given, terminal)
     const text = given.flag('stdin') ? inputText(await terminal.input(INPUT_BYTES_MAX)) : (argument ?? 'null')
     const input = parseJson(text, 'the command input', EXAMPLE)
-    // Refusing the integer would break existing scripts. So would a bigint, on which `JSON.stringify` and `+ 1` throw.
-    const rounded = unsafeIntegerIn(text)
-    if (rounded !== undefined)
-      terminal.error(`warning: the integer ${rounded} may be rounded; pass it as a string to keep every digit`)
     const { value, version } = await withClient(target, client => client.runEntry(command, input, { tag }))
     terminal.out(jsonLine(given.flag('json') ? { command, value: jsonResult(value), version } : jsonResult(value)))
     return EXIT.ok

@@ -6,11 +6,10 @@
  * original's fence. JSON and structured clones keep only the fence's id, from which a new fence is made. That fence is
  * not told of renewals, and reads the record when its check fails.
  */
-import { optionChecks } from '../../base/validation.ts'
 import { StoreError } from '../../base/errors.ts'
 import { decodeLock, isHeld } from '../../protocol/lock-records.ts'
 import { wasAborted } from '../../base/watchful-signal.ts'
-import type { FenceOptions, UnknownOptionListener } from '../options.ts'
+import type { FenceOptions } from '../options.ts'
 import { readRecord } from '../records.ts'
 import type { Fence } from '../writes/fence.ts'
 
@@ -75,37 +74,11 @@ export function fenceOf(lock: unknown): Fence | undefined {
   return given?.[FENCE] ?? fenceWithId(given?.fence) ?? given?.signal?.[FENCE]
 }
 
-/**
- * Returns the fences in the options of a call and of its operations.
- * @param onUnknown receives a value that is not a lock. Writes accept one, because it may be meant for a hook.
- */
-export function fencesOf(
-  all: readonly (FenceOptions | undefined)[],
-  onUnknown: UnknownOptionListener
-): ReadonlySet<Fence> {
+/** Returns the fences in the options of a call and of its operations, which have been checked. */
+export function fencesOf(all: readonly (FenceOptions | undefined)[]): ReadonlySet<Fence> {
   let fences: Set<Fence> | undefined
-  for (const options of all) {
-    const lock: unknown = options?.lock
-    if (lock === undefined) continue
-    const fence = fenceOf(lock)
-    if (fence === undefined) onUnknown('lock', lock)
-    else (fences ??= new Set()).add(fence)
-  }
+  for (const options of all) if (options?.lock !== undefined) (fences ??= new Set()).add(fenceOf(options.lock)!)
   return fences ?? NO_FENCES
-}
-
-/**
- * Like `fencesOf`, for a transaction, whose options no hook sees.
- * @throws {StoreError} STORE_INVALID_OPTIONS for a value that is not a lock, other than null or false
- */
-export function transactionFences(
-  options: FenceOptions | undefined,
-  onUnknown: UnknownOptionListener
-): ReadonlySet<Fence> {
-  return fencesOf([options], (name, value) => {
-    if (value === null || value === false) onUnknown(name, value)
-    else optionChecks.fail('the option lock must be the object that db.lock() or db.elect() has returned')
-  })
 }
 
 function fenceWithId(id: unknown): Fence | undefined {

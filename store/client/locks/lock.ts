@@ -6,7 +6,7 @@
  */
 import { delay } from '../../../membership/environment/index.ts'
 import { whenAborted } from '../../../membership/base/index.ts'
-import { callSignal, optionChecks, refuseUnknownNames } from '../../base/validation.ts'
+import { callSignal, optionChecks } from '../../base/validation.ts'
 import { StoreError } from '../../base/errors.ts'
 import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
 import { decodeLock, isHeld, LOCK_TTL_MS_MAX, type LockRefusal, type TakeInput } from '../../protocol/lock-records.ts'
@@ -18,9 +18,9 @@ import { abandon, type Grant, HeldLock } from './held-lock.ts'
 import type { Lock } from './lock-types.ts'
 import type { CallOptions } from '../options.ts'
 import { WaiterGroup } from './waiter-group.ts'
+import { OPTIONS } from '../method-options.ts'
 
 const TTL_MS = 10_000
-const LOCK_NAMES = Object.freeze(['ttlMs', 'waitMs', 'signal', 'value'])
 const QUEUE_FULL_RETRY_MS = 1000
 
 /** The locks of one client, by their keys. */
@@ -48,9 +48,10 @@ export async function takeLock(
   { groups, held }: ClientLocks,
   kind: 'lock' | 'elect',
   name: string,
-  options: LockOptions = {}
+  options?: LockOptions
 ): Promise<Lock> {
-  refuseUnknownNames(options, LOCK_NAMES)
+  OPTIONS.lock.check(options)
+  options ??= {}
   const key = coordinationKey(kind, name)
   const { value = '', waitMs = Infinity } = options
   const ttlMs = optionChecks.integer(options.ttlMs ?? TTL_MS, 'ttlMs', 100, LOCK_TTL_MS_MAX)

@@ -5,13 +5,14 @@
  */
 import { bindContext, BoundAbortController, delay } from '../../../membership/environment/index.ts'
 import { whenAborted } from '../../../membership/base/index.ts'
-import { callSignal, optionChecks, refuseUnknownNames } from '../../base/validation.ts'
+import { callSignal, optionChecks } from '../../base/validation.ts'
 import { forCaller, fromApplication, keepFrames } from '../../base/caller-stack.ts'
 import { StoreError } from '../../base/errors.ts'
 import { BUILT_IN, type ClaimInput } from '../../protocol/built-in-inputs.ts'
 import { isTransient, RETRY_MS } from '../outages.ts'
 import { BACKGROUND } from '../calls/call.ts'
 import { type CoordinationComponents, coordinationKey, type OnceOptions, type JobContext } from './coordination.ts'
+import { OPTIONS } from '../method-options.ts'
 
 /**
  * A long wait checks the wall clock at this interval. Timers follow the monotonic clock, which drifts and stops during
@@ -27,10 +28,10 @@ export async function runOnce(
   name: string,
   periodMs: number,
   job: (context: JobContext) => unknown,
-  options: OnceOptions = {}
+  options?: OnceOptions
 ): Promise<void> {
   const { clock, random, run, closing, warn } = components
-  refuseUnknownNames(options, ['signal'])
+  OPTIONS.oncePer.check(options)
   const key = coordinationKey('once', name)
   optionChecks.integer(periodMs, 'periodMs', 100, Number.MAX_SAFE_INTEGER)
   if (typeof job !== 'function') optionChecks.fail('the job must be a function')

@@ -11,6 +11,7 @@ import { StoreError } from '../../base/errors.ts'
 import type { FetchOptions, ScanComponents } from './page-fetcher.ts'
 import { pagesFor } from '../snapshot/snapshot.ts'
 import { MergedScan } from './scan.ts'
+import { OPTIONS } from '../method-options.ts'
 
 /** The options that abstract-level passes to `_iterator`, with encoded bounds. */
 export interface IteratorOptions extends FetchOptions {
@@ -65,7 +66,8 @@ export class ClientIterator<Database, K, V> extends AbstractIterator<Database, K
     return (await this._nextv(1))[0]
   }
 
-  async _nextv(size: number): Promise<Entry<K, V>[]> {
+  async _nextv(size: number, options?: object): Promise<Entry<K, V>[]> {
+    OPTIONS.nextv.check(options)
     try {
       // abstract-level decodes the bytes.
       return (await this.#ensureScan().take(size)) as unknown as Entry<K, V>[]

@@ -3,9 +3,11 @@
  *
  * Pure.
  */
-import { optionChecks, refuseUnknownNames } from '../../base/validation.ts'
-import { fenceOf } from '../locks/lock-fence.ts'
-import { type CountOptions, refuseMisspeltRange } from '../options.ts'
+import { bound } from '../../base/option-table.ts'
+import { optionChecks } from '../../base/validation.ts'
+import { isBuiltIn } from '../encodings.ts'
+import { OPTIONS } from '../method-options.ts'
+import type { CountOptions } from '../options.ts'
 
 /** A client or a sublevel. */
 export interface KeyEncoder {
@@ -14,6 +16,9 @@ export interface KeyEncoder {
 }
 
 const NO_BYTES = new Uint8Array(0)
+const BOUNDS = Object.freeze(['gt', 'gte', 'lt', 'lte'] as const)
+
+type Fields = Readonly<Record<string, unknown>>
 
 /**
  * Encodes a key and prepends the prefix of the sublevel, if `db` is one.
@@ -23,57 +28,86 @@ const NO_BYTES = new Uint8Array(0)
 export function storedKey(db: KeyEncoder, key: unknown, keyEncoding?: unknown): Uint8Array {
   // abstract-level provides this method to subclasses, but does not declare it.
   ;(db as KeyEncoder & { _assertValidKey(key: unknown): void })._assertValidKey(key)
+  return storedBound(db, key, keyEncoding)
+}
+
+function storedBound(db: KeyEncoder, key: unknown, keyEncoding: unknown): Uint8Array {
   const encoding = db.keyEncoding(keyEncoding as never) as { format: never; encode(key: unknown): never }
   const stored = db.prefixKey(encoding.encode(key), encoding.format) as string | Uint8Array
   return typeof stored === 'string' ? Buffer.from(stored) : stored
 }
 
 /**
- * Validates the options of an iterator or of `clear`, and encodes their `prefix`. The options pass through here again
- * when a sublevel or abstract-level forwards them, and then stay as they are.
+ * Like `storedKey`, for a prefix.
  *
  * @throws {StoreError} STORE_INVALID_OPTIONS
  */
-export function withEncodedPrefix<Options extends object>(db: KeyEncoder, options: Options | undefined): Options {
-  refuseMisspeltRange(options)
-  const { prefix, encodedPrefix, keyEncoding } = (options ?? {}) as Record<string, unknown>
-  if (encodedPrefix !== undefined) return options!
-  if (prefix === undefined) {
-    // abstract-level ends the range of the sublevel `!a!` with the key `!a"`, which a token for `!a!` does not cover.
-    const own = storedKey(db, NO_BYTES, 'view')
-    return own.length === 0 ? options! : { ...options!, encodedPrefix: own }
-  }
-  if (prefix === null) optionChecks.fail('prefix must not be null')
-  return { ...options!, encodedPrefix: storedKey(db, prefix, keyEncoding) }
+export function storedPrefix(db: KeyEncoder, prefix: unknown, keyEncoding?: unknown): Uint8Array {
+  const { commonName } = db.keyEncoding(keyEncoding as never) as { readonly commonName: string }
+  if (commonName !== 'json') return storedKey(db, prefix, keyEncoding)
+  if (prefix === '') return storedKey(db, NO_BYTES, 'view')
+  return optionChecks.fail(
+    "a prefix cannot be encoded as JSON, which closes its quotes and brackets: use '' for all keys, bounds, or the keyEncoding 'utf8'"
+  )
+}
+
+/** The encoding of an application may give null and undefined a meaning, as charwise does. */
+function checkBounds(db: KeyEncoder, options: Fields): void {
+  for (const name of BOUNDS)
+    if (Object.hasOwn(options, name) && isBuiltIn(db.keyEncoding(options.keyEncoding as never)))
+      bound(options[name], name, options)
 }
 
 /**
- * Like `withEncodedPrefix`, but a `prefix` that is present must have a value: an unset variable would delete every key.
+ * Encodes the `prefix` of a range. The options pass through here again when a sublevel or abstract-level forwards them,
+ * and then stay as they are.
+ */
+export function withEncodedPrefix<Options extends object>(db: KeyEncoder, options: Options | undefined): Options {
+  const { prefix, encodedPrefix, keyEncoding } = (options ?? {}) as Fields
+  if (encodedPrefix !== undefined) return options!
+  if (prefix !== undefined) return { ...options!, encodedPrefix: storedPrefix(db, prefix, keyEncoding) }
+  // abstract-level ends the range of the sublevel `!a!` with the key `!a"`, which a token for `!a!` does not cover.
+  const own = storedKey(db, NO_BYTES, 'view')
+  return own.length === 0 ? options! : { ...options!, encodedPrefix: own }
+}
+
+/** True for options that have been checked, and that a sublevel or abstract-level forwards. */
+const isForwarded = (options: unknown): boolean => (options as Fields | null | undefined)?.encodedPrefix !== undefined
+
+/**
+ * Validates the options of an iterator, and encodes their `prefix`.
  *
  * @throws {StoreError} STORE_INVALID_OPTIONS
  */
-export function clearOptions<Options extends object>(db: KeyEncoder, options: Options | undefined): Options {
-  if (options != null && Object.hasOwn(options, 'prefix') && (options as { prefix?: unknown }).prefix === undefined)
-    optionChecks.fail('prefix is undefined: leave it out to clear keys with any prefix')
-  if (fenceOf((options as { lock?: unknown } | undefined)?.lock) !== undefined)
-    optionChecks.fail('clear cannot be fenced by a lock: delete the keys in batches instead')
-  refuseMisspeltRange(options)
-  // Other options stay as they are, because the `clear` event reports them.
-  return options != null && 'prefix' in options ? withEncodedPrefix(db, options) : options!
+export function iteratorOptions<Options extends object>(
+  db: KeyEncoder,
+  method: 'iterator' | 'keys' | 'values',
+  options: Options | undefined
+): Options {
+  if (options != null && !isForwarded(options)) {
+    OPTIONS[method].check(options)
+    checkBounds(db, options as Fields)
+  }
+  return withEncodedPrefix(db, options)
 }
 
-const COUNT_NAMES = Object.freeze([
-  'gt',
-  'gte',
-  'lt',
-  'lte',
-  'prefix',
-  'limit',
-  'keyEncoding',
-  'deadlineMs',
-  'signal',
-  'snapshot'
-])
+/**
+ * Like `iteratorOptions`, for `clear`. A listener may read an unknown option, but if the range has no bound, that option
+ * is more likely meant to be one.
+ *
+ * @throws {StoreError} STORE_INVALID_OPTIONS
+ */
+export function clearOptions<Options extends object>(
+  db: KeyEncoder & { listenerCount(event: string): number },
+  options: Options | undefined
+): Options {
+  if (options == null || isForwarded(options)) return options!
+  const isBounded = [...BOUNDS, 'prefix'].some(name => ((options as Fields)[name] ?? '') !== '')
+  OPTIONS.clear.check(options, isBounded && db.listenerCount('clear') > 0)
+  checkBounds(db, options as Fields)
+  // Other options stay as they are, because the `clear` event reports them.
+  return 'prefix' in options ? withEncodedPrefix(db, options) : options
+}
 
 /**
  * Validates the options of `count`, and converts its bounds and prefix to stored keys. The result selects only keys of
@@ -85,21 +119,15 @@ export function encodeCountOptions<K>(
   db: KeyEncoder,
   options: CountOptions<K> | null | undefined
 ): CountOptions<Uint8Array> {
-  refuseUnknownNames(options ?? undefined, COUNT_NAMES)
-  const { gt, gte, lt, lte, prefix, keyEncoding, limit = -1, ...call } = options ?? {}
-  const encode = (name: string, key: unknown): Uint8Array | undefined => {
-    if (key === null) optionChecks.fail(`${name} must not be null`)
-    return key === undefined ? undefined : storedKey(db, key, keyEncoding)
-  }
+  OPTIONS.count.check(options)
+  const { prefix, keyEncoding, limit = -1, ...rest } = options ?? {}
+  checkBounds(db, { ...options })
+  const bounds = BOUNDS.filter(name => name in rest).map(name => [name, storedBound(db, rest[name], keyEncoding)])
   return {
-    ...call,
-    gt: encode('gt', gt),
-    gte: encode('gte', gte),
-    lt: encode('lt', lt),
-    lte: encode('lte', lte),
-    prefix: encode('prefix', prefix) ?? storedKey(db, NO_BYTES, 'view'),
-    limit:
-      limit === -1 || limit === Infinity ? Infinity : optionChecks.integer(limit, 'limit', 0, Number.MAX_SAFE_INTEGER),
+    ...rest,
+    ...Object.fromEntries(bounds),
+    prefix: prefix === undefined ? storedKey(db, NO_BYTES, 'view') : storedPrefix(db, prefix, keyEncoding),
+    limit: limit === -1 ? Infinity : limit,
     keyEncoding: 'view'
-  }
+  } as CountOptions<Uint8Array>
 }

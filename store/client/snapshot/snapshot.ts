@@ -5,7 +5,7 @@
  */
 import { AbstractSnapshot } from '#abstract-level'
 import { describeValue } from '../../../membership/base/index.ts'
-import { optionChecks, refuseUnknownNames } from '../../base/validation.ts'
+import { optionChecks } from '../../base/validation.ts'
 import { callDeadlineMs } from '../options.ts'
 import { type FetchOptions, PageFetcher, type Pages, type ScanComponents } from '../ranges/page-fetcher.ts'
 import { checkKey } from '../requests.ts'
@@ -13,6 +13,7 @@ import type { Runner } from '../calls/runner.ts'
 import { SnapshotPages, type SnapshotSource } from './reads.ts'
 import type { SharedSnapshot, SnapshotQueue } from './shared-snapshot.ts'
 import { forCaller } from '../../base/caller-stack.ts'
+import { OPTIONS } from '../method-options.ts'
 
 /** The options of `snapshot`. */
 export interface SnapshotOptions {
@@ -42,8 +43,6 @@ export interface Snapshot extends AbstractSnapshot {
   ready(): Promise<void>
 }
 
-/** abstract-level adds `owner`: the client or sublevel that closes the snapshot when it closes itself. */
-const OPTION_NAMES = Object.freeze(['tag', 'deadlineMs', 'owner'])
 const BRACES = Object.freeze([0x7b, 0x7d])
 
 /** The declared constructor takes no arguments, but the real constructor needs the owner. */
@@ -56,7 +55,7 @@ export class ClientSnapshot extends LevelSnapshot implements Snapshot {
 
   /** @throws {StoreError} STORE_INVALID_OPTIONS; STORE_INVALID_KEY for a tag that is longer than any key */
   constructor(queue: SnapshotQueue, runner: Runner, defaultDeadlineMs: number, options: SnapshotOptions) {
-    refuseUnknownNames(options, OPTION_NAMES)
+    OPTIONS.snapshot.check(options)
     const tag = options.tag === undefined ? undefined : tagBytes(options.tag)
     const deadlineMs = callDeadlineMs(options, defaultDeadlineMs)
     super(options)

@@ -14,7 +14,7 @@
  */
 import { count, whenAborted } from '../../../membership/base/index.ts'
 import type { Clock } from '../../../membership/environment/index.ts'
-import { callSignal, optionChecks, refuseUnknownNames } from '../../base/validation.ts'
+import { callSignal, optionChecks } from '../../base/validation.ts'
 import { fromApplication } from '../../base/caller-stack.ts'
 import { hasTrait } from '../../base/error-traits.ts'
 import { StoreError } from '../../base/errors.ts'
@@ -22,9 +22,8 @@ import type { Operation, TransactionStep } from '../../protocol/client-messages.
 import { AGE_RANKS, ageOf, splitTransaction } from '../../protocol/transaction-parts.ts'
 import type { EphemeralKeys } from '../writes/ephemeral-keys.ts'
 import type { Fence } from '../writes/fence.ts'
-import { ignoredOptionsOf } from '../writes/ignored-options.ts'
-import { transactionFences } from '../locks/lock-fence.ts'
-import { CALL_NAMES, callDeadlineMs, type CallOptions } from '../options.ts'
+import { fencesOf } from '../locks/lock-fence.ts'
+import { callDeadlineMs, type CallOptions } from '../options.ts'
 import type { Producer } from '../queue/producer.ts'
 import type { Runner } from '../calls/runner.ts'
 import { CallTracker } from './call-tracker.ts'
@@ -33,6 +32,7 @@ import { commitGuarded, isGuarded } from './guarded-commit.ts'
 import { Reserver } from './reserver.ts'
 import { TransactionRun } from './run.ts'
 import { type Level, TransactionHandle, type TransactionOptions } from './transaction.ts'
+import { OPTIONS } from '../method-options.ts'
 
 /**
  * A function is interrupted this long after the deadline. A pending read fails first, and its error names the cause.
@@ -60,8 +60,6 @@ export interface Companion {
   readonly writes: readonly Operation[]
 }
 
-const TRANSACTION_NAMES = Object.freeze([...CALL_NAMES, 'lock'])
-
 type Body<T> = (tx: TransactionHandle) => T | Promise<T>
 type Outcome<T> = { readonly value: T } | { readonly error: unknown }
 
@@ -84,8 +82,8 @@ export class RetryLoop<T> {
     companion?: Companion
   ) {
     optionChecks.callable(body, 'the first argument of transaction', 'reads and writes through its argument')
-    refuseUnknownNames(options ?? undefined, TRANSACTION_NAMES)
-    this.#fences = transactionFences(options ?? undefined, ignoredOptionsOf(components.client).unknown)
+    OPTIONS.transaction.check(options)
+    this.#fences = fencesOf([options])
     this.#companion = companion
     this.#components = components
     this.#body = body

@@ -5,7 +5,7 @@
  */
 import { whenAborted } from '../../../membership/base/index.ts'
 import { BoundAbortController, type Clock } from '../../../membership/environment/index.ts'
-import { callSignal, optionChecks, refuseUnknownNames } from '../../base/validation.ts'
+import { callSignal, optionChecks } from '../../base/validation.ts'
 import { forCaller } from '../../base/caller-stack.ts'
 import { StoreError } from '../../base/errors.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
@@ -14,14 +14,7 @@ import { callDeadlineMs } from '../options.ts'
 import type { CursorMark } from './cursor.ts'
 import type { ChangeEvent, SyncEvent, SyncWatchOptions } from './events.ts'
 import type { SourceEvent, WatchSource, WatchSourceOptions } from './source.ts'
-
-const OPTION_NAMES = Object.freeze([
-  'deadlineMs',
-  'initial',
-  'signal',
-  'since',
-  'waitMs'
-] as const satisfies readonly (keyof SyncWatchOptions)[])
+import { OPTIONS } from '../method-options.ts'
 
 interface WatcherComponents<K, V> {
   readonly createSource: (wake: () => void) => WatchSource
@@ -230,7 +223,7 @@ export function createWatcher<K, V>(
   { prefix, createSource, closings, ...components }: WatchRequestComponents<K, V>,
   options: Partial<SyncWatchOptions>
 ): Watcher<K, V, SyncEvent<K, V>> {
-  refuseUnknownNames(options, OPTION_NAMES)
+  OPTIONS.watch.check(options)
   const { since, waitMs } = options
   const signal = callSignal(options)
   if (since !== undefined && typeof since !== 'string') optionChecks.fail('since must be a cursor')

@@ -8,8 +8,9 @@
  */
 import { optionChecks } from '../../base/validation.ts'
 import type { TransactionStep } from '../../protocol/client-messages.ts'
-import { ignoredOptionsOf } from './ignored-options.ts'
-import { conditionOf, type FenceOptions, type PutOptions, refuseMisspelt } from '../options.ts'
+import { hasReader, refuseForeignSublevel } from '../call-arguments.ts'
+import { OPTIONS } from '../method-options.ts'
+import { conditionOf, type FenceOptions, type PutConditions } from '../options.ts'
 import { type KeyEncoder, storedKey } from '../ranges/range.ts'
 
 /** The option that holds the checks of a batch, in their order. */
@@ -32,15 +33,27 @@ interface BatchLevel {
   _batch(operations: readonly never[], options: object): Promise<void>
 }
 
-type GivenCheck = PutOptions & { readonly key?: unknown; readonly keyEncoding?: unknown; readonly sublevel?: unknown }
+type GivenCheck = PutConditions & {
+  readonly key?: unknown
+  readonly keyEncoding?: unknown
+  readonly sublevel?: unknown
+}
 
-/** @throws {StoreError} STORE_INVALID_OPTIONS @throws {Error} LEVEL_INVALID_KEY */
-export function encodeCheck(db: object, check: GivenCheck, index: number): BatchCheck {
+const clientOf = (level: unknown): unknown => (level as { readonly db?: unknown }).db ?? level
+
+/**
+ * @param shared the options of the batch
+ * @throws {StoreError} STORE_INVALID_OPTIONS
+ * @throws {Error} LEVEL_INVALID_KEY
+ */
+export function encodeCheck(db: object, own: GivenCheck, index: number, shared?: object): BatchCheck {
+  OPTIONS['a check'].check(own, hasReader(db))
+  const check = { ...shared, ...own }
+  if (check.sublevel != null && clientOf(check.sublevel) !== clientOf(db)) refuseForeignSublevel()
   const key = storedKey((check.sublevel ?? db) as KeyEncoder, check.key, check.keyEncoding)
-  refuseMisspelt(check, ignoredOptionsOf(db).unknown)
   const { ifVersion } = conditionOf('put', check)
   if (ifVersion === undefined) return optionChecks.fail('a check needs a condition: ifVersion or ifAbsent')
-  return { index, step: { kind: 'check', key, ifVersion }, lock: check.lock }
+  return { index, step: { kind: 'check', key, ifVersion }, ...(check.lock && { lock: check.lock }) }
 }
 
 const isCheck = (operation: unknown): operation is GivenCheck =>
@@ -60,9 +73,7 @@ export async function batchWithChecks(
   const level = db as BatchLevel
   const checks =
     options?.[CHECKS] ??
-    operations.flatMap((operation, index) =>
-      isCheck(operation) ? [encodeCheck(db, { ...options, ...operation }, index)] : []
-    )
+    operations.flatMap((operation, index) => (isCheck(operation) ? [encodeCheck(db, operation, index, options)] : []))
   const writes = operations.filter(operation => !isCheck(operation)) as never[]
   const extended = Object.freeze({ ...options, [CHECKS]: checks })
   if (level.status === 'opening') return await level.deferAsync(() => batchWithChecks(db, writes, extended, batch))

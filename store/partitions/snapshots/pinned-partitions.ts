@@ -6,7 +6,7 @@
  */
 import { type BackupFilter, encodeBackupPage } from '../../protocol/backup-page.ts'
 import { isWrite, type Operation, WIRE_LIMITS } from '../../protocol/client-messages.ts'
-import { ephemeralExpiry, isEphemeral } from '../../protocol/ephemeral-records.ts'
+import { ephemeralExpiry } from '../../protocol/ephemeral-records.ts'
 import { EVERYTHING } from '../../protocol/key-range.ts'
 import type { ScanSpec } from '../../protocol/scan-messages.ts'
 import type { DecidedPart } from '../../protocol/snapshot-messages.ts'
@@ -73,7 +73,7 @@ export class PinnedPartitions {
   ): Promise<number | undefined> {
     if (session !== undefined) return ephemeralExpiry(session)
     const [kept = null] = keepTtl === true ? await this.pin.records([{ partition, key }]) : []
-    if (kept !== null && !isEphemeral(kept.expires)) return kept.expires
+    if (kept !== null) return kept.expires
     return ttlMs === undefined ? undefined : this.timeOf(partition) + ttlMs
   }
 

@@ -234,7 +234,8 @@ export class Expiry implements LeaderModule {
       const { value, ttlMs, keepTtl, session } = operation
       if (session !== undefined) return { kind: 'put', key, value, expires: ephemeralExpiry(session) }
       const before = keepTtl === true ? (written!.get(keyText(key)) ?? this.#conditions.stateOf(key)!) : undefined
-      const kept = before !== undefined && before.version > 0 && !isEphemeral(before.expires) ? before : undefined
+      const kept = before !== undefined && before.version > 0 ? before : undefined
+      if (isEphemeral(kept?.expires)) return { kind: 'put', key, value, expires: kept!.expires! }
       if ((kept === undefined ? ttlMs : kept.expires) === undefined) return { kind: 'put', key, value }
       time ??= this.takeTime()
       // A kept TTL leaves only one record in the index, so it needs no rounding.

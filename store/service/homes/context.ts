@@ -1,7 +1,6 @@
 /** What the parts of a service with data share: the user's functions, the node, and the table of homes. */
 import type { Address } from '../../../membership/environment/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
-import type { WarnOnce } from '../../base/warnings.ts'
 import type { ServicePort } from '../../node/service-router.ts'
 import type { MoveMessage } from '../../protocol/move-messages.ts'
 import type { ServiceData } from './data-options.ts'
@@ -24,7 +23,6 @@ export interface HomesContext {
   readonly self: StoreId
   readonly data: ServiceData
   readonly deadlineMs: number
-  readonly warn: WarnOnce
   /** Undefined while this instance has no claim, and once it is closing. */
   claimed(): Claimed | undefined
   /** See `TableStore.update`. */

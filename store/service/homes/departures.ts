@@ -169,7 +169,6 @@ export class Departures {
         send: message => context.send(departure.address, message),
         isBusy: () => context.isBusy(departure.address, move.id),
         pace,
-        warn: context.warn,
         closeFailed: error =>
           context.port.log.warn(
             { service: context.name, partition: move.partition, error },

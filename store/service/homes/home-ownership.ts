@@ -19,7 +19,6 @@ import {
 import type { Membership } from '../../../membership/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { StoreError } from '../../base/errors.ts'
-import type { WarnOnce } from '../../base/warnings.ts'
 import type { AnyClient } from '../../client/client.ts'
 import type { AgreedState } from '../../protocol/agreed-state.ts'
 import { homeOf } from '../../protocol/cluster-change.ts'
@@ -80,12 +79,7 @@ export class HomeOwnership implements Ownership {
   /** Checks of the conditions that `#until` is waiting for. */
   readonly #waits = new Set<() => void>()
 
-  constructor(
-    components: OwnershipDriverComponents,
-    node: DataNode,
-    options: ResolvedServiceOptions<unknown>,
-    warn: WarnOnce
-  ) {
+  constructor(components: OwnershipDriverComponents, node: DataNode, options: ResolvedServiceOptions<unknown>) {
     const { port } = components
     const { clock, random } = port
     const { name, partitions, leaseMs } = options
@@ -104,7 +98,7 @@ export class HomeOwnership implements Ownership {
       lines.write('warn', { error }, `the service '${name}' cannot read or write the record of its homes; retrying`)
     const history = (): History => this.#history
     this.#store = new TableStore({ client: node.client, clock, random, history, seen, failed }, name, partitions)
-    const context = this.#createContext(warn)
+    const context = this.#createContext()
     this.#keeper = new Keeper({ clock, store: this.#store, spawn: context.spawn, wakeAt: context.wakeAt }, leaseMs)
     this.#local = new LocalData(context, node.running)
     this.#departures = new Departures(context, {
@@ -117,7 +111,7 @@ export class HomeOwnership implements Ownership {
     })
   }
 
-  #createContext(warn: WarnOnce): HomesContext {
+  #createContext(): HomesContext {
     const { port } = this.#components
     const { name, data, deadlineMs, inContext } = this.#options
     const streamOf = (move: number): number => STREAM_FIRST + (move % STREAMS)
@@ -128,7 +122,6 @@ export class HomeOwnership implements Ownership {
       self: this.self,
       data: data!,
       deadlineMs,
-      warn,
       claimed: () => {
         const table = this.#phase === 'open' ? this.#claimedTable : undefined
         const isPaused = this.#node.membership.state.controls.isRebalancePaused === true

@@ -4,7 +4,6 @@
  * Owns the export in progress, and the timers of its probes.
  */
 import { type Clock, delay, unlessAborted } from '../../../membership/environment/index.ts'
-import type { WarnOnce } from '../../base/warnings.ts'
 import { MOVE_LIMITS, type MoveMessage, type MoveProgress } from '../../protocol/move-messages.ts'
 import { SERVICE_LIMITS } from '../../protocol/service-limits.ts'
 import { encodeUserValue } from '../../protocol/user-values.ts'
@@ -20,7 +19,6 @@ export interface SenderComponents {
   readonly isBusy: () => boolean
   /** Resolves when the rate limit and the operator allow this many bytes. */
   readonly pace: (bytes: number) => Promise<void>
-  readonly warn: WarnOnce
   /** Reports an error that an unfinished export throws when it is closed. */
   readonly closeFailed: (error: unknown) => void
   readonly signal: AbortSignal
@@ -109,7 +107,7 @@ export class Sender {
   }
 
   async #fill(chunks: AsyncIterator<unknown>): Promise<Frame> {
-    const { signal, warn } = this.#components
+    const { signal } = this.#components
     const frame: Frame = { chunks: [], bytes: 0, isLast: false }
     while (frame.bytes < MOVE_LIMITS.frameBytes && frame.chunks.length < MOVE_LIMITS.chunksPerFrameMax) {
       if (this.#turns.isOver) await this.#turns.next()
@@ -117,7 +115,7 @@ export class Sender {
       const next = await chunks.next()
       this.#stalledMs = 0
       if (next.done === true) return { ...frame, isLast: true }
-      const chunk = encodeUserValue(next.value, 'a chunk of the export', SERVICE_LIMITS.callBytesMax, warn)
+      const chunk = encodeUserValue(next.value, 'a chunk of the export', SERVICE_LIMITS.callBytesMax)
       frame.chunks.push(chunk)
       frame.bytes += chunk.length
     }

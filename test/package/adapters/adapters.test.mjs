@@ -97,24 +97,12 @@ describe.each([
     expect(results).toEqual(Keyv === Keyv6 ? [[true, false], [true]] : [false, true])
   })
 
-  test.each(['first', undefined])('the namespace %s and another one on the same adapter get a warning', namespace => {
-    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+  test.each(['first', undefined])('an adapter with the namespace %s refuses another one', async namespace => {
     const store = new CoterieKeyv(db, { prefix: name })
-    for (const each of [namespace, 'second', 'third']) new Keyv({ store, namespace: each })
-    expect(warn).toHaveBeenCalledOnce()
-    expect(warn.mock.calls[0][0]).toContain('including clear()')
-  })
-
-  test('a Keyv that is created for each call on one adapter clears its own namespace', async () => {
-    vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
-    const store = new CoterieKeyv(db, { prefix: name })
-    const cacheOf = namespace => new Keyv({ store, namespace, throwOnErrors: true })
-    const tenants = ['ada', 'ben', 'cy']
-    for (const tenant of tenants) await cacheOf(tenant).set('plan', tenant)
-    for (const tenant of ['ada', 'cy']) await cacheOf(tenant).clear()
-    const plans = []
-    for (const tenant of tenants) plans.push(await cacheOf(tenant).get('plan'))
-    expect(plans).toEqual([undefined, 'ben', undefined])
+    const first = new Keyv({ store, namespace, throwOnErrors: true })
+    await first.set('plan', 'free')
+    expect(() => new Keyv({ store, namespace: 'second' })).toThrow('one adapter for each Keyv')
+    expect(await first.get('plan')).toBe('free')
   })
 
   test('clear works after a change of the namespace, and for two Keyvs with the same one', async () => {

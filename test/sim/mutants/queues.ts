@@ -274,7 +274,14 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     '',
     EPHEMERAL
   ),
-  ephemeral('E1', 'keepTtl keeps the session', `${LEADER}/expiry.ts`, '&& !isEphemeral(before.expires)', '', EPHEMERAL),
+  ephemeral(
+    'E1',
+    'keepTtl drops the session',
+    `${LEADER}/expiry.ts`,
+    'value, expires: kept!.expires!',
+    'value',
+    EPHEMERAL
+  ),
   ephemeral('E1', 'a backup has the keys', 'store/protocol/backup-page.ts', '!isEphemeral(expires)', 'true', LASTING),
   ephemeral('E1', 'an export has the keys', 'store/bulk/exporter.ts', "only: 'lasting',", '', LASTING),
   ephemeral(
@@ -328,7 +335,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     'local.steps',
     SIMULATED
   ),
-  ephemeral('E4', 'the ties of live keys are pruned', SESSION, 'tie.version !== versions[index]', 'true', EPHEMERAL),
+  ephemeral('E4', 'the ties of live keys are pruned', SESSION, 'areStale[index]', 'true', EPHEMERAL),
   ephemeral(
     'E5',
     'renewals wait in the client',

@@ -269,13 +269,12 @@ describe('a bug in the functions of a service', () => {
     expect([count, lossesIn(log).length]).toEqual([0, 1])
   })
 
-  test('a release that returns a class instance hands over its fields, and warns', async () => {
+  test('a release that returns a class instance hands over its fields', async () => {
     class Tally {
       count = 41
     }
     const { count, log } = await handOver(8, { release: () => new Tally() })
     expect([count, lossesIn(log)]).toEqual([41, []])
-    expect(log.join()).toContain('the state is converted to plain data, because it contains an instance of Tally')
   })
 
   test('a call that ends late during close() does not use up the time of release', async () => {

@@ -114,7 +114,7 @@ test('neither a request nor a close waits for the round of a stamp', async () =>
     return ms
   }
   const limitMs = (await msUntilCommit(async () => {})) / 2
-  const overwrite = (): Promise<void> => client.put(keyIn(0, 2), 'value', { keepTtl: true })
+  const overwrite = (): Promise<void> => client.put(keyIn(0, 2), 'value', { keepTtl: true, ttlMs: 3_600_000 })
   expect(await msUntilCommit(overwrite)).toBeLessThan(limitMs)
 
   // A read-only transaction whose read is stale waits for the end of the log.

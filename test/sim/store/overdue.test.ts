@@ -78,7 +78,7 @@ const WRITES: Readonly<Record<string, Observer>> = {
       ])
     ),
   increment: async (client, { key }) => (await client.increment(key, 1)) === 2,
-  touch: (client, { key }) => client.touch(key)
+  touch: (client, { key }) => client.touch(key, { ttlMs: Infinity })
 }
 
 async function backlogged(seed: number, prefix: string): Promise<{ cluster: StoreCluster; client: Client }> {

@@ -16,6 +16,8 @@ const PREFIX = 'presence/'
 const SHARED_KEYS = 8
 /** The value of a plain put. An ephemeral key has the name of its process. */
 const PLAIN = 'plain'
+/** The value of a put with `keepTtl`, which leaves the key with its session. */
+const KEPT = 'kept'
 
 const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
 
@@ -62,7 +64,8 @@ export class PresenceWorkload {
     return this.#random.pick([
       () => db.put(key, host.name, { ephemeral: true }),
       () => db.transaction(tx => tx.put(key, host.name, { ephemeral: true })),
-      () => db.put(key, PLAIN, { keepTtl: this.#random.chance(0.5) })
+      () => db.put(key, PLAIN),
+      () => db.put(key, KEPT, { keepTtl: true, ttlMs: 30 * 86_400_000 })
     ])()
   }
 
@@ -84,6 +87,8 @@ export class PresenceWorkload {
         this.reaped++
         if (tied === undefined) this.#fail(`E4: ${key} was deleted although it was not ephemeral`)
         else if (stateOf(tied) !== 'ended') this.#fail(`E4: ${key} was deleted while its session was ${stateOf(tied)}`)
+      } else if (text(change.value) === KEPT) {
+        if (tied !== undefined) this.#ties.set(key, tied)
       } else if (text(change.value) !== PLAIN) {
         const tie = changes.find(other => other.kind === 'put' && text(other.value) === key)
         const session = Number(/ephemeral\/k\/(\d+)\//.exec(tie === undefined ? '' : text(tie.key))?.[1])

@@ -319,7 +319,7 @@ describe('transactions', () => {
     const resume = keepBack(transport, (to, message) => to === stalled && hasCall(message, kind))
     const committing = writer.batch([
       { type: 'put', key: keys[0], value: 'new, and the largest part' },
-      { type: 'put', key: keys[1], value: 'new', keepTtl: true },
+      { type: 'put', key: keys[1], value: 'new', keepTtl: true, ttlMs: 1 },
       { type: 'del', key: third }
     ])
     await simulation.runFor(100)

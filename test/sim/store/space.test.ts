@@ -189,7 +189,7 @@ test('while a disk is nearly full, only writes with new data are refused', async
   expect(await disks.failure(client.put('{a}old', 'value', { ifVersion: 1_000_000 }))).toMatchObject({
     code: 'CONDITION_FAILED'
   })
-  expect(await simulation.settle(client.touch('absent')), 'a command that puts nothing').toBe(false)
+  expect(await simulation.settle(client.touch('absent', { ttlMs: 1000 })), 'a command that puts nothing').toBe(false)
   await simulation.settle(client.del('{a}other'))
   await simulation.settle((await simulation.settle(client.lock('another'))).release())
   await simulation.runFor(20_000)

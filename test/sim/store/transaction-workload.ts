@@ -13,6 +13,7 @@ import { StoreError } from '../../../store/base/errors.ts'
 import type { Swap } from './bank-commands.ts'
 import type { StoreCluster } from './cluster.ts'
 import type { State, TrueState } from './true-state.ts'
+import type { PutOptions } from '../../../store/client/options.ts'
 
 export const PREFIX = 't'
 const TAGGED_PREFIX = `${PREFIX}{tag}`
@@ -133,9 +134,10 @@ export class TransactionWorkload {
     return this.#random.shuffle([...KEYS]).slice(0, min + this.#random.below(max - min + 1))
   }
 
-  #putOptions(): { ttlMs?: number; keepTtl?: true } {
+  #putOptions(): PutOptions {
     const random = this.#random
-    return { ...(random.chance(0.2) && { ttlMs: 1 + random.below(600) }), ...(random.chance(0.1) && { keepTtl: true }) }
+    const ttlMs = random.chance(0.2) ? 1 + random.below(600) : undefined
+    return random.chance(0.1) ? { keepTtl: true, ttlMs: ttlMs ?? 30 * 86_400_000 } : { ttlMs }
   }
 
   /** The first write is a put, so that the run has a value that marks its moment. */

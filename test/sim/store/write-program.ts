@@ -96,7 +96,7 @@ export class WriteProgram {
 
   #lifetime(): Lifetime {
     const ttlMs = this.#pick([1, 2]) * HOUR_MS
-    return this.#pick<Lifetime>([{}, {}, {}, { ttlMs }, { keepTtl: true }, { ttlMs, keepTtl: true }])
+    return this.#pick<Lifetime>([{}, {}, {}, { ttlMs }, { ttlMs }, { ttlMs, keepTtl: true }])
   }
 
   /** Version 1 belongs to the first entry of a log, which writes no key. */
@@ -136,7 +136,7 @@ export class WriteProgram {
     const { type, key, value, ...given } = operation as Operation & { readonly value: string }
     const options = this.#chance(0.05) ? { ...given, lock: this.#lock } : given
     return this.#write('lock' in options ? 'fenced' : 'single', [operation], db =>
-      type === 'put' ? db.put(key, value, options) : db.del(key, options as never)
+      type === 'put' ? db.put(key, value, options as never) : db.del(key, options as never)
     )
   }
 
@@ -175,7 +175,7 @@ export class WriteProgram {
       return { ...step, text: `touch ${key}`, start: db => db.touch(key, { ttlMs }), expected: old !== undefined }
     }
     const [lifetime, sum] = [this.#lifetime(), Number(old?.value ?? 0) + 1]
-    this.#put(key, String(sum), lifetime)
+    this.#put(key, String(sum), lifetime.ttlMs === undefined ? { keepTtl: true } : lifetime)
     return { ...step, text: `increment ${key}`, start: db => db.increment(key, 1, lifetime), expected: sum }
   }
 

@@ -27,7 +27,7 @@ test('writes of every kind to one key share their round trips', () =>
   onCluster(['{t}hot'], async (db, world) => {
     const writes = {
       put: () => db.put('{t}hot', '1'),
-      keepTtl: () => db.put('{t}cold', '1', { keepTtl: true }),
+      keepTtl: () => db.put('{t}cold', '1', { keepTtl: true, ttlMs: 3_600_000 }),
       batch: (index: number) => db.batch(['{t}hot', `{t}${index}`].map(key => ({ type: 'put', key, value: '1' }))),
       increment: () => db.increment('{t}counter')
     }

@@ -97,7 +97,7 @@ const levelCalls = (db: Client, key: string, options: CallOptions): Calls => ({
   clear: () => db.clear(options),
   count: () => db.count(options),
   increment: () => db.increment(key, 1, options),
-  touch: () => db.touch(key, options),
+  touch: () => db.touch(key, { ...options, ttlMs: 1000 }),
   iterator: () => db.iterator(options).next(),
   keys: () => db.keys(options).nextv(2),
   values: () => db.values(options).all(),
@@ -195,8 +195,11 @@ test('the table of calls has every public method that returns a promise', () =>
       ...methodsOf(new CoterieRateLimitStore(db), 'limits.')
     ]
     const calls = clientCalls(db, 'k', {})
-    const resources = ['attachResource', 'detachResource'].flatMap(name => [name, `sublevel.${name}`])
-    const synchronous = ['queue', 'sublevel', 'sublevel.sublevel', 'limits.init', ...resources]
+    const shared = ['attachResource', 'detachResource', 'keyEncoding', 'valueEncoding'].flatMap(name => [
+      name,
+      `sublevel.${name}`
+    ])
+    const synchronous = ['queue', 'sublevel', 'sublevel.sublevel', 'limits.init', ...shared]
     const internal = ['checkInvariants', 'nodeSurvey', 'whenOpen']
     expect(new Set(methods.filter(name => !(name in calls)))).toEqual(new Set([...synchronous, ...internal]))
   }))

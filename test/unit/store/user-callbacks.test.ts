@@ -56,9 +56,9 @@ test.each(BUGS)('a log that %s causes one warning', async (_, bug) => {
     throw new Error('is logged')
   })
   await node.start()
-  await using db = await connect([node.address], { log })
-  // The client warns about an object that is stored as text.
-  await db.put('key', {} as string)
+  // The client warns about the seed file that does not exist.
+  await using db = await connect([node.address, 'file:no-such-seeds'], { log })
+  await db.put('key', 'value')
   expect(await db.has('key')).toBe(true)
   expect(warn.mock.calls.map(([message]) => message)).toEqual(
     Array.from({ length: 2 }, () => 'the log threw an error, so log lines are being lost: a bug')

@@ -64,7 +64,7 @@ describe('a permission for records', () => {
       () => db.transaction(tx => tx.keys({ prefix }).all()),
       () => db.count({ prefix }),
       () => db.clear({ prefix }),
-      () => db.touch(key),
+      () => db.touch(key, { ttlMs: 1000 }),
       () => db.watch(prefix).ready(),
       () => db.watch(prefix, { initial: true }).ready()
     ]

@@ -95,8 +95,7 @@ test('only one of several adapters reports that it has deleted a key', async () 
   expect((await times(10, () => new CoterieKeyv(db).delete('token'))).filter(Boolean)).toHaveLength(1)
 })
 
-test('an adapter that Keyvs share warns once, and clears the namespace that was set last', async () => {
-  const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+test('an adapter refuses a second Keyv with another namespace, and keeps serving the first', async () => {
   const store = new CoterieKeyv(db)
   /** Does what the constructor of Keyv 5 does. */
   const adopt = (namespace: string): CoterieKeyv => {
@@ -105,10 +104,8 @@ test('an adapter that Keyvs share warns once, and clears the namespace that was 
     return store
   }
   await adopt('ada').set('plan', 'free')
-  await adopt('ben').set('plan', 'paid')
-  await adopt('ada').clear()
-  expect([await adopt('ada').get('plan'), await adopt('ben').get('plan')]).toEqual([undefined, 'paid'])
-  expect(warn).toHaveBeenCalledOnce()
+  expect(() => adopt('ben')).toThrow(expect.objectContaining({ code: 'STORE_INVALID_OPTIONS' }))
+  expect(await adopt('ada').get('plan')).toBe('free')
 })
 
 test('opts is a property that wrappers can extend or replace', () => {

@@ -86,12 +86,13 @@ test('retries and deletes one dead letter or all, and asks before deleting all',
   expect(await db.queue('trash').counts()).toMatchObject({ waiting: 1, dead: 0 })
 })
 
-test('says that a dead letter has the ID, and asks before it purges or removes a queue', async () => {
+test('fails if a dead letter has the ID, and asks before it purges or removes a queue', async () => {
   await addDead('old', ['a', 'b'])
   await db.queue('old').add('waiting')
   const add = ['add', 'old', '1', '--id', 'a']
-  expect(await queue(add)).toEqual({ code: 0, out: ['a'], errors: [expect.stringContaining('a dead letter has')] })
-  expect(await json(...add)).toEqual([{ queue: 'old', id: 'a', added: false, dead: true }])
+  const { code, out, errors } = await queue(add)
+  expect([code, out]).toEqual([1, []])
+  expect(errors.join('\n')).toMatch(/a dead letter has[^]*coterie queue retry/)
   for (const line of ['purge old dead', 'remove old']) {
     expect((await queue(line.split(' '))).code).toBe(2)
     expect((await queue(line.split(' '), { confirm: () => Promise.resolve(false) })).code).toBe(1)

@@ -27,22 +27,17 @@ const coterieRun = (command: string, input: string) =>
   })
 
 test.each([
-  ['{"id":9007199254740993}', '{"id":9007199254740992}', '9007199254740993'],
-  ['["\\\\",-9007199254740993]', '["\\\\",-9007199254740992]', '-9007199254740993']
-])('warns that it rounds %s, and still runs the command with a number', async (input, result, integer) => {
-  expect(await coterieRun('echo', input)).toEqual({
-    code: 0,
-    out: [result],
-    errors: [`warning: the integer ${integer} may be rounded; pass it as a string to keep every digit`]
-  })
+  ['{"id":9007199254740993}', '9007199254740993'],
+  ['["\\\\",-9007199254740993]', '-9007199254740993']
+])('refuses %s, which it would round', async (input, integer) => {
+  const { code, out, errors } = await coterieRun('echo', input)
+  expect([code, out]).toEqual([2, []])
+  expect(errors.join()).toContain(`the integer ${integer} would be rounded`)
 })
 
-test.each(['9007199254740991', '1e+300', '0.30000000000000004', '"\\"9007199254740993"'])(
-  'does not warn about %s',
-  async input => {
-    expect(await coterieRun('echo', input)).toEqual({ code: 0, out: [input], errors: [] })
-  }
-)
+test.each(['9007199254740991', '1e+300', '0.30000000000000004', '"\\"9007199254740993"'])('accepts %s', async input => {
+  expect(await coterieRun('echo', input)).toEqual({ code: 0, out: [input], errors: [] })
+})
 
 test('keeps every digit of a string in the input, and of a bigint in the result', async () => {
   expect(await coterieRun('next', '"9007199254740994"')).toEqual({ code: 0, out: ['"9007199254740995"'], errors: [] })

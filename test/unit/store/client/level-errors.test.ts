@@ -39,9 +39,10 @@ const FAILURES: Record<string, ((db: Client) => unknown)[]> = {
     db => db.iterator(aborted)[Symbol.asyncIterator]().next()
   ],
   LEVEL_INVALID_KEY: [
-    ...(['get', 'getEntry', 'has', 'del', 'delEntry', 'increment', 'touch', 'watch'] as const).map(
+    ...(['get', 'getEntry', 'has', 'del', 'delEntry', 'increment', 'watch'] as const).map(
       name => (db: Client) => (db[name] as (key: string) => unknown)(none)
     ),
+    db => db.touch(none, { ttlMs: 1 }),
     db => db.getMany([none]),
     db => db.batch([{ type: 'del', key: none }]),
     db => db.batch().del(none),

@@ -29,7 +29,7 @@ test.each(['', '/named'])('every kind of call waits until the location ADDRESS%s
   expect(db.status).toBe('opening')
   const results = await Promise.all([
     db.increment('counter'),
-    db.touch('absent'),
+    db.touch('absent', { ttlMs: 1000 }),
     db.count({ prefix: 'absent' }),
     db.getEntry('absent'),
     db.keys({ prefix: 'absent' }).all(),

@@ -19,6 +19,62 @@ interface User {
 
 const seeds = ['127.0.0.1:1']
 
+/** Compiled, never called. The types refuse what the calls refuse. */
+export async function refusals(db: Client, store: CommandStore, last: string | undefined): Promise<void> {
+  const entry = await db.getEntry('k')
+  const sublevel = db.sublevel('s')
+  await db.put('k', 'v', entry ? { ifVersion: entry.version } : { ifAbsent: true })
+  // @ts-expect-error the version of an absent key
+  await db.put('k', 'v', { ifVersion: entry?.version })
+  // @ts-expect-error the same in a sublevel
+  await sublevel.del('k', { ifVersion: entry?.version })
+  // @ts-expect-error the same in a batch
+  await db.batch([{ type: 'put', key: 'k', value: 'v', ifVersion: entry?.version }])
+  // @ts-expect-error the same in a transaction
+  await db.transaction(tx => tx.put('k', 'v', { ifVersion: entry?.version }))
+  // @ts-expect-error no lock
+  await db.put('k', 'v', { lock: undefined })
+  // @ts-expect-error a lock that was not awaited
+  await db.transaction(() => {}, { lock: db.lock('name') })
+  // @ts-expect-error the option of another store
+  await db.put('k', 'v', { NX: true })
+  // @ts-expect-error an object without the encoding json
+  await db.put('k', { name: 'Ada' })
+
+  await db.put('k', 'v', { keepTtl: true, ttlMs: 5 })
+  await db.put('k', 'v', { keepTtl: true, ifVersion: 5 })
+  // @ts-expect-error an expired key would become permanent
+  await db.put('k', 'v', { keepTtl: true })
+  // @ts-expect-error no TTL
+  await db.touch('k')
+  // @ts-expect-error no TTL
+  await sublevel.touch('k', { ttlMs: entry?.ttlMs })
+
+  await db.put('k', 'v', { sublevel })
+  // @ts-expect-error only writes have this option
+  await db.get('k', { sublevel })
+  // @ts-expect-error no option of a range
+  await db.clear({ tag: 'ada' })
+  // @ts-expect-error no option of a sublevel
+  db.sublevel('s', { ttlMs: 5 })
+
+  db.keys({ prefix: last ?? '', ...(last !== undefined && { gt: last }) })
+  // @ts-expect-error an undefined bound
+  db.keys({ gt: last })
+  // @ts-expect-error an undefined bound
+  db.values({ gt: last })
+  // @ts-expect-error an undefined prefix
+  db.iterator({ prefix: last })
+  // @ts-expect-error an undefined bound
+  await db.clear({ gte: 'a', lt: last })
+  // @ts-expect-error an undefined bound
+  await db.count({ lt: last })
+  // @ts-expect-error an undefined bound
+  await db.transaction(tx => tx.keys({ prefix: '{t}', gt: last }).all())
+  // @ts-expect-error an undefined bound
+  await store.getRange({ prefix: '{t}', gt: last })
+}
+
 /** Compiled, never called. */
 export async function types(): Promise<void> {
   expectTypeOf(await connect(seeds)).toEqualTypeOf<Client>()
@@ -33,7 +89,7 @@ export async function types(): Promise<void> {
   expectTypeOf(await typed.sublevel('s').keys({ prefix: 'a' }).all()).toEqualTypeOf<string[]>()
   expectTypeOf(await typed.sublevel('s').count({ prefix: 'a', limit: 5 })).toEqualTypeOf<number>()
   expectTypeOf(await typed.sublevel('s').increment('a', 2, { ttlMs: 5 })).toEqualTypeOf<number>()
-  expectTypeOf(await typed.sublevel('s').touch('a')).toEqualTypeOf<boolean>()
+  expectTypeOf(await typed.sublevel('s').touch('a', { ttlMs: 5 })).toEqualTypeOf<boolean>()
   // @ts-expect-error a count has no direction
   await typed.count({ reverse: true })
   expectTypeOf(await typed.get('ada')).toEqualTypeOf<User | undefined>()

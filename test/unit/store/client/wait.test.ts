@@ -103,7 +103,7 @@ describe.each(['db', 'node'] as const)('%s.waitFor', subject => {
 
   test('refuses bad arguments', () =>
     inCluster(async scene => {
-      const options = [5000, null, { timeout: 1 }, { deadlineMs: 0 }, { signal: {} }, { onProgress: true }]
+      const options = [5000, [], { timeout: 1 }, { deadlineMs: 0 }, { signal: {} }, { onProgress: true }]
       for (const args of [[], ['ready'], [{}], ...options.map(given => ['healthy', given])]) {
         const error = await failure(scene[subject].waitFor(...(args as ['healthy'])))
         expect(error, JSON.stringify(args)).toMatchObject({ code: 'STORE_INVALID_OPTIONS' })

@@ -74,15 +74,13 @@ const commands: Commands = {
     store.put('{k}twice', 'a', { ttlMs: 60_000 })
     store.put('{k}twice', 'b', { keepTtl: true })
     store.del('{k}recreated')
-    store.put('{k}recreated', 'b', { keepTtl: true })
+    store.put('{k}recreated', 'b', { keepTtl: true, ttlMs: 7_200_000 })
   },
   expiring: store => {
     store.put('e', 'short', { ttlMs: 50 })
   }
 }
 
-const warnings: string[] = []
-const log = { ...silentLog, warn: (_: unknown, message: string) => void warnings.push(message) }
 let node: CoterieNode
 let db: Client
 
@@ -91,9 +89,9 @@ beforeAll(async () => {
     new MemoryLevel({ storeEncoding: 'view', keyEncoding: 'view', valueEncoding: 'view' }) as unknown as Database
   node = await startNode(
     { directory: 'memory', found: true, partitions: 8, replicas: 1, commandTimeoutMs: 300 },
-    { commands, storage, log }
+    { commands, storage, log: silentLog }
   )
-  db = await connect([node.address], { log })
+  db = await connect([node.address], { log: silentLog })
 })
 
 afterAll(async () => {
@@ -111,18 +109,11 @@ describe('a command', () => {
     expect([await db.get('n'), runs]).toEqual(['300', 300])
   })
 
-  test('takes and returns class instances as plain data with one warning each, and keeps undefined', async () => {
-    warnings.length = 0
+  test('takes and returns class instances as plain data, and keeps undefined', async () => {
     const url = new URL('http://a.test')
-    for (let round = 0; round < 2; round++) {
-      expect(await db.run('echo', { url }, { tag: 'a' })).toEqual({ url: url.href })
-      expect(await db.run('returns', 'url', { tag: 'a' })).toBe(url.href)
-      expect(await db.run('echo', { note: undefined }, { tag: 'a' })).toStrictEqual({ note: undefined })
-    }
-    expect(warnings.map(message => message.split(/[,.]/)[0])).toEqual([
-      'the input of the command is converted to plain data',
-      'the result of the command is converted to plain data'
-    ])
+    expect(await db.run('echo', { url }, { tag: 'a' })).toEqual({ url: url.href })
+    expect(await db.run('returns', 'url', { tag: 'a' })).toBe(url.href)
+    expect(await db.run('echo', { note: undefined }, { tag: 'a' })).toStrictEqual({ note: undefined })
   })
 
   test('that throws has no effect, and its error reaches the client', async () => {
@@ -182,10 +173,10 @@ describe('a command', () => {
     )
     await db.run('keeping', null, { tag: 'k' })
     const entries = await db.getEntries(['{k}old', '{k}twice', '{k}recreated'])
-    expect(entries.map(entry => [entry?.value, entry?.ttlMs === undefined ? 'permanent' : entry.ttlMs > 1])).toEqual([
-      ['b', true],
-      ['b', true],
-      ['b', 'permanent']
+    expect(entries.map(entry => [entry?.value, entry!.ttlMs! > 1, entry!.ttlMs! > 3_600_000])).toEqual([
+      ['b', true, false],
+      ['b', true, false],
+      ['b', true, true]
     ])
   })
 

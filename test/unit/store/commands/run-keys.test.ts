@@ -31,6 +31,7 @@ test.each([false, true])('keys behave like their bytes (internal keys: %s)', asy
         const bytes = Buffer.from(given)
         const name = bytes.toString('latin1')
         const isValid =
+          !(typeof given === 'string' && given.includes('\ud800')) &&
           bytes.length <= SCOPE.keyBytesMax &&
           isInternalKey(bytes) === hasInternalKeys &&
           partitionOf(bytes, SCOPE.partitions) === SCOPE.partition

@@ -157,13 +157,13 @@ describe('/increment, /run and /enqueue', () => {
     expect(await queue.get(id!)).toMatchObject({ value: null, state: 'waiting' })
   })
 
-  test('/enqueue says if a dead letter has the ID', async () => {
+  test('/enqueue fails if a dead letter has the ID', async () => {
     const [job, stop] = [{ value: 1, id: 'a', attempts: 1 }, new AbortController()]
     await post('/enqueue/failing', job)
     await db
       .queue('failing')
       .work(() => Promise.reject(new Error('no')), { signal: stop.signal, onError: () => stop.abort() })
-    expect(await post('/enqueue/failing', job)).toEqual({ status: 200, id: 'a', added: false, dead: true })
+    expect(await post('/enqueue/failing', job)).toMatchObject({ status: 412, code: 'CONDITION_FAILED' })
   })
 
   test('a feature of a higher level gets 409', () => {

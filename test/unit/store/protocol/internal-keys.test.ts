@@ -124,7 +124,11 @@ test('an internal key is read as absent and cannot be written, by a client, a co
   ]) {
     await expect(write()).rejects.toMatchObject({ code: 'STORE_INVALID_KEY', definite: true })
   }
-  for (const run of [() => db.touch(key), () => db.increment(key), () => db.run('remove', key, { tag: key })]) {
+  for (const run of [
+    () => db.touch(key, { ttlMs: 1000 }),
+    () => db.increment(key),
+    () => db.run('remove', key, { tag: key })
+  ]) {
     await expect(run()).rejects.toMatchObject({ code: 'COMMAND_FAILED', cause: { code: 'STORE_INVALID_KEY' } })
   }
   const statusOf = async (method: string): Promise<number> => {

@@ -2,7 +2,7 @@
 import { deepStrictEqual } from 'node:assert'
 import { runInNewContext } from 'node:vm'
 import { expect, test } from 'vitest'
-import { decodeMessage, encodeMessage } from '../../../../membership/transport/framing/message-codec.ts'
+import { encodeMessage } from '../../../../membership/transport/framing/message-codec.ts'
 import { decodeBuiltInInput, decodeUserValue, encodeUserValue } from '../../../../store/protocol/user-values.ts'
 
 const sent = (value: unknown): unknown => decodeUserValue(encodeUserValue(value, 'the value'))
@@ -67,43 +67,62 @@ const withJson = (Base: new () => object): object =>
     }
   })()
 
-test.each(
-  Object.entries({
-    'an instance': new Cart(),
-    'instances in a Map': new Map<unknown, unknown>([
-      [1, new Cart()],
-      [null, undefined],
-      [new URL('http://a/'), 2]
-    ]),
-    'the neighbours of an instance': [
-      new URL('http://a/'),
-      -0,
-      new Array(2),
-      new Float32Array([1]),
-      new ArrayBuffer(1)
-    ],
-    toJSON: [withJson(Object), withJson(Map), withJson(Set), withJson(Error), withJson(Array), { toJSON: () => 1 }],
-    subclasses: [
+const cart = { items: new Map([['tea', new Set([1n])]]), coupon: undefined }
+const neighbours = [1234567890123456789n, -0, undefined, new Array(2), new Float32Array([1]), new Date(5)]
+
+test.each<[string, unknown, unknown]>([
+  ['fields', new Cart(), cart],
+  ['neighbours', [new URL('http://a/'), neighbours], ['http://a/', neighbours]],
+  ['a Map around it', new Map([[new URL('http://a/'), new Cart()]]), new Map([['http://a/', cart]])],
+  ['toJSON', [Object, Map, Set, Error, Array].map(withJson), Array.from({ length: 5 }, () => ({ cart }))],
+  ['a class without any state', new (class Ping {})(), {}],
+  [
+    'a private method',
+    new (class {
+      id = 1
+      #twice(): number {
+        return 2 * this.id
+      }
+      describe(): number {
+        return this.#twice()
+      }
+    })(),
+    { id: 1 }
+  ],
+  [
+    'subclasses',
+    [
       new (class extends Map<number, number> {})([[1, 2]]),
       new (class extends Set {})([1]),
-      new (class extends Array {})()
+      class extends Array {}.of(1)
     ],
-    errors: [new RangeError('a', { cause: new Error('b') }), new AggregateError([1], 'c'), new DOMException('d')],
-    'other built-in classes': [/a/g, new DataView(new ArrayBuffer(2)), Object('ab'), new WeakMap(), Promise.resolve()],
-    functions: { a: () => {}, b: [Cart] },
-    'properties that are not sent': [{ [Symbol('s')]: 1, a: 2 }, Object.create({ inherited: 1 })],
-    'a Map with a property': Object.assign(new Map([['a', 1]]), { extra: 1 })
-  })
-)('arrives as plain MessagePack would deliver it, with a warning: %s', (_, value) => {
-  const warnings: string[] = []
-  const bytes = encodeUserValue(value, 'the value', Infinity, (_topic, message) => warnings.push(message))
-  deepStrictEqual(decodeUserValue(bytes), decodeMessage(encodeMessage(value)))
-  expect(warnings).toEqual([expect.stringContaining('the value is converted to plain data, because')])
+    [new Map([[1, 2]]), new Set([1]), [1]]
+  ]
+])('only an instance is converted: %s', (_, value, expected) => {
+  deepStrictEqual(sent(value), expected)
 })
 
-test('within an instance, values that plain MessagePack refuses keep their types', () => {
-  const fields = { at: new Date(5), large: 2n ** 64n, byObject: new Map([[{ a: 1 }, 2]]) }
-  deepStrictEqual(sent(Object.assign(new (class {})(), fields)), fields)
+class Account {
+  name = 'ada'
+  readonly #cents = 5
+  get cents(): number {
+    return this.#cents
+  }
+}
+
+test.each(
+  Object.entries({
+    'a private field': new Account(),
+    'an inherited private field': new (class extends Account {})(),
+    'only inherited properties': Object.create({ inherited: 1 }) as unknown,
+    'an error': Object.assign(new RangeError('a'), { code: 'A' }),
+    'a regular expression': /a/g,
+    headers: new Headers({ a: 'b' }),
+    'a WeakMap': new WeakMap(),
+    'a Map with a property': Object.assign(new Map([['a', 1]]), { extra: 1 })
+  })
+)('an instance whose state would be lost is rejected: %s', (_, value) => {
+  expect(() => sent({ value })).toThrow(/whose state would be lost.*toJSON.*\(at value\)/)
 })
 
 const cycle: Record<string, unknown> = {}
@@ -114,6 +133,9 @@ test.each<[string, unknown]>([
   ['a symbol is not data (at 0.name)', [Object.assign(new Cart(), { name: Symbol('s') })]],
   ['a symbol is not data', Symbol('s')],
   ['a cycle', cycle],
+  ['a function is not data (at a)', { a: () => {} }],
+  ['a Promise that was not awaited (at 0)', [Promise.resolve()]],
+  ['named by a symbol', { [Symbol('s')]: 1 }],
   [
     'broken getter (at a)',
     {
@@ -141,7 +163,7 @@ test.each<[string, () => unknown]>([
   ['bytes long', () => new Array<string>(500_000).fill('x'.repeat(1_000_000))],
   ['bytes long', () => new Array<unknown>(300_000).fill({ ['x'.repeat(1_000_000)]: 1 })],
   ['bytes long', () => new Array<Buffer>(500_000).fill(Buffer.alloc(1_000_000))],
-  ['more than 1000000 values', () => [new Cart(), new Array(2 ** 32 - 1)]]
+  ['more than 1000000 values', () => [new Cart(), new Array<number>(1_000_001).fill(0)]]
 ])('rejects a value that would expand before it is copied: %s', (message, create) => {
   expect(() => encodeUserValue(create(), 'the value')).toThrow(message)
 })

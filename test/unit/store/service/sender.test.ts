@@ -17,7 +17,6 @@ test.each(['open', 'mark', 'transfer'] as const)('%s leaves no rejection unhandl
       send() {},
       isBusy: () => false,
       async pace() {},
-      warn() {},
       closeFailed() {},
       signal: AbortSignal.abort(reason)
     },
@@ -46,7 +45,6 @@ test('an error from closing an unfinished export is reported, and the move fails
       send() {},
       isBusy: () => false,
       pace: () => Promise.reject(reason),
-      warn() {},
       closeFailed: error => reported.push(error),
       signal: new AbortController().signal
     },

@@ -482,7 +482,7 @@ describe('the rest of the interface', () => {
     await expect(client.has('k', { signal } as object)).rejects.toEqual(refused)
     await expect(client.put('k', 'v', { signal })).rejects.toEqual(refused)
     await expect(client.batch([{ type: 'del', key: 'k' }], { signal })).rejects.toEqual(refused)
-    await expect(client.keys({ signal }).all()).rejects.toEqual(refused)
+    expect(() => client.keys({ signal })).toThrow(refused)
     await expect(client.clear({ signal } as object)).rejects.toEqual(refused)
     await expect(client.nodeStatus('a:1', { signal })).rejects.toEqual(refused)
     expect(() => client.watch('k', { signal })).toThrow(refused)
@@ -543,10 +543,11 @@ describe('the rest of the interface', () => {
       await expect(client.batch([{ type: 'put', key: 'k', value: 'v', ...options }])).rejects.toEqual(refused)
       await expect(client.batch([{ type: 'del', key: 'k' }], options)).rejects.toEqual(refused)
       await expect(client.batch().put('k', 'v').write(options)).rejects.toEqual(refused)
-      await expect(client.batch().put('k', 'v', options).write()).rejects.toEqual(refused)
+      expect(() => client.batch().put('k', 'v', options)).toThrow(refused)
       await expect(client.sublevel('s').put('k', 'v', options)).rejects.toEqual(refused)
       expect(await fixture.take()).toEqual([])
-      // Other unknown options are passed through.
+      // Other unknown options are passed to a listener.
+      client.on('write', () => {})
       const put = client.put('k', 'v', { sync: true, userland: 1 } as object)
       fixture.refuse(await fixture.one('write'), 'BASE_REQUIRED', { seq: 1 })
       fixture.answer(await fixture.one('write'), written(2))

@@ -47,7 +47,10 @@ describe('increment and touch', () => {
       { type: 'put', key: 'short', value: 's', ttlMs: 300 },
       { type: 'put', key: 'long', value: 'l', ttlMs: 300 }
     ])
-    expect([await ada!.touch('short', { ttlMs: 400 }), await ada!.touch('long')]).toEqual([true, true])
+    expect([await ada!.touch('short', { ttlMs: 400 }), await ada!.touch('long', { ttlMs: Infinity })]).toEqual([
+      true,
+      true
+    ])
     await expect.poll(() => ada!.get('short'), { timeout: 10_000 }).toBeUndefined()
     expect(await ada!.get('long')).toBe('l')
   })

@@ -10,7 +10,7 @@ describe.each<[string, (db: Client, options: JobOptions) => Promise<string>]>([
   ['add', (db, options) => db.queue('jobs').add(null, options)],
   ['tx.enqueue', (db, options) => db.transaction(tx => tx.enqueue('jobs', null, options))]
 ])('%s', (_, add) => {
-  test('reports the state of a duplicate, or else warns once about a dead letter', () =>
+  test('reports the state of a duplicate, or else fails for a dead letter', () =>
     inWorld(async ({ world, db, work, warnings }) => {
       const seen: DuplicateJob[] = []
       const onDuplicate = (job: DuplicateJob): number => seen.push(job)
@@ -23,9 +23,12 @@ describe.each<[string, (db: Client, options: JobOptions) => Promise<string>]>([
       for (const id of ids) expect(await add(db, { id, onDuplicate })).toBe(id)
       expect(seen).toEqual(ids.map(id => ({ id, state: id })))
       for (const id of ids.slice(1)) await add(db, { id })
+      await expect(add(db, { id: 'dead' })).rejects.toMatchObject({
+        code: 'CONDITION_FAILED',
+        definite: true,
+        message: expect.stringContaining("the job 'dead' was not added to the queue 'jobs'") as string
+      })
       expect(warnings).toEqual([])
-      for (const id of ['dead', 'dead']) expect(await add(db, { id })).toBe(id)
-      expect(warnings).toEqual([expect.stringContaining("the job 'dead' was not added to the queue 'jobs'")])
     }))
 
   test('fails only the call whose onDuplicate throws, or is no function', () =>
@@ -39,8 +42,8 @@ describe.each<[string, (db: Client, options: JobOptions) => Promise<string>]>([
     }))
 })
 
-test('add warns about a job whose worker died in its last attempt, although no other worker has noticed', () =>
-  inWorld(async ({ world, db, connect, warnings }) => {
+test('add fails for the ID of a job whose worker died in its last attempt, although no other worker has noticed', () =>
+  inWorld(async ({ world, db, connect }) => {
     const [queue, dying] = [db.queue('jobs'), await connect()]
     await queue.add(null, { id: 'a', attempts: 1 })
     void dying.queue('jobs').work(never, { leaseMs: 2000 })
@@ -48,8 +51,7 @@ test('add warns about a job whose worker died in its last attempt, although no o
     world.crash(dying)
     await world.sleep(15_000)
     expect(await queue.counts()).toMatchObject({ dead: 1 })
-    await queue.add(null, { id: 'a' })
-    expect(warnings).toEqual([expect.stringContaining('a dead letter has its ID')])
+    await expect(queue.add(null, { id: 'a' })).rejects.toThrow('a dead letter has its ID')
     expect(await queue.purge('dead')).toBe(1)
   }))
 

@@ -199,14 +199,17 @@ describe('prefix and count', () => {
       await expect(level.count({ prefix: 'x'.repeat(5000) })).rejects.toMatchObject({ code: 'STORE_INVALID_KEY' })
       await expect(level.count({ signal: AbortSignal.abort() })).rejects.toMatchObject({ code: 'STORE_ABORTED' })
     }
-    expect(await db.count({ prefix: undefined })).toBe(KEYS.length)
+    expect(await db.count({ prefix: '' })).toBe(KEYS.length)
   })
 
   test('increments and touches the keys of a sublevel', async () => {
     const counters = db.sublevel('outer').sublevel('counters')
     expect([await counters.increment('hits'), await counters.increment('hits', 41)]).toEqual([1, 42])
     expect(await db.iterator().all()).toEqual([['!outer!!counters!hits', '42']])
-    expect([await counters.touch('hits', { ttlMs: 3_600_000 }), await counters.touch('misses')]).toEqual([true, false])
+    expect([
+      await counters.touch('hits', { ttlMs: 3_600_000 }),
+      await counters.touch('misses', { ttlMs: 1000 })
+    ]).toEqual([true, false])
     expect((await counters.getEntry('hits'))?.ttlMs).toBeGreaterThan(3_000_000)
     await expect(counters.increment('hits', 1, { ttl: 5 } as object)).rejects.toMatchObject({
       code: 'STORE_INVALID_OPTIONS'

@@ -1,17 +1,14 @@
 /** Batches across partitions on a real cluster: atomicity, conditions, checks, versions and size limits. */
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { silentLog } from '../../../../../membership/environment/index.ts'
 import { type Client, WIRE_LIMITS } from '../../../../../store/index.ts'
 import { startTestCluster, type TestCluster } from '../../../../../store/testing/index.ts'
 
 let cluster: TestCluster
 let db: Client
-const warnings: string[] = []
 
 beforeAll(async () => {
   cluster = await startTestCluster({ nodes: 1, partitions: 8 })
   db = await cluster.connect({
-    log: { ...silentLog, warn: (_: object, message: string) => void warnings.push(message) },
     deadlineMs: 60_000
   })
 })
@@ -99,16 +96,27 @@ test('rejects invalid checks and options', async () => {
   expect(() => closed.check('k', { ifAbsent: true })).toThrow('Batch is not open')
 })
 
-test('writes an oversized batch per partition with one warning, unless it must be atomic', async () => {
+test('refuses an oversized batch, unless the call or the client has atomic: false', async () => {
   const keys = keysOf('large', 13)
   const large = puts(keys, 'x'.repeat(WIRE_LIMITS.transactionBytesMax / 12))
   const tooLarge = { code: 'TRANSACTION_TOO_LARGE', definite: true }
-  await expect(db.batch(large, { atomic: true })).rejects.toMatchObject(tooLarge)
-  await expect(db.batch(large, { ifAbsent: true })).rejects.toMatchObject(tooLarge)
-  expect([await db.has(keys[0]!), warnings]).toEqual([false, []])
-  await db.batch(large)
-  await db.batch(keysOf('large', WIRE_LIMITS.transactionStepsMax + 1).map(key => ({ type: 'del', key })))
-  expect(warnings).toEqual([expect.stringContaining('too large to be atomic')])
+  const many = keysOf('large', WIRE_LIMITS.transactionStepsMax + 1).map(key => ({ type: 'del', key }) as const)
+  await using loader = await cluster.connect({ atomic: false, deadlineMs: 60_000 })
+  for (const write of [
+    () => db.batch(large),
+    () => db.batch(many),
+    () => db.sublevel('s').batchEntries(large),
+    () => large.reduce((batch, { key, value }) => batch.put(key, value), db.batch()).write(),
+    () => loader.batch(large, { atomic: true }),
+    () => loader.batch(large, { ifAbsent: true })
+  ])
+    await expect(write()).rejects.toMatchObject(tooLarge)
+  expect(await db.count({ prefix: 'large' })).toBe(0)
+  await db.batch(large, { atomic: false })
+  expect(await db.count({ prefix: 'large' })).toBe(keys.length)
+  await loader.batch(many)
+  // A small batch of such a client stays atomic, so it can have conditions.
+  await loader.batch(puts(keys, 'small'), { ifAbsent: true })
 })
 
 test('applies overlapping batches of one client in order', async () => {

@@ -47,10 +47,10 @@ test('keys last as long as their client, and watchers see only the puts and the 
     await until(async () => (await records(db)) === 0)
   }, NODES))
 
-test('any later write takes a key over', () =>
+test('a later write takes a key over, unless it keeps the lifetime', () =>
   inWorld(async ({ db, connect }) => {
     const [first, second] = [await connect(), await connect()]
-    const keys = ['plain', 'own', 'ephemeral', 'kept', 'counter', 'again', 'untouched']
+    const keys = ['plain', 'own', 'ephemeral', 'kept', 'counter', 'freed', 'again', 'untouched']
     await first.batch(
       keys.map(key => ({ type: 'put', key, value: '1' })),
       EPHEMERAL
@@ -58,15 +58,16 @@ test('any later write takes a key over', () =>
     await db.put('plain', '2')
     await first.put('own', '2')
     await second.put('ephemeral', '2', EPHEMERAL)
-    await db.put('kept', '2', { keepTtl: true })
+    await db.put('kept', '2', { keepTtl: true, ttlMs: 3_600_000 })
     await db.increment('counter')
+    await db.increment('freed', 1, { keepTtl: false })
     await db.del('again')
     await db.put('again', '2')
     await expect(second.put('untouched', '2', { ...EPHEMERAL, ifAbsent: true })).rejects.toMatchObject({
       code: 'CONDITION_FAILED'
     })
     await first.close()
-    expect(await db.keys().all()).toEqual(['again', 'counter', 'ephemeral', 'kept', 'own', 'plain'])
+    expect(await db.keys().all()).toEqual(['again', 'ephemeral', 'freed', 'own', 'plain'])
     await second.close()
     expect(await db.has('ephemeral')).toBe(false)
   }))
@@ -133,9 +134,23 @@ test('a session forgets the keys that it no longer has', () =>
     expect(await db.count()).toBe(0)
   }))
 
+test('a session keeps the tie of a key that was incremented, and forgets those of permanent keys', () =>
+  inWorld(async ({ db, connect, until }) => {
+    const owner = await connect()
+    await owner.batch(
+      ['counter', 'small', 'large', ...range(1000).map(String)].map(key => ({ type: 'put', key, value: '1' })),
+      EPHEMERAL
+    )
+    await Promise.all([db.increment('counter'), db.put('small', ''), db.put('large', 'x'.repeat(5000))])
+    // The lease, the state, and the ties of the counter and of the untouched keys.
+    await until(async () => (await records(db)) === 1003)
+    await owner.close()
+    expect(await db.keys().all()).toEqual(['large', 'small'])
+  }))
+
 test('an ephemeral key cannot have a TTL', () =>
   inWorld(async ({ db }) => {
-    for (const ttl of [{ ttlMs: 5 }, { keepTtl: true }])
+    for (const ttl of [{ ttlMs: 5 }, { keepTtl: true, ifVersion: 1 }])
       await expect(db.put('key', 'v', { ...EPHEMERAL, ...ttl })).rejects.toMatchObject({
         code: 'STORE_INVALID_OPTIONS'
       })

@@ -71,7 +71,7 @@ test('keepTtl keeps the TTL in every kind of write, and getEntry reports it', as
     keys.map(key => ({ type: 'put', key, value: '1' })),
     { ttlMs: hour, keepTtl: true }
   )
-  await db.put('k1', '2', { keepTtl: true })
+  await db.put('k1', '2', { keepTtl: true, ifVersion: (await db.getEntry('k1'))!.version })
   await db.batch([
     { type: 'put', key: 'k2', value: '2', ...keep },
     { type: 'put', key: 'k3', value: '2', ...keep }
@@ -86,6 +86,8 @@ test('keepTtl keeps the TTL in every kind of write, and getEntry reports it', as
     expect(entry!.ttlMs).toBeLessThanOrEqual(hour)
   }
   await db.increment('k5')
+  expect((await db.getEntry('k5'))!.ttlMs).toBeLessThanOrEqual(hour)
+  await db.increment('k5', 1, { keepTtl: false })
   expect(await db.getEntry('k5')).not.toHaveProperty('ttlMs')
 })
 

@@ -117,22 +117,19 @@ test('a proxy or a derived object releases the lock, and a spread disposes of it
     }
   }))
 
-test.each([null, false])('every kind of write warns about lock: %s, and none about undefined', missing =>
-  inWorld(async ({ connect, warnings }) => {
-    for (const [name, write] of Object.entries(WRITES)) {
-      const db = await connect()
-      await write(db, undefined as never)
-      expect(warnings, name).toEqual([])
-      await write(db, missing as never)
-      expect(warnings.splice(0), name).toEqual([expect.stringContaining("the option 'lock' of a write is ignored")])
-    }
+test.each([undefined, null, false])('every kind of write refuses lock: %s', missing =>
+  inWorld(async ({ db }) => {
+    for (const [name, write] of Object.entries(WRITES))
+      await expect((async () => await write(db, missing as never))(), name).rejects.toMatchObject({
+        code: 'STORE_INVALID_OPTIONS'
+      })
   })
 )
 
-test('a lock in place of the options of a write is reported', () =>
-  inWorld(async ({ db, warnings }) => {
-    await db.put('key', 'new', await db.lock('name'))
-    expect(warnings).toEqual([expect.stringContaining('use lock, with the result of db.lock()')])
+test('a lock in place of the options of a write is refused', () =>
+  inWorld(async ({ db }) => {
+    db.hooks.prewrite.add(() => {})
+    await expect(db.put('key', 'new', await db.lock('name'))).rejects.toThrow('use lock, with the result of db.lock()')
   }))
 
 test('renewals neither fail fenced writes nor run a transaction twice', () =>
@@ -177,8 +174,8 @@ test('a small write that has lost its lock says so, even if its own condition fa
     await expect(db.put('a', '', options)).rejects.toMatchObject(LOST)
   }))
 
-test('a condition keeps its index, and a mistaken lock is refused or reported', () =>
-  inWorld(async ({ db, warnings }) => {
+test('a condition keeps its index, and a mistaken lock is refused', () =>
+  inWorld(async ({ db }) => {
     const lock = await db.lock('name')
     const operations = [
       { type: 'put', key: 'a', value: '' } as const,
@@ -188,19 +185,13 @@ test('a condition keeps its index, and a mistaken lock is refused or reported', 
     const refused = [
       db.batch([operations[0]!], { lock, atomic: false }),
       db.clear({ lock } as never),
-      db.transaction(() => {}, { lock: 'name' as never })
+      db.transaction(() => {}, { lock: 'name' as never }),
+      ...[false, 'name', lock.token, { token: lock.token, fence: 'wood' }, Promise.resolve(lock)].flatMap(other => [
+        db.put('a', '', { lock: other as never }),
+        db.batch([{ type: 'put', key: 'a', value: '', lock: other as never }])
+      ])
     ]
     for (const { reason } of (await Promise.allSettled(refused)) as PromiseRejectedResult[])
       expect(reason).toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
-    // These values are left to hooks.
-    for (const other of [false, 'name', lock.token, { token: lock.token, fence: 'wood' }, Promise.resolve(lock)]) {
-      await db.put('a', '', { lock: other as never })
-      await db.batch([operations[0]!], { lock: other as never })
-    }
-    await db.batch([{ type: 'put', key: 'a', value: '', lock: 'a field' as never }])
-    const hooked = db.sublevel('hooked')
-    hooked.hooks.prewrite.add(() => {})
-    await hooked.open()
-    await hooked.put('a', '', { lock: 'name' as never, ephemeral: 'yes' as never })
-    expect(warnings.sort()).toEqual([expect.stringContaining("'ephemeral'"), expect.stringContaining("'lock'")])
+    expect(await db.has('a')).toBe(false)
   }))
