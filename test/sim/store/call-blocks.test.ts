@@ -123,7 +123,7 @@ test('a prepare in a block is checked like a request, and only a member may send
     block.addCall(1, { partition, message })
     const built = block.build(clusterNumber(leader.membership.configuration.clusterId))
     simulation.host(host).environment.transport.send(leader.address, CHANNELS.client, built)
-    await simulation.runFor(200)
+    await simulation.run({ untilMs: simulation.nowMs + 2000, until: () => responses.length > 0 })
     return responses.splice(0)
   }
   const { locks } = leader.replicas.get(partition)!.leader!
