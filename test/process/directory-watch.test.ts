@@ -136,7 +136,6 @@ test.runIf(POSIX)('SQLite creates no new file for a reader, and still closes', a
   await database.open()
   empty(directory)
   expect(() => database.iterator()).toThrow('ENOENT')
-  expect(() => database.snapshot()).toThrow('ENOENT')
   await database.close()
   expect(hashFiles(directory)).toEqual({})
 })

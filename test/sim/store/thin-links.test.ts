@@ -328,7 +328,7 @@ async function carried(
   })
 }
 
-describe('data travels once', { timeout: 60_000 }, () => {
+describe('data travels once', () => {
   test.each(OPERATIONS)('%s, with the %s behind %i Mbit/s', async (_, behind, mbit, operation) => {
     expect((await carried(behind, mbit, operation)) / (await carried(behind, 10_000, operation))).toBeLessThan(1.15)
   })
