@@ -11,6 +11,7 @@ import { promisify } from 'node:util'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { silentLog } from '../../membership/index.ts'
 import { connect } from '../../store/client/connect.ts'
+import { LEVELS } from '../../store/protocol/levels.ts'
 import { type CoterieNode, startNode } from '../../store/start.ts'
 import { freeAddress } from '../real-io.ts'
 import { contentsOf, RELEASED } from './released-contents.ts'
@@ -53,7 +54,7 @@ test.each(RELEASED.map(cluster => [cluster.nodes.join(), cluster] as const))('%s
       start === 0 ? expected : [...expected, ['~', 'written by this build']]
     )
     expect(await client.getMany(expected.map(([key]) => key))).toEqual(expected.map(([, value]) => value))
-    expect(nodes[0]!.status().level).toBe(1)
+    expect(nodes[0]!.status().level).toBe(LEVELS.min)
     // Each node has migrated on its own, which scrubbing must not mistake for damage.
     if (start === 0) expect(await client.check()).toMatchObject({ ok: true, damage: [] })
     await client.put('~', 'written by this build')

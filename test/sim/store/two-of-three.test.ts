@@ -259,8 +259,7 @@ describe('a forced recovery of the last node', () => {
 
 // Membership runs at the stored level until the nodes have raised it (rule U8).
 test('at level 3 a removed node has no vote, and the waiting nodes name the node that they need', async () => {
-  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 2 })
-  cluster.levels.set(1, { min: 1, max: 3 })
+  const cluster = new StoreCluster({ seed: 1, size: 3, partitions: 2, levels: { min: 1, max: 3 } })
   await cluster.form()
   for (const index of [0, 2]) {
     cluster.crash(index)

@@ -28,7 +28,7 @@ function onValues(onRead: (ids: readonly string[]) => void): { mockRestore(): vo
   })
 }
 
-describe('behind a thin link', { timeout: 60_000 }, () => {
+describe('behind a thin link', () => {
   test.each([
     { jobs: 64, bytes: 100_000, mbit: 10, idOf: inOneShard, concurrency: 64, handlerMs: 0 },
     { jobs: 64, bytes: 50_000, mbit: 1, idOf: inAllShards, concurrency: 64, handlerMs: 0 },
