@@ -1,5 +1,5 @@
 /**
- * Reads the keys with a prefix in order, with their values and remaining TTLs, for `coterie export`.
+ * Reads the keys with a prefix in order, with their values and times of expiry, for `coterie export`.
  *
  * An export reads from a snapshot, but completing matters more than that. If the snapshot is lost, the export starts
  * over if its destination allows that, and otherwise continues after the last key. If no snapshot can be taken, it is
@@ -42,6 +42,8 @@ export class Exporter {
   /** The last key that was returned. */
   #last: Buffer | undefined
   #isConsistent = true
+  /** The wall-clock time from which the TTLs of the latest batch count, or just after it. */
+  #readAt = 0
 
   /** @throws {StoreError} STORE_INVALID_KEY for a prefix that is longer than any key */
   constructor(runner: Runner, prefix: Buffer, options: ExportOptions) {
@@ -50,6 +52,11 @@ export class Exporter {
     this.#options = options
     this.#bounds = { encodedPrefix: prefix, deadlineMs, signal }
     this.#current = new PageFetcher(this.#components, this.#bounds)
+  }
+
+  /** The wall-clock time at which an item of the latest batch expires. */
+  expiresAt([, , ttlMs]: ScanItem): number | undefined {
+    return ttlMs === undefined ? undefined : this.#readAt + ttlMs
   }
 
   /** True while all items are from one moment. */
@@ -109,9 +116,13 @@ export class Exporter {
   }
 
   async *#read(pages: Pages): AsyncGenerator<ScanItem[], void> {
+    const { clock } = this.#components.runner
+    this.#readAt = clock.wallNow()
     const scan = new MergedScan(pages, { reverse: false, values: true, ttls: true, only: 'lasting', limit: Infinity })
     for (let items = await scan.take(ITEMS_AT_ONCE); items.length > 0; items = await scan.take(ITEMS_AT_ONCE)) {
       this.#last = items.at(-1)![0]
+      // The TTLs in a snapshot stand still.
+      if (pages instanceof PageFetcher) this.#readAt = clock.wallNow()
       yield items
     }
   }

@@ -3,6 +3,7 @@
  *
  * The caller opens and closes the source.
  */
+import { createRealClock } from '../../membership/environment/index.ts'
 import { StoreError } from '../base/errors.ts'
 import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import { isInternalKey } from '../protocol/internal-keys.ts'
@@ -138,6 +139,8 @@ async function* recordsOf(
 ): AsyncGenerator<InputRecord> {
   let number = 0
   let internal = 0
+  let expired = 0
+  const clock = createRealClock()
   let firstHint = ''
   let [isScan, hasTtls] = [false, false]
   for await (const given of rows) {
@@ -150,15 +153,19 @@ async function* recordsOf(
     }
     if (++number === 1 && template !== undefined) firstHint = wrapperHint(row)
     const plain =
-      template === undefined ? nativeRecord(row, number === 1) : keyedRecord(row, template.keyOf(row, number))
+      template === undefined
+        ? nativeRecord(row, number === 1, clock.wallNow())
+        : keyedRecord(row, template.keyOf(row, number))
     const record = prefix.length === 0 ? plain : { ...plain, key: Buffer.concat([prefix, plain.key]) }
     checkSize(record)
     hasTtls ||= record.ttlMs !== undefined
     // Reads stored data: old scans included internal keys. Importing a lock without its TTL would hold it forever.
     if (isInternalKey(record.key)) internal++
+    else if ((record.ttlMs ?? 1) <= 0) expired++
     else yield row.isShort === true ? { ...record, isShort: true } : record
   }
   if (internal > 0) note(`skipped ${count(internal, 'internal record')} of locks, elections, jobs or services`)
+  if (expired > 0) note(`skipped ${count(expired, 'expired record')}`)
   if (isScan && number > 0 && !hasTtls)
     note('no key in this scan has a TTL, so none will expire; coterie scan omits TTLs in release 0.2.0 and earlier')
   if (number === 0) note('the input has no records')

@@ -16,7 +16,7 @@ export interface InputRecord {
   readonly key: Buffer
   /** The value to store. */
   readonly value: Buffer
-  /** The time to live in milliseconds, or undefined if the key does not expire. */
+  /** The time to live in milliseconds when the record was read, or undefined if the key does not expire. */
   readonly ttlMs: number | undefined
   /** The 1-based line of the input on which the record starts. */
   readonly line: number
@@ -24,13 +24,16 @@ export interface InputRecord {
   readonly isShort?: boolean
 }
 
-const NATIVE_FIELDS: readonly string[] = ['key', 'keyEncoding', 'value', 'valueEncoding', 'ttlMs']
+const NATIVE_FIELDS: readonly string[] = ['key', 'keyEncoding', 'value', 'valueEncoding', 'ttlMs', 'expiresAt']
+/** The clock that wrote an export of the longest TTL may be this far ahead. */
+const SKEW_MS_MAX = 24 * 3_600_000
+const ISO_TIME = /^(\d{4}-\d\d-\d\d)T\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[+-]\d\d:\d\d)$/
 
-/** The fields of a line in the native format. */
-export const nativeFields = (key: Buffer, value: Buffer, ttlMs: number | undefined): object => ({
+/** The fields of a line in the native format. `expiresAt` is in Unix milliseconds. */
+export const nativeFields = (key: Buffer, value: Buffer, expiresAt: number | undefined): object => ({
   ...jsonField('key', key),
   ...jsonField('value', value),
-  ttlMs
+  expiresAt: expiresAt === undefined ? undefined : new Date(Math.ceil(expiresAt)).toISOString()
 })
 
 export const isNative = ({ fields }: Row): boolean =>
@@ -51,9 +54,10 @@ export function withNativeNames(row: Row): Row {
 
 /**
  * Converts a row in the native format. If the first row is not native, the error suggests a key template.
+ * @param wallNow the time from which `expiresAt` is counted. If that has passed, `ttlMs` is not positive.
  * @throws {InputError}
  */
-export function nativeRecord(row: Row, isFirst: boolean): InputRecord {
+export function nativeRecord(row: Row, isFirst: boolean, wallNow: number): InputRecord {
   const { line, json, fields } = row
   if (!isNative(row)) throw notNative(row, isFirst)
   // A value that is not a string is stored as JSON.
@@ -63,7 +67,7 @@ export function nativeRecord(row: Row, isFirst: boolean): InputRecord {
   return {
     key: bytesOf(row, 'key', fieldText(row, 'key')),
     value: bytesOf(row, 'value', value),
-    ttlMs: ttlOf(row),
+    ttlMs: remainingMsOf(row, wallNow) ?? ttlOf(row),
     line
   }
 }
@@ -92,8 +96,8 @@ function notNative(row: Row, isFirst: boolean): InputError {
     missing === undefined
       ? `the record has the unknown field ${quoted(names.find(name => !NATIVE_FIELDS.includes(name))!)}`
       : `the record has no ${quoted(missing)}; it has ${quotedList(names) || 'no fields'}`
-  if (missing === undefined && names.some(name => /^(ttl|expir)/i.test(name) && name !== 'ttlMs')) {
-    return new InputError(line, `${problem}; a TTL belongs in "ttlMs", in milliseconds`)
+  if (missing === undefined && names.some(name => /^(ttl|expir)/i.test(name) && !NATIVE_FIELDS.includes(name))) {
+    return new InputError(line, `${problem}; a TTL belongs in "ttlMs", in milliseconds, or its end in "expiresAt"`)
   }
   if (!isFirst) return new InputError(line, problem)
   const example =
@@ -119,6 +123,23 @@ function utf8Of(line: number, name: string, text: string): Buffer {
   if (/\p{Surrogate}/u.test(text))
     throw new InputError(line, `the ${name} contains an unpaired surrogate, which UTF-8 cannot represent`)
   return Buffer.from(text)
+}
+
+function remainingMsOf(row: Row, wallNow: number): number | undefined {
+  const {
+    line,
+    fields: { expiresAt }
+  } = row
+  if (expiresAt === undefined || expiresAt === null || expiresAt === '') return undefined
+  if (ttlOf(row) !== undefined) throw new InputError(line, 'the record has both ttlMs and expiresAt: remove one')
+  const [text, day] = (typeof expiresAt === 'string' ? ISO_TIME.exec(expiresAt) : null) ?? []
+  const time = Date.parse(text ?? '')
+  // `Date.parse` takes February 30 for a day in March.
+  if (Number.isNaN(time) || !new Date(day!).toISOString().startsWith(day!))
+    throw new InputError(line, 'expiresAt must be a time with a zone, such as "2030-01-31T12:00:00Z"')
+  if (time - wallNow > WIRE_LIMITS.ttlMsMax + SKEW_MS_MAX)
+    throw new InputError(line, 'expiresAt must be within ten years')
+  return Math.min(WIRE_LIMITS.ttlMsMax, Math.ceil(time - wallNow))
 }
 
 function ttlOf({ line, fields: { ttlMs: given } }: Row): number | undefined {

@@ -94,7 +94,8 @@ export type EntryChange =
 
 /**
  * The content of an entry. `time` is the partition time at which the leader logged it, in milliseconds. It never
- * decreases along a history, and a new leader continues from the latest value (see ../replication/leader/expiry.ts).
+ * decreases along a history, and a new leader continues from the latest value (see
+ * ../replication/leader/partition-clock.ts).
  *
  * A write may be an `EncodedWrite`, which cannot be spread or serialized directly. See `plainEntry`.
  */

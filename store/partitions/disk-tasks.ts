@@ -186,9 +186,18 @@ export class DiskTasks {
         const dataIds: number[] = []
         dataIds[partition] = dataId
         const overdueTimes = new Map(overdueTime === undefined ? [] : [[partition, overdueTime]])
+        const skips = new Map([[partition, effect.skips]])
         const unapplied = [{ partition, changes }]
         const onStep = (): void => this.#host.working?.(partition)
-        const source = { partitions: [partition], dataIds, unapplied, overdueTimes, remainingMs: () => 0, onStep }
+        const source = {
+          partitions: [partition],
+          dataIds,
+          unapplied,
+          overdueTimes,
+          skips,
+          remainingMs: () => 0,
+          onStep
+        }
         this.#host.found(partition, { kind: 'pageRead', token, page: await this.#reader.pages.read(range, source) })
         return
       }

@@ -29,6 +29,7 @@
 import { type CancelTimer, type Clock, inMicrotask } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { DeadlineQueue } from '../../membership/base/index.ts'
+import type { Skip } from '../protocol/clock-record.ts'
 import { isListedKey } from '../protocol/internal-keys.ts'
 import { upTo } from '../protocol/key-range.ts'
 import { NOT_COVERED, type PageResult, type ScanSpec } from '../protocol/scan-messages.ts'
@@ -328,6 +329,8 @@ export class ScanServer {
     const unapplied: PageSource['unapplied'][number][] = []
     const leaders = new Array<Leader | undefined>(spec.ttls === true ? dataIds.length : 0)
     const overdueTimes = new Map<number, number>()
+    // Any other scan leaves out the internal keys.
+    const skips = isListedKey(spec.from) ? new Map<number, readonly Skip[]>() : undefined
     const now = this.#components.clock.now()
     const readAt = (scan.readAt ??= now)
     const logIndexes = spec.partitions.map(partition => {
@@ -340,6 +343,7 @@ export class ScanServer {
       if (data.applied < data.commit) unapplied.push({ partition, changes: data.changesWithin(spec) })
       const overdueTime = leader.expiry.overdueTime(readAt)
       if (overdueTime !== undefined) overdueTimes.set(partition, overdueTime)
+      skips?.set(partition, leader.expiry.skips)
       return data.commit
     })
     // Only a partition that is left out can have a lock, so most pages need no second pass.
@@ -354,7 +358,7 @@ export class ScanServer {
     }
     const remainingMs = (partition: number, expires: number): number =>
       leaders[partition]!.expiry.remainingMs(expires, now)
-    const result = this.#components.readPage(spec, { partitions, dataIds, unapplied, overdueTimes, remainingMs })
+    const result = this.#components.readPage(spec, { partitions, dataIds, unapplied, overdueTimes, skips, remainingMs })
     this.#removeFences(scan)
     const page = await result.catch((error: unknown) => this.#onReadError(scan, error))
     if (page === undefined) return

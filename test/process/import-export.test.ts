@@ -66,7 +66,8 @@ const ttlsIn = (lines: string): (number | undefined)[] =>
   lines
     .trimEnd()
     .split('\n')
-    .map(line => (JSON.parse(line) as { ttlMs?: number }).ttlMs)
+    .map(line => (JSON.parse(line) as { expiresAt?: string }).expiresAt)
+    .map(expiresAt => (expiresAt === undefined ? undefined : Date.parse(expiresAt) - Date.now()))
 
 test('a round trip preserves binary keys, binary values and remaining TTLs, and leaves out locks', async () => {
   await db.put(Buffer.from(''), Buffer.from(''))

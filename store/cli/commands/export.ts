@@ -1,5 +1,5 @@
 /**
- * `coterie export`: writes keys, values and remaining TTLs as JSON Lines, to a file or to standard output.
+ * `coterie export`: writes keys, values and times of expiry as JSON Lines, to a file or to standard output.
  *
  * Owns: the output file while the command runs.
  */
@@ -37,7 +37,7 @@ const OTHER_FORMATS = /\.(csv|tsv|xlsx?|gz|zst|xz|bz2|zip)$/i
 export const exportCommand: CliCommand = {
   name: 'export',
   usage: '[file]',
-  summary: 'export a snapshot of keys, values and remaining TTLs as JSON Lines to a file or standard output',
+  summary: 'export a snapshot of keys, values and times of expiry as JSON Lines to a file or standard output',
   positionals: [0, 1],
   options: {
     prefix: { type: 'string', value: 'text', help: 'only keys with this prefix' },
@@ -104,7 +104,7 @@ export const exportCommand: CliCommand = {
       try {
         for await (const items of exporter.items()) {
           const bytes = Buffer.concat(
-            items.map(([key, value, ttlMs]) => Buffer.from(`${jsonLine(nativeFields(key, value!, ttlMs))}\n`))
+            items.map(item => Buffer.from(`${jsonLine(nativeFields(item[0], item[1]!, exporter.expiresAt(item)))}\n`))
           )
           await destination.write(bytes)
           done.records += items.length

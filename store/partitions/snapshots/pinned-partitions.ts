@@ -6,6 +6,7 @@
  */
 import { type BackupFilter, encodeBackupPage } from '../../protocol/backup-page.ts'
 import { isWrite, type Operation, WIRE_LIMITS } from '../../protocol/client-messages.ts'
+import { deadlineOf, type Skip } from '../../protocol/clock-record.ts'
 import { ephemeralExpiry } from '../../protocol/ephemeral-records.ts'
 import { EVERYTHING } from '../../protocol/key-range.ts'
 import type { ScanSpec } from '../../protocol/scan-messages.ts'
@@ -24,6 +25,7 @@ interface PinnedPartition {
   readonly logIndex: number
   /** The partition time, from which remaining TTLs are counted. */
   readonly time: number
+  readonly skips: readonly Skip[]
 }
 
 export class PinnedPartitions {
@@ -33,7 +35,7 @@ export class PinnedPartitions {
   /** @param revoked see `Pins.open` */
   constructor(pins: Pins, now: number, held: readonly HeldPartition[], revoked: (reason: string) => void) {
     const replicas = held.map(({ partition, leader: { data, expiry } }) => {
-      this.#partitions.set(partition, { logIndex: data.commit, time: expiry.timeAt(now) })
+      this.#partitions.set(partition, { logIndex: data.commit, time: expiry.timeAt(now), skips: expiry.skips })
       return { partition, dataId: data.id, unapplied: data.applied < data.commit ? data.changesWithin(EVERYTHING) : [] }
     })
     this.pin = pins.open(replicas, revoked)
@@ -103,7 +105,13 @@ export class PinnedPartitions {
 
   async backupPage(partition: number, from: Uint8Array, filter: BackupFilter): Promise<ReplicaResponse> {
     const { items, next } = await this.pin.items(partition, from, BACKUP_PAGE.items, BACKUP_PAGE.bytes)
-    const backupItems = items.map(({ key, value, seq, expires = 0 }) => ({ key, value, version: seq, expires }))
+    const { skips, logIndex } = this.#partitions.get(partition)!
+    const skippedAt = skips.findLast(({ seq }) => seq <= logIndex)?.seq ?? 0
+    const backupItems = items.map(({ key, value, seq, expires = 0 }) => {
+      const deadline = expires === 0 ? 0 : deadlineOf(skips, key, seq, expires)
+      // A skip that extends the clock of a queue counts as a write, so that an incremental backup has it.
+      return { key, value, version: deadline === expires ? seq : Math.max(seq, skippedAt), expires: deadline }
+    })
     return { kind: 'backupPage', page: encodeBackupPage(backupItems, filter), next }
   }
 }

@@ -13,6 +13,7 @@
  *
  * Pure.
  */
+import { deadlineOf } from '../../protocol/clock-record.ts'
 import type { CommandReadResult, EffectQueue } from '../protocol/effects.ts'
 import type { StoredValues } from '../../log/item-block.ts'
 import { upTo } from '../../protocol/key-range.ts'
@@ -80,7 +81,7 @@ export class CommandReads implements LeaderModule {
       )
     })
     const changes = this.#conditions.changesWithin(range)
-    this.#out.push({ kind: 'readPage', token, dataId: data.id, range, changes, overdueTime })
+    this.#out.push({ kind: 'readPage', token, dataId: data.id, range, changes, overdueTime, skips: this.#expiry.skips })
   }
 
   #sendBack({ ticket }: CommandReadRequest, then: () => void): void {
@@ -112,7 +113,11 @@ export class CommandReads implements LeaderModule {
       values: items.map(item => item?.value ?? null),
       versions: items.map(item => item?.seq ?? 0),
       ...(items.some(item => item?.expires !== undefined) && {
-        ttlsMs: items.map(item => (item?.expires === undefined ? 0 : this.#expiry.remainingMs(item.expires)))
+        ttlsMs: items.map((item, index) =>
+          item?.expires === undefined
+            ? 0
+            : this.#expiry.remainingMs(deadlineOf(this.#expiry.skips, keys[index]!, item.seq, item.expires))
+        )
       })
     }
     this.#out.push({ kind: 'commandReadResult', ticket, commandReadResult })

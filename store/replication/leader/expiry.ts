@@ -1,12 +1,10 @@
 /**
- * Implements TTLs: the leader keeps the partition's clock, and logs entries that remove expired values.
+ * Implements TTLs: the leader logs entries that remove expired values.
  *
- * **Partition time** is a count of milliseconds that is part of the history. Every entry that involves a TTL carries
- * it. Within a term it follows the leader's monotonic clock, and a new leader continues from the latest time in the
- * log. So the times of two entries never differ by more than the real time between them, regardless of leader changes
- * and wall clocks. A value may be removed late, but never early. Time without a leader does not count, nor does time
- * since the last entry that carries the time. So while any value has a TTL, the leader logs the time in a *stamp*:
- * periodically, together with other partitions (../../partitions/stamp-rounds.ts), and before it hands over or closes.
+ * **Time.** Values expire by the partition time (partition-clock.ts). A new leader continues from the latest time in
+ * the log, and only wall clocks can tell it how much has passed since. Leases do not rely on those, and so lose that
+ * time. While any value has a TTL, the leader therefore logs the time in a *stamp*: periodically, together with other
+ * partitions (../../partitions/stamp-rounds.ts), and before it hands over or closes.
  *
  * **Removal.** A value exists until an entry that removes it commits, like any deletion (rule S10). The leader finds
  * expired values in the expiry index on disk (../../storage/reads/reader.ts). Its records may be stale, so a key is
@@ -15,7 +13,7 @@
  * No value is missed. The index is searched up to `time` only after every entry logged by then is applied, and later
  * entries expire after `time`. That also holds for a put with `keepTtl`, because an expired value is removed before
  * such a put is logged. A value that a transaction locks is set aside until the lock is released, so that a stuck
- * transaction does not keep other values from expiring.
+ * transaction does not keep other values from expiring. So is a lease that a skip has extended, until its deadline.
  *
  * **Overdue values** have reached their expiry time, but have not been removed yet. A request that meets one has it
  * removed at once, ahead of the search, and responds only after that entry has committed. Hiding the value would not be
@@ -24,6 +22,8 @@
  * Pure.
  */
 import { Fifo } from '../../../membership/base/index.ts'
+import { deadlineOf, type Skip, skippedAfter } from '../../protocol/clock-record.ts'
+import { isInternalKey } from '../../protocol/internal-keys.ts'
 import { keyText } from '../../protocol/key-range.ts'
 import type { EffectQueue, ExpiryRecord, ReplicaErrorResponse } from '../protocol/effects.ts'
 import { type EntryChange, CHANGED_KEYS_BYTES_MAX, ownOperation } from '../../log/entries.ts'
@@ -33,6 +33,7 @@ import { definiteError } from '../state/rejections.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
 import { type Conditional, type Conditions, type KeyState, observesValue } from './conditions.ts'
+import type { PartitionClock } from './partition-clock.ts'
 import { Access, LOCK_WAIT_MS_MAX, type LockTable, plainClaim } from './transactions/locks.ts'
 
 /**
@@ -84,12 +85,9 @@ export class Expiry implements LeaderModule {
   readonly #conditions: Conditions
   readonly #locks: LockTable
   readonly #stampTimes: StampTimes
-  /** The partition time when this leader adopted its history. */
-  #base = 1
-  /** The monotonic time of that moment. */
-  #since = 0
-  /** The latest partition time in the log. */
-  #logged = 0
+  readonly #clock: PartitionClock
+  /** True once this term has met a user's key with a TTL, or may have missed one. */
+  #hasUserTtls = false
   /** The index of the latest entry that carries only the time. */
   #timeEntry = 0
   /** True once the time has been logged because this node is closing. */
@@ -103,12 +101,24 @@ export class Expiry implements LeaderModule {
   #after: ExpiryRecord | null = null
   /** The records before `#after` whose keys were locked. The next tick retries those that are `due`. */
   readonly #locked = new Map<ExpiryRecord, 'due' | 'waiting'>()
+  /** The records before `#after` whose leases have been extended, with their deadlines. */
+  readonly #extended = new Map<ExpiryRecord, number>()
+  /** The earliest of those deadlines. */
+  #extendedUntil = Infinity
   /** Once this index is committed, so is the removal or the overwrite of every value that has left `#locked`. */
   #unlockedUpTo = 0
   /** The requests that wait for the commit of a removal, in the order of `seq`. */
   #commitWaiters = new Fifo<CommitWaiter>()
 
-  constructor(state: ReplicaState, term: Term, out: EffectQueue, conditions: Conditions, locks: LockTable) {
+  constructor(
+    state: ReplicaState,
+    term: Term,
+    out: EffectQueue,
+    conditions: Conditions,
+    locks: LockTable,
+    clock: PartitionClock
+  ) {
+    this.#clock = clock
     this.#state = state
     this.#term = term
     this.#out = out
@@ -118,28 +128,31 @@ export class Expiry implements LeaderModule {
   }
 
   /** Called when the leader has adopted its history. */
-  begin(now: number): void {
-    const { time } = this.#term.data.log
-    this.#logged = time
-    this.#base = Math.max(1, time)
-    this.#since = now
+  begin(): void {
     // A history that carries no time has no TTLs.
-    this.#earliest = time === 0 ? Infinity : 0
-  }
-
-  /** The current partition time. */
-  #time(now: number): number {
-    return this.#base + Math.floor(now - this.#since)
+    this.#earliest = this.#term.data.log.time === 0 ? Infinity : 0
   }
 
   /** The partition time at this monotonic time, by default the current one. */
   timeAt(now = this.#state.now): number {
-    return this.#time(now)
+    return this.#clock.timeAt(now)
   }
 
-  /** The remaining TTL of a value that expires at this partition time. */
-  remainingMs(expires: number, now = this.#state.now): number {
-    return remainingMs(expires, this.#time(now))
+  /** The skips of the partition time, for `deadlineOf`. */
+  get skips(): readonly Skip[] {
+    return this.#clock.skips
+  }
+
+  /** The remaining TTL of a value with this deadline. */
+  remainingMs(deadline: number, now = this.#state.now): number {
+    return remainingMs(deadline, this.timeAt(now))
+  }
+
+  /** A key at the end of the log, with its deadline as `expires`. Undefined if the disk must be read. */
+  #stateOf(key: Uint8Array): KeyState | undefined {
+    const state = this.#conditions.stateOf(key)
+    if (state?.expires === undefined || this.skips.length === 0) return state
+    return { version: state.version, expires: deadlineOf(this.skips, key, state.version, state.expires) }
   }
 
   /**
@@ -147,10 +160,10 @@ export class Expiry implements LeaderModule {
    * state nor the end of the log has a value that expires by then.
    */
   overdueTime(at = this.#state.now): number | undefined {
-    const time = this.#time(Math.max(at, this.#since))
+    const time = this.timeAt(at)
     const isRemoving =
       this.#search !== undefined || this.#locked.size > 0 || this.#term.data.commit < this.#unlockedUpTo
-    return isRemoving || this.#earliest <= time ? time : undefined
+    return isRemoving || Math.min(this.#earliest, this.#extendedUntil) <= time ? time : undefined
   }
 
   /**
@@ -170,8 +183,7 @@ export class Expiry implements LeaderModule {
     if (time === undefined) return NO_DELETIONS
     const deletions = new Map<string, Operation>()
     for (const key of keys)
-      if ((this.#conditions.stateOf(key)?.expires ?? Infinity) <= time)
-        deletions.set(keyText(key), { kind: 'del', key })
+      if ((this.#stateOf(key)?.expires ?? Infinity) <= time) deletions.set(keyText(key), { kind: 'del', key })
     return [...deletions.values()]
   }
 
@@ -223,8 +235,22 @@ export class Expiry implements LeaderModule {
     while (waiters.size > 0 && waiters.peek()!.seq <= this.#term.data.commit) waiters.shift()!.then('removed')
   }
 
-  /** Converts operations that are about to be logged into changes, with TTLs converted to expiry times. */
-  changes(operations: readonly Operation[]): { readonly operations: readonly EntryChange[]; readonly time?: number } {
+  /** Call it before logging a TTL of this key, or a transaction that will set one. It may log an entry. */
+  beforeTtl(key: Uint8Array): void {
+    if (isInternalKey(key)) return
+    this.#hasUserTtls = true
+    this.#clock.beforeTtl()
+  }
+
+  /**
+   * Converts operations that are about to be logged into changes, with TTLs converted to expiry times. It may log an
+   * entry.
+   * @param preparedAt the index of the transaction's prepared record. The downtime since then counts toward its TTLs.
+   */
+  changes(
+    operations: readonly Operation[],
+    preparedAt = Infinity
+  ): { readonly operations: readonly EntryChange[]; readonly time?: number } {
     let time: number | undefined
     /** By key, the state left by earlier operations of the same write. */
     const written = operations.some(keepsTtl) ? new Map<string, KeyState>() : undefined
@@ -233,13 +259,17 @@ export class Expiry implements LeaderModule {
       if (operation.kind === 'del') return { kind: 'del', key }
       const { value, ttlMs, keepTtl, session } = operation
       if (session !== undefined) return { kind: 'put', key, value, expires: ephemeralExpiry(session) }
-      const before = keepTtl === true ? (written!.get(keyText(key)) ?? this.#conditions.stateOf(key)!) : undefined
+      const before = keepTtl === true ? (written!.get(keyText(key)) ?? this.#stateOf(key)!) : undefined
       const kept = before !== undefined && before.version > 0 ? before : undefined
       if (isEphemeral(kept?.expires)) return { kind: 'put', key, value, expires: kept!.expires! }
       if ((kept === undefined ? ttlMs : kept.expires) === undefined) return { kind: 'put', key, value }
+      const lostMs =
+        kept !== undefined || preparedAt === Infinity || isInternalKey(key) ? 0 : skippedAfter(this.skips, preparedAt)
+      if (lostMs > 0 && lostMs >= ttlMs!) return { kind: 'del', key }
+      this.beforeTtl(key)
       time ??= this.takeTime()
       // A kept TTL leaves only one record in the index, so it needs no rounding.
-      const wanted = kept?.expires ?? (keepTtl === true ? time + ttlMs! : expiryOf(time, ttlMs!))
+      const wanted = kept?.expires ?? (keepTtl === true ? time + ttlMs! - lostMs : expiryOf(time, ttlMs! - lostMs))
       // A kept TTL may have run out while a transaction was prepared, and the search may be past that time.
       const expires = Math.max(wanted, time + 1)
       this.#earliest = Math.min(this.#earliest, expires)
@@ -261,12 +291,12 @@ export class Expiry implements LeaderModule {
 
   /** Returns the partition time for an entry that is about to be logged. */
   takeTime(now = this.#state.now): number {
-    return (this.#logged = this.#time(now))
+    return this.#clock.takeTime(now)
   }
 
   /** True if this leader knows of no value that will expire. */
   get quiescent(): boolean {
-    return this.#earliest === Infinity && this.#search === undefined && this.#locked.size === 0
+    return this.#earliest === Infinity && this.#search === undefined && this.#locked.size + this.#extended.size === 0
   }
 
   get canDeferTick(): boolean {
@@ -280,7 +310,9 @@ export class Expiry implements LeaderModule {
     while (now - (this.#commitWaiters.peek()?.since ?? now) >= LOCK_WAIT_MS_MAX)
       this.#commitWaiters.shift()!.then(definiteError(this.#term, 'NOT_READY', 'an expired key is being removed'))
     if (this.#term.phase !== 'serving' || !this.#locks.isLoaded) return
-    const time = this.#time(now)
+    const time = this.timeAt(now)
+    if (!this.quiescent && (this.#hasUserTtls || this.#clock.hasRecord)) this.#clock.watch(now)
+    if (time >= this.#extendedUntil) this.#endExtensions(time)
     for (const [record, state] of this.#locked) if (state === 'due') this.#removeWhenUnlocked(record)
     if (this.#search?.kind === 'removing' && data.commit >= this.#search.seq) this.#search = undefined
     if (this.#search === undefined && time >= this.#earliest) {
@@ -305,6 +337,18 @@ export class Expiry implements LeaderModule {
     else this.#stampAfter(now, options.expiryStampMs - this.#stampTimes.gatherMs)
   }
 
+  /** Has the extended leases whose deadlines have come removed, in the same way as values that were locked. */
+  #endExtensions(time: number): void {
+    this.#extendedUntil = Infinity
+    for (const [record, deadline] of this.#extended) {
+      if (deadline > time) this.#extendedUntil = Math.min(this.#extendedUntil, deadline)
+      else {
+        this.#extended.delete(record)
+        this.#locked.set(record, 'due')
+      }
+    }
+  }
+
   /** Called when other partitions are logging their times. */
   joinRound(now: number): void {
     if (this.#term.phase === 'serving' && this.#locks.isLoaded) this.#stampAfter(now, this.#stampTimes.earlyMs)
@@ -312,7 +356,7 @@ export class Expiry implements LeaderModule {
 
   #stampAfter(now: number, ageMs: number): void {
     // Keep at most one time entry uncommitted, in case commits have stalled.
-    if (this.#time(now) - this.#logged >= ageMs && this.#term.data.commit >= this.#timeEntry) this.#stamp(now)
+    if (this.timeAt(now) - this.#clock.logged >= ageMs && this.#term.data.commit >= this.#timeEntry) this.#stamp(now)
   }
 
   /** Logs the partition time without waiting for a round, so that the next leader continues from here. */
@@ -323,7 +367,7 @@ export class Expiry implements LeaderModule {
 
   /** Logs the partition time if any value has a TTL. */
   #stamp(now: number): void {
-    if (this.quiescent || this.#time(now) === this.#logged) return
+    if (this.quiescent || this.timeAt(now) === this.#clock.logged) return
     this.#timeEntry = this.#term.append({ kind: 'noop', time: this.takeTime(now) }).seq
     this.#term.flush(now)
   }
@@ -337,6 +381,9 @@ export class Expiry implements LeaderModule {
   found(token: number, records: readonly ExpiryRecord[]): void {
     const search = this.#search
     if (search?.kind !== 'reading' || search.token !== token) return
+    // TTLs from before the cluster's upgrade have no clock record yet.
+    this.#hasUserTtls ||=
+      records.length > this.#state.options.expiryBatchMax || records.some(({ key }) => !isInternalKey(key))
     const due = records.filter(({ expires }) => expires <= search.time).slice(0, this.#state.options.expiryBatchMax)
     const next = records[due.length]?.expires ?? Infinity
     this.#earliest = Math.min(next, this.#earliestLater)
@@ -346,17 +393,23 @@ export class Expiry implements LeaderModule {
     this.#removeCurrent(due, Math.min(search.time, next - 1))
   }
 
-  /** Removes the expired values that are still the current versions of their keys, and sets locked keys aside. */
+  /** Removes the expired values that are still the current versions of their keys, and sets aside those that must wait. */
   #removeCurrent(due: readonly ExpiryRecord[], swept: number): void {
     const records = new Map(due.map(record => [deletionOf(record), record]))
     this.#conditions.filterByVersion([...records.keys()], current => {
       if (this.#term.phase !== 'serving') return this.#abandonSearch()
       const keys: Uint8Array[] = []
       for (const deletion of current) {
-        if (this.#locks.isFree || !this.#locks.blocks(Access.of([deletion]))) keys.push(deletion.key)
-        else this.#locked.set(records.get(deletion)!, 'due')
+        const record = records.get(deletion)!
+        const deadline = deadlineOf(this.skips, record.key, record.seq, record.expires)
+        if (deadline > this.timeAt()) {
+          this.#extended.set(record, deadline)
+          this.#extendedUntil = Math.min(this.#extendedUntil, deadline)
+        } else if (this.#locks.isFree || !this.#locks.blocks(Access.of([deletion]))) keys.push(deletion.key)
+        else this.#locked.set(record, 'due')
       }
-      const upTo = [...this.#locked.keys()].reduce((min, { expires }) => Math.min(min, expires - 1), swept)
+      const setAside = [...this.#locked.keys(), ...this.#extended.keys()]
+      const upTo = setAside.reduce((min, { expires }) => Math.min(min, expires - 1), swept)
       this.#remove(keys, upTo)
       this.#search = { kind: 'removing', seq: this.#term.data.log.last }
       this.#after = due.at(-1)!

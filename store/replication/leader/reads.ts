@@ -13,6 +13,7 @@ import type { ReplicaData } from '../../log/replica-data.ts'
 import type { EffectQueue, ReplicaErrorResponse, ReplicaResponse } from '../protocol/effects.ts'
 import type { StoredValues } from '../../log/item-block.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
+import { deadlineOf, type Skip } from '../../protocol/clock-record.ts'
 import type { ReadRequest } from '../state/host.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
 import type { Conditions } from './conditions.ts'
@@ -21,6 +22,8 @@ import type { ReadLease } from './read-lease.ts'
 import { Access, type LockTable, plainClaim } from './transactions/locks.ts'
 
 const NO_KEYS: readonly Uint8Array[] = Object.freeze([])
+
+const NO_SKIPS: readonly Skip[] = Object.freeze([])
 
 const isMissing = (value: unknown): boolean => value === undefined
 
@@ -37,8 +40,11 @@ export class KeyLookup {
   fetched: readonly Uint8Array[] = NO_KEYS
   /** One per key: null if it has no value, or undefined until it has been read from disk. */
   readonly #values: (StoredValues[number] | undefined)[]
+  readonly #skips: readonly Skip[]
 
-  constructor(request: ReadRequest, data: ReplicaData) {
+  /** @param skips extend leases, which only the leader reads */
+  constructor(request: ReadRequest, data: ReplicaData, skips = NO_SKIPS) {
+    this.#skips = skips
     this.request = request
     this.data = data
     this.commit = data.commit
@@ -76,12 +82,17 @@ export class KeyLookup {
     }
   }
 
+  #deadlineAt(index: number): number {
+    const { seq, expires } = this.#values[index]!
+    return deadlineOf(this.#skips, this.request.keys[index]!, seq, expires!)
+  }
+
   /** Returns the keys whose values expire by this partition time. */
   overdue(time: number): readonly Uint8Array[] {
     let keys: Uint8Array[] | undefined
     for (let index = 0; index < this.#values.length; index++) {
-      const expires = this.#values[index]?.expires
-      if (expires !== undefined && expires <= time) (keys ??= []).push(this.request.keys[index]!)
+      if (this.#values[index]?.expires !== undefined && this.#deadlineAt(index) <= time)
+        (keys ??= []).push(this.request.keys[index]!)
     }
     return keys ?? NO_KEYS
   }
@@ -106,7 +117,7 @@ export class KeyLookup {
     const values = items.map(item => item?.value ?? null)
     const versions = items.map(item => item?.seq ?? 0)
     if (!expire) return { kind: 'values', values, versions, seq: this.data.commit }
-    const ttlsMs = items.map(item => (item?.expires === undefined ? 0 : ttlOf(item.expires)))
+    const ttlsMs = items.map((item, index) => (item?.expires === undefined ? 0 : ttlOf(this.#deadlineAt(index))))
     return { kind: 'values', values, versions, ttlsMs, seq: this.data.commit }
   }
 }
@@ -182,7 +193,7 @@ export class Reads implements LeaderModule {
   /** Takes the current values. The caller has established that no other leader has committed anything. */
   #read(request: ReadRequest, leased: boolean, time?: number): void {
     if (!this.#locks.isFree && this.#waitsForLocks(request, time)) return
-    const fetch: PendingRead = { lookup: new KeyLookup(request, this.#term.data), leased, time }
+    const fetch: PendingRead = { lookup: new KeyLookup(request, this.#term.data, this.#expiry.skips), leased, time }
     const token = fetch.lookup.fetch(this.#out)
     if (token === undefined) this.#respond(fetch)
     else this.#keyReads.set(token, fetch)

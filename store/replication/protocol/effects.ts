@@ -7,6 +7,7 @@
  *
  * Pure.
  */
+import type { Skip } from '../../protocol/clock-record.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { UnappliedChange } from '../../log/unapplied-changes.ts'
 import type { NodeResponse, TwoPhaseMessage } from '../../protocol/client-messages.ts'
@@ -144,6 +145,7 @@ export type Effect =
       readonly changes: readonly UnappliedChange[]
       /** Values that expire by this partition time are reported as overdue. */
       readonly overdueTime: number | undefined
+      readonly skips: readonly Skip[]
     }
   /** Reads log entries, and returns a `logRead` input. Compacted entries are left out. */
   | ({ readonly kind: 'readLog'; readonly token: number; readonly dataId: number } & EntriesSpec)

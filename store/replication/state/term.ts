@@ -15,6 +15,7 @@ import type { PartitionView } from './replica-state.ts'
  * - `candidate`: collects promises.
  * - `deferring`: has asked a member with a more advanced log to lead.
  * - `recovering`: replicates the first entry of its ballot. Adopted entries commit only together with it (rule S3).
+ *   The partition time catches up meanwhile (rule S40).
  * - `serving`: serves all requests.
  * - `pausing`: serves reads. Writes wait, because a handover is about to end the generation or the term.
  * - `stopping`: has logged the generation's stop sign, and serves nothing.

@@ -15,6 +15,7 @@
  */
 import type { Clock } from '../../../membership/environment/index.ts'
 import { copyBytes } from '../../log/byte-writer.ts'
+import { deadlineOf, type Skip } from '../../protocol/clock-record.ts'
 import { isEphemeral } from '../../protocol/ephemeral-records.ts'
 import { isInternalKey, isListedKey } from '../../protocol/internal-keys.ts'
 import { after, before, compareKeys, isEmpty, isWithin, type KeyRange, rest, upTo } from '../../protocol/key-range.ts'
@@ -70,6 +71,8 @@ export interface PageSource {
   readonly unapplied: readonly { readonly partition: number; readonly changes: readonly PageChange[] }[]
   /** For each partition that may have overdue values, the partition time by which they expire. */
   readonly overdueTimes?: ReadonlyMap<number, number>
+  /** The skips that extend each partition's leases, if the page can have internal keys. */
+  readonly skips?: ReadonlyMap<number, readonly Skip[]> | undefined
   /** Converts the partition time at which a value expires to its remaining TTL. */
   readonly remainingMs: (partition: number, expires: number) => number
   /** Called when the read resumes after waiting for the disk, so that its CPU time can be measured. */
@@ -105,7 +108,7 @@ interface Selection extends Pick<Page, 'next' | 'nextBytes'> {
 }
 
 /** The overdue values that a read has found so far. */
-interface OverdueSearch {
+interface OverdueSearch extends Pick<PageSource, 'skips'> {
   readonly times: ReadonlyMap<number, number>
   readonly found: { readonly partition: number; readonly key: Uint8Array }[]
   /** The bytes of the values that were read for the search, or that their removal will read. */
@@ -133,7 +136,9 @@ export class PageReader {
    */
   read(scan: PageSpec, source: PageSource): Promise<PageResult> {
     const { overdueTimes: times } = source
-    const search: OverdueSearch | undefined = times?.size ? { times, found: [], bytes: 0 } : undefined
+    const search: OverdueSearch | undefined = times?.size
+      ? { times, skips: source.skips, found: [], bytes: 0 }
+      : undefined
     const overdue = search?.found ?? []
     return this.#segments.protect(async () => {
       const selection = await this.#index.readStable(async () => {
@@ -373,17 +378,24 @@ export class PageReader {
     source.onStep?.()
     const page = { count: items.length, bytes, lengths, ...end }
     if (scan.ttls !== true) return page
-    const ttlsMs = packed.map(({ partition, stored }) =>
-      stored?.expires === undefined ? 0 : source.remainingMs(partition, stored.expires)
+    const ttlsMs = packed.map(item =>
+      item.stored?.expires === undefined ? 0 : source.remainingMs(item.partition, deadlineIn(source, item))
     )
     return { ...page, ttlsMs }
   }
 }
 
+/** The deadline of a candidate whose record has been read, or Infinity if it has none. */
+function deadlineIn({ skips }: Pick<PageSource, 'skips'>, { key, partition, stored }: Candidate): number {
+  const { seq, expires = Infinity } = stored!
+  return skips === undefined ? expires : deadlineOf(skips.get(partition)!, key, seq, expires)
+}
+
 /** Adds a candidate whose record has been read to the search. Returns true if it is overdue. */
-function noteIfOverdue(search: OverdueSearch, { key, partition, stored }: Candidate): boolean {
-  const { value, expires = Infinity } = stored!
-  const isOverdue = expires <= search.times.get(partition)!
+function noteIfOverdue(search: OverdueSearch, candidate: Candidate): boolean {
+  const { key, partition } = candidate
+  const { value } = candidate.stored!
+  const isOverdue = deadlineIn(search, candidate) <= search.times.get(partition)!
   if (isOverdue) search.found.push({ partition, key })
   if (isOverdue || !isPointer(value)) search.bytes += value.length
   return isOverdue

@@ -7,6 +7,7 @@ import { CLIENT_MUTANTS } from './client.ts'
 import { COPY_MUTANTS } from './copies.ts'
 import { DISPUTE_MUTANTS } from './disputes.ts'
 import { DISTANCE_MUTANTS } from './distance.ts'
+import { DOWNTIME_MUTANTS } from './downtime.ts'
 import { FITNESS_MUTANTS } from './fitness.ts'
 import { GROUP_CUT_MUTANTS } from './group-cuts.ts'
 import { JOIN_MUTANTS } from './join.ts'
@@ -65,6 +66,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...OWNERSHIP_MUTANTS,
   ...PARTITION_COUNT_MUTANTS,
   ...PAST_WRITER_MUTANTS,
+  ...DOWNTIME_MUTANTS,
   ...HOLD_MUTANTS,
   ...IDLE_MUTANTS,
   ...PAUSE_MUTANTS,

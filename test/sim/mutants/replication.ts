@@ -472,8 +472,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'a new leader takes partition time from its own clock',
     rule: 'S10',
-    file: 'store/replication/leader/expiry.ts',
-    find: 'this.#base = Math.max(1, time)',
+    file: 'store/replication/leader/partition-clock.ts',
+    find: 'this.#base = Math.max(1, this.#logged)',
     replace: 'this.#base = Math.floor(now) + 1'
   },
   {
@@ -552,13 +552,6 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     find: 'entries, options, state.time, archive)',
     replace: 'entries, options, 0, archive)',
     test: 'test/unit/store/replication/leader/expiry.test.ts'
-  },
-  {
-    name: 'the first leader of a generation takes partition time from its own clock',
-    rule: 'S10',
-    file: 'store/replication/leader/leader.ts',
-    find: "this.expiry.begin(now)\nthis.#transactions.load()\nthis.append({ kind: 'noop' })",
-    replace: "this.#transactions.load()\nthis.append({ kind: 'noop' })"
   },
   {
     name: 'there is no grace period before re-replication',

@@ -65,8 +65,8 @@ const MUTANTS: readonly Mutant[] = [
     name: '2: a locked value never expires',
     rule: 'X3',
     file: `${LEADER}/expiry.ts`,
-    find: "else this.#locked.set(records.get(deletion)!, 'due')",
-    replace: ''
+    find: "else this.#locked.set(record, 'due') } const setAside",
+    replace: '} const setAside'
   },
   {
     name: '2: a finish keeps an expiry time that the search has passed',
@@ -378,8 +378,8 @@ const MUTANTS: readonly Mutant[] = [
     name: '15: the first leader of a generation does not load the records',
     rule: 'X1',
     file: `${LEADER}/leader.ts`,
-    find: "this.#transactions.load() this.append({ kind: 'noop' })",
-    replace: "this.locks.markLoaded(); this.append({ kind: 'noop' })"
+    find: 'this.#transactions.load() this.resume(',
+    replace: 'this.locks.markLoaded(); this.resume('
   },
   {
     name: '15: a home logs a decision while it pauses for a handover',

@@ -25,6 +25,12 @@ import type { RebalanceCounts } from '../../../store/partitions/rebalance-stats.
 import { StoredMarks } from '../../../store/peers/write-marks.ts'
 import { createAgreedStateFold, decodeAgreedState, encodeAgreedState } from '../../../store/protocol/agreed-state.ts'
 import { CHANGE_TAG, encodeProposal } from '../../../store/protocol/cluster-change.ts'
+import {
+  CLOCK_KEY,
+  type ClockRecord,
+  decodeClockRecord,
+  encodeClockRecord
+} from '../../../store/protocol/clock-record.ts'
 import * as ephemeral from '../../../store/protocol/ephemeral-records.ts'
 import { ordersOf, withOrder } from '../../../store/protocol/force-order.ts'
 import { keyLimitTags } from '../../../store/protocol/key-limit.ts'
@@ -409,6 +415,12 @@ export const RECORDS: Readonly<Record<string, Sample>> = {
     transactions.encodeSlotCount(3),
     transactions.slotKey(2)
   ]),
+  'clock key': computed(() => [CLOCK_KEY]),
+  clock: sample<ClockRecord>(
+    { time: 3, offsets: [{ store: 'a' as StoreId, offset: -4 }], skips: [{ seq: 5, ms: 6 }] },
+    encodeClockRecord,
+    decodeClockRecord
+  ),
   lock: sample<Required<locks.LockRecord>>(
     { phase: 'offer', holder: 'h', value: 'v', ttlMs: 1, lastTicket: 2 },
     lock => Buffer.from(JSON.stringify(lock)),

@@ -148,7 +148,12 @@ export class Participant implements LeaderModule {
       const keepTtls = operations.filter(operation => 'keepTtl' in operation)
       if (!gate.hasVersions(keepTtls, () => this.finish(request, message))) return
       prepared.isFinishing = true
-      prepared.finishSeq = records.append({ id: finishId(message), operations, erase: [prepared.slot] })
+      prepared.finishSeq = records.append({
+        id: finishId(message),
+        operations,
+        preparedAt: prepared.seq,
+        erase: [prepared.slot]
+      })
       commits.after(prepared.finishSeq, () => {
         this.#prepared.delete(message.attempt)
         locks.release(prepared)

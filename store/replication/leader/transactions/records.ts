@@ -37,6 +37,8 @@ interface TransactionEntry {
   readonly id?: OperationId | undefined
   readonly failed?: FailedCondition
   readonly operations?: readonly Operation[]
+  /** In a finish, the log index of the prepared record. */
+  readonly preparedAt?: number
   readonly store?: { readonly slot: number; readonly record: TransactionRecord }
   readonly erase?: readonly number[]
 }
@@ -95,8 +97,8 @@ export class TransactionRecords {
   }
 
   /** Appends one entry to the log. @returns its index */
-  append({ id, failed, operations = [], store, erase = [] }: TransactionEntry): number {
-    const written = this.#expiry.changes(operations)
+  append({ id, failed, operations = [], preparedAt, store, erase = [] }: TransactionEntry): number {
+    const written = this.#expiry.changes(operations, preparedAt)
     const changes: EntryChange[] = [...written.operations]
     let { time } = written
     for (const slot of erase) {
@@ -104,6 +106,12 @@ export class TransactionRecords {
       changes.push({ kind: 'del', key: slotKey(slot) })
     }
     if (store !== undefined) {
+      for (const step of store.record.kind === 'prepared' ? store.record.steps : []) {
+        if (step.kind !== 'put' || step.ttlMs === undefined) continue
+        // If the finish follows an outage, the TTL counts from this entry.
+        this.#expiry.beforeTtl(step.key)
+        time ??= this.#expiry.takeTime()
+      }
       this.#used.add(store.slot)
       changes.push({ kind: 'put', key: slotKey(store.slot), value: encodeRecord(store.record) })
       if (store.slot >= this.#count) {

@@ -184,11 +184,11 @@ test('the native format preserves any bytes', async () => {
   const bytes = fc
     .oneof(fc.uint8Array(), fc.string(), fc.constant('\ufeff\r\n\0\u2028😀'))
     .map(data => Buffer.from(data))
-  const item = fc.record({ key: bytes, value: bytes, ttlMs: fc.option(fc.integer({ min: 1 }), { nil: undefined }) })
+  const item = fc.record({ key: bytes, value: bytes })
   await fc.assert(
     fc.asyncProperty(fc.array(item), async items => {
       const { records, error } = await read(
-        items.map(({ key, value, ttlMs }) => JSON.stringify(nativeFields(key, value, ttlMs))).join('\n')
+        items.map(({ key, value }) => JSON.stringify(nativeFields(key, value, undefined))).join('\n')
       )
       expect(error).toBeUndefined()
       expect(records).toEqual(items.map((item, index) => ({ ...item, line: index + 1 })))
@@ -226,6 +226,27 @@ test('with numbered keys, every row below the first is a record, or the import f
     if (header[2] !== '') expect(error).toBeUndefined()
   })
   await fc.assert(property, { seed: 1, numRuns: 300 })
+})
+
+test('a record keeps its time of expiry, and is skipped once that has passed', async () => {
+  const before = Date.now()
+  const lines = [before - 1, before + 3_600_000].map(time => nativeFields(Buffer.from('k'), Buffer.from('v'), time))
+  const { records, notes } = await read(lines.map(line => JSON.stringify(line)).join('\n'))
+  expect(records.map(({ line }) => line)).toEqual([2])
+  expect(records[0]!.ttlMs).toBeLessThanOrEqual(3_600_000)
+  expect(records[0]!.ttlMs).toBeGreaterThanOrEqual(before + 3_600_000 - Date.now())
+  expect(notes).toEqual(['skipped 1 expired record'])
+})
+
+test.each([
+  ['"expiresAt":1900000000000', /must be a time with a zone/],
+  ['"expiresAt":"2030-01-31T12:00:00"', /must be a time with a zone/],
+  ['"expiresAt":"2030-02-30T12:00:00Z"', /must be a time with a zone/],
+  ['"expiresAt":"2999-01-31T12:00:00Z"', /within ten years/],
+  ['"expiresAt":"2030-01-31T12:00:00Z","ttlMs":5', /both ttlMs and expiresAt/]
+])('a record with %s is refused', async (fields, message) => {
+  const { error } = await read(`{"key":"k","value":"v",${fields}}`)
+  expect(error?.message).toMatch(message)
 })
 
 const GOOD = '{"key":"a","value":"b"}\n'

@@ -76,6 +76,7 @@ class Stores {
       onBlock: (from, { kind, number }) => {
         this.received.push(`${name} < ${from} ${kind} ${number}`)
       },
+      onClock: expect.unreachable as never,
       onLease: (from, message) => {
         this.received.push(`${name} < ${from} ${message.kind}`)
       },

@@ -6,6 +6,7 @@ import type { GroupMessage } from '../../../../store/replication/protocol/messag
 import { Election } from '../../../../store/replication/election.ts'
 import { Follower } from '../../../../store/replication/follower.ts'
 import { Conditions } from '../../../../store/replication/leader/conditions.ts'
+import { PartitionClock } from '../../../../store/replication/leader/partition-clock.ts'
 import { Expiry } from '../../../../store/replication/leader/expiry.ts'
 import { CommandReads } from '../../../../store/replication/leader/command-reads.ts'
 import { Followers } from '../../../../store/replication/leader/followers.ts'
@@ -184,7 +185,7 @@ describe('the writes of a leader', () => {
     const conditions = new Conditions(term, out)
     const locks = new LockTable(state)
     locks.markLoaded()
-    const expiry = new Expiry(state, term, out, conditions, locks)
+    const expiry = new Expiry(state, term, out, conditions, locks, new PartitionClock(state, term, conditions))
     const writes = new Writes({
       state,
       term,
