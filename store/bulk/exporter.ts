@@ -1,9 +1,8 @@
 /**
  * Reads the keys with a prefix in order, with their values and times of expiry, for `coterie export`.
  *
- * An export reads from a snapshot, but completing matters more than that. If the snapshot is lost, the export starts
- * over if its destination allows that, and otherwise continues after the last key. If no snapshot can be taken, it is
- * an ordinary scan. It warns whenever the result may not be one moment.
+ * An export shows one moment, or fails. It reads from a snapshot, and starts over if that is lost and its destination
+ * allows it. With `inconsistent`, it continues after the last key instead of failing, if need be as an ordinary scan.
  *
  * Owns: the snapshot while `items` runs.
  */
@@ -14,12 +13,12 @@ import { MergedScan, type ScanItem } from '../client/ranges/scan.ts'
 import type { PinSet } from '../client/snapshot/pin-set.ts'
 import { SnapshotPages } from '../client/snapshot/reads.ts'
 import { takeSnapshot } from '../client/snapshot/take.ts'
-import { isOutOfReach, StoreError } from '../base/errors.ts'
+import { StoreError } from '../base/errors.ts'
 import { tagOfRange } from '../protocol/key-range.ts'
 import { SNAPSHOT_LOST_ADVICE } from '../protocol/snapshot-messages.ts'
 
 const ITEMS_AT_ONCE = 1000
-/** After losing this many snapshots, an export continues without one. */
+/** After losing this many snapshots, an export gives up. */
 const SNAPSHOTS_MAX = 3
 
 export interface ExportOptions {
@@ -27,10 +26,12 @@ export interface ExportOptions {
   readonly signal: AbortSignal
   /** Discards the items so far. Undefined if the destination cannot take them back. */
   readonly restart?: (() => Promise<void>) | undefined
+  /** Accepts records from different moments, if one moment cannot be had. */
+  readonly inconsistent?: boolean | undefined
   readonly warn: (message: string) => void
 }
 
-/** An ordinary scan gets around a node that hangs, so a timeout counts as a loss too. */
+/** The next snapshot or scan gets around a node that hangs, so a timeout counts as a loss too. */
 const isLoss = (error: unknown): error is StoreError =>
   error instanceof StoreError && (error.code === 'SNAPSHOT_LOST' || error.code === 'STORE_DEADLINE_EXCEEDED')
 
@@ -64,7 +65,7 @@ export class Exporter {
     return this.#isConsistent
   }
 
-  /** @throws {StoreError} as an iterator of the client */
+  /** @throws {StoreError} SNAPSHOT_FAILED; SNAPSHOT_LOST; as an iterator of the client */
   async *items(): AsyncGenerator<ScanItem[]> {
     const { runner } = this.#components
     const { restart, warn } = this.#options
@@ -78,7 +79,7 @@ export class Exporter {
         if (!isLoss(error)) throw error
         const reason = `the snapshot was lost (${error.message.replace(SNAPSHOT_LOST_ADVICE, '')})`
         if (snapshots === SNAPSHOTS_MAX || (restart === undefined && this.#last !== undefined))
-          this.#giveUpMoment(reason)
+          this.#giveUpMoment(new StoreError('SNAPSHOT_LOST', reason, { cause: error }))
         else if (restart !== undefined && this.#last !== undefined) {
           warn(`${reason}, so the export starts over`)
           await restart()
@@ -98,16 +99,15 @@ export class Exporter {
       return await takeSnapshot(runner, { tag, signal, remainingMs: runner.countdown({ deadlineMs }) })
     } catch (error) {
       if (!(error instanceof StoreError) || error.code !== 'SNAPSHOT_FAILED') throw error
-      this.#giveUpMoment(error.message, isOutOfReach(error) ? 'on a machine that reaches every node' : 'again')
+      this.#giveUpMoment(error)
       return undefined
     }
   }
 
-  #giveUpMoment(reason: string, where = 'again'): void {
+  #giveUpMoment(error: StoreError): void {
+    if (this.#options.inconsistent !== true) throw error
     if (this.#isConsistent)
-      this.#options.warn(
-        `${reason}. The export continues, but its records may be from different moments: run it ${where} if you need one moment`
-      )
+      this.#options.warn(`${error.message}. The export continues, but its records may be from different moments`)
     this.#isConsistent = false
   }
 

@@ -116,14 +116,17 @@ describe.concurrent('behind a tunnel to one node', () => {
     const { stores } = JSON.parse(plan.stdout) as { stores: { space: unknown }[] }
     expect(stores.filter(({ space }) => space !== null)).toHaveLength(4)
 
-    const [upgrade, exported, backedUp, check, force] = await Promise.all([
+    const [upgrade, refused, exported, backedUp, check, force] = await Promise.all([
       coterie('upgrade', '--json'),
       coterie('export'),
+      coterie('export', '--inconsistent'),
       coterie('backup', path('backup')),
       coterie('check'),
       coterie('force', '--lost', hidden[0]!)
     ])
     expect(JSON.parse(upgrade.stdout)).toMatchObject({ ok: true, nodes: { length: 4 } })
+    expect([refused.code, refused.stdout]).toEqual([1, ''])
+    expect(refused.stderr).toMatch(/SNAPSHOT_FAILED.*reaches every node, or pass --inconsistent/s)
     expect([exported.code, exported.stdout.trim().split('\n').length]).toEqual([0, 20])
     expect(exported.stderr).toMatch(/cannot reach .*, and a snapshot needs a direct connection to every leader/)
     expect(backedUp.stderr).toContain('SNAPSHOT_FAILED: this machine cannot reach')

@@ -6,6 +6,7 @@
 import type { Stats } from 'node:fs'
 import { type FileHandle, open, realpath, rename, rm, stat, truncate } from 'node:fs/promises'
 import { dirname, sep } from 'node:path'
+import { isOutOfReach, StoreError } from '../../base/errors.ts'
 import { modesIn, PRIVATE_MODES } from '../../base/file-modes.ts'
 import { syncDirectory, syncFile } from '../../base/files.ts'
 import { Exporter } from '../../bulk/exporter.ts'
@@ -41,6 +42,10 @@ export const exportCommand: CliCommand = {
   positionals: [0, 1],
   options: {
     prefix: { type: 'string', value: 'text', help: 'only keys with this prefix' },
+    inconsistent: {
+      type: 'boolean',
+      help: 'continue with records from different moments if no snapshot can be taken or kept'
+    },
     ...CLIENT_OPTIONS,
     json: {
       type: 'boolean',
@@ -82,6 +87,7 @@ export const exportCommand: CliCommand = {
         deadlineMs: target.deadlineMs,
         signal,
         restart: destination.restart && restart,
+        inconsistent: given.flag('inconsistent'),
         warn: message => bar.print(`warning: ${printableLine(message)}`)
       })
       const bar = new ProgressBar(terminal)
@@ -113,7 +119,7 @@ export const exportCommand: CliCommand = {
         await destination.commit()
       } catch (error) {
         throw incomplete(
-          signal.aborted ? withAdvice(signal.reason as Error, 'run the export again') : error,
+          signal.aborted ? withAdvice(signal.reason as Error, 'run the export again') : advised(error, destination),
           done.records
         )
       } finally {
@@ -134,6 +140,17 @@ export const exportCommand: CliCommand = {
     })
     return EXIT.ok
   }
+}
+
+function advised(error: unknown, { restart }: Destination): unknown {
+  if (!(error instanceof StoreError) || (error.code !== 'SNAPSHOT_LOST' && error.code !== 'SNAPSHOT_FAILED'))
+    return error
+  const remedy = isOutOfReach(error)
+    ? 'run the export on a machine that reaches every node'
+    : restart === undefined && error.code === 'SNAPSHOT_LOST'
+      ? 'export to a file, which starts over by itself'
+      : 'run the export again'
+  return withAdvice(error, `${remedy}, or pass --inconsistent to accept records from different moments`)
 }
 
 function incomplete(error: unknown, exported: number): unknown {

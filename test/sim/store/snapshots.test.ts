@@ -430,40 +430,51 @@ describe('the client', () => {
 describe('an export', () => {
   test.each([
     { destination: 'a file', value: 'new', isConsistent: true, warning: /starts over/ },
-    { destination: 'a pipe', value: 'old', isConsistent: false, warning: /different moments/ }
-  ])('to $destination completes when a node dies', async ({ destination, value, isConsistent, warning }) => {
-    const { cluster, settle, writer, runner, leaderOf } = await formed({ partitions: 16 })
-    const keys = Array.from({ length: 2500 }, (_, index) => `row ${index + 1000}`)
-    await settle(
-      writer.batch(
-        keys.map(key => ({ type: 'put', key, value: 'old' })),
-        { atomic: false }
+    {
+      destination: 'a pipe, if it may be inconsistent',
+      value: 'old',
+      isConsistent: false,
+      warning: /different moments/
+    },
+    { destination: 'a pipe' }
+  ])(
+    'to $destination shows one moment or says so when a node dies',
+    async ({ destination, value, isConsistent, warning }) => {
+      const { cluster, settle, writer, runner, leaderOf } = await formed({ partitions: 16 })
+      const keys = Array.from({ length: 2500 }, (_, index) => `row ${index + 1000}`)
+      await settle(
+        writer.batch(
+          keys.map(key => ({ type: 'put', key, value: 'old' })),
+          { atomic: false }
+        )
       )
-    )
-    await cluster.simulation.runFor(5000)
-    const [rows, warnings]: [string[][], string[]] = [[], []]
-    const exporter = new Exporter(await runner(), Buffer.from('row'), {
-      deadlineMs: 10_000,
-      signal: new AbortController().signal,
-      restart: destination === 'a file' ? async () => void rows.splice(0) : undefined,
-      warn: message => warnings.push(message)
-    })
-    const exporting = async (): Promise<void> => {
-      for await (const items of exporter.items()) {
-        rows.push(...items.map(item => item.map(String)))
-        if (cluster.nodes.size < 3) continue
-        await writer.put(keys[0]!, 'new')
-        cluster.crash(leaderOf(keys[0]!))
+      await cluster.simulation.runFor(5000)
+      const [rows, warnings]: [string[][], string[]] = [[], []]
+      const exporter = new Exporter(await runner(), Buffer.from('row'), {
+        deadlineMs: 10_000,
+        signal: new AbortController().signal,
+        restart: destination === 'a file' ? async () => void rows.splice(0) : undefined,
+        inconsistent: isConsistent === false,
+        warn: message => warnings.push(message)
+      })
+      const exporting = async (): Promise<void> => {
+        for await (const items of exporter.items()) {
+          rows.push(...items.map(item => item.map(String)))
+          if (cluster.nodes.size < 3) continue
+          await writer.put(keys[0]!, 'new')
+          cluster.crash(leaderOf(keys[0]!))
+        }
       }
+      if (warning === undefined) return await expect(settle(exporting())).rejects.toThrow(withCode('SNAPSHOT_LOST'))
+      await settle(exporting())
+      expect(rows.map(([key]) => key)).toEqual(keys)
+      expect([rows[0]![1], exporter.isConsistent, warnings]).toEqual([
+        value,
+        isConsistent,
+        [expect.stringMatching(warning)]
+      ])
     }
-    await settle(exporting())
-    expect(rows.map(([key]) => key)).toEqual(keys)
-    expect([rows[0]![1], exporter.isConsistent, warnings]).toEqual([
-      value,
-      isConsistent,
-      [expect.stringMatching(warning)]
-    ])
-  })
+  )
 })
 
 test.each([

@@ -59,6 +59,7 @@ test.each([true, false])('an export skips a whole page of ephemeral keys; with a
   const exporter = new Exporter(runner, Buffer.alloc(0), {
     deadlineMs: 60_000,
     signal: new AbortController().signal,
+    inconsistent: true,
     warn: () => {}
   })
   if (!hasSnapshot) {
