@@ -82,8 +82,9 @@ const WARNINGS_MAX = 10
  * continues through node failures. If it is interrupted, call it again with the same directory to resume.
  * @param db a client of the cluster
  * @param directory a directory that is new, is empty or has an unfinished backup
- * @throws {StoreError} BACKUP_EXISTS if the directory has anything else; BACKUP_IO_FAILED, for example if the disk is
- * full; BACKUP_NOT_FOUND, BACKUP_DAMAGED, BACKUP_TOO_NEW or STORE_WRONG_CLUSTER for `from`; STORE_RESTORING;
+ * @throws {StoreError} BACKUP_EXISTS if the directory has anything else, or if another backup to it finishes first;
+ * BACKUP_IO_FAILED, for example if the disk is full;
+ * BACKUP_NOT_FOUND, BACKUP_DAMAGED, BACKUP_TOO_NEW or STORE_WRONG_CLUSTER for `from`; STORE_RESTORING;
  * STORE_NO_SEED; STORE_ABORTED; STORE_INVALID_OPTIONS; and the errors of `Client.get`
  */
 export async function backup(db: AnyClient, directory: string, options: BackupOptions = {}): Promise<BackupResult> {
@@ -104,6 +105,8 @@ export async function backup(db: AnyClient, directory: string, options: BackupOp
     const target = await BackupDirectory.open(directory, clusterId)
     try {
       return await new Backup(client, target, earlier, work).run()
+    } catch (error) {
+      throw await target.explain(error)
     } finally {
       await target.close()
     }

@@ -5,8 +5,8 @@
  * fsync: each line has a checksum, and its files are verified before they are reused.
  *
  * There is no lock, which a killed process would leave behind. Instead, data files are named after their contents, only
- * one process can create the manifest, and only that process removes data files. If two processes write to the same
- * directory, one fails and the backup is intact.
+ * one process can create the manifest, and no process removes another's files before that. If two processes write to
+ * the same directory, the slower one fails with BACKUP_EXISTS, and the backup is intact.
  *
  * Owns the journal's file handle, until `close`.
  */
@@ -22,6 +22,7 @@ import { ifExists, isTemporaryName, onFile, temporaryPath } from './files.ts'
 import {
   checksumOf,
   encodeManifest,
+  findManifest,
   JOURNAL,
   MANIFEST,
   MANIFEST_COPY,
@@ -43,6 +44,9 @@ const HARMLESS_NAMES = new Set(['lost+found', '.DS_Store', 'Thumbs.db', 'desktop
 /** The errors of `link` on file systems without hard links, or between two file systems. */
 const NO_LINK_CODES = new Set<unknown>(['EXDEV', 'EPERM', 'EMLINK', 'ENOTSUP', 'ENOSYS', 'EINVAL', 'EACCES'])
 
+/** The errors that a backup can meet once another process has finished it. */
+const FILE_CODES = new Set<unknown>(['BACKUP_EXISTS', 'BACKUP_DAMAGED', 'BACKUP_IO_FAILED'])
+
 /** Its methods throw BACKUP_IO_FAILED. */
 export class BackupDirectory {
   readonly path: string
@@ -52,6 +56,7 @@ export class BackupDirectory {
   readonly entries: Map<number, PartitionEntry>
   readonly #clusterId: string
   readonly #journal: FileHandle
+  #hasWrittenManifest = false
 
   /** @throws {StoreError} BACKUP_EXISTS unless the directory is new, is empty or has an unfinished backup */
   static async open(path: string, clusterId: string): Promise<BackupDirectory> {
@@ -64,7 +69,6 @@ export class BackupDirectory {
       const others = names.filter(name => !HARMLESS_NAMES.has(name))
       if (others.length > 0 && !names.includes(JOURNAL))
         throw new StoreError('BACKUP_EXISTS', `${path} is not empty: it has ${list(others, 3)}`)
-      for (const name of names.filter(isTemporaryName)) await rm(join(path, name), { force: true })
       const text = (await ifExists(readFile(join(path, JOURNAL), 'utf8'))) ?? ''
       const fileMode = modesIn(path).file
       const journal = await open(join(path, JOURNAL), 'a', fileMode)
@@ -86,8 +90,12 @@ export class BackupDirectory {
     this.entries = entries
   }
 
-  /** Records that the files of a partition are complete and synced. */
+  /**
+   * Records that the files of a partition are complete and synced.
+   * @throws {StoreError} BACKUP_EXISTS if another process has finished the backup
+   */
   async record(partition: number, entry: PartitionEntry): Promise<void> {
+    if (await this.#isOvertaken()) throw overtaken(this.path)
     const fields = { clusterId: this.#clusterId, partition, entry }
     // The line break comes first, because an earlier process may have been killed in the middle of a line.
     const line = `\n${JSON.stringify({ ...fields, checksum: checksumOf(fields) })}`
@@ -123,8 +131,7 @@ export class BackupDirectory {
    * @throws {StoreError} BACKUP_EXISTS if another process has finished it; BACKUP_DAMAGED if a file has disappeared
    */
   async finish(contents: ManifestContents): Promise<{ readonly manifest: Manifest; readonly bytes: number }> {
-    const files = contents.partitions.flatMap(({ files }, index) => files.map(file => locate(this.path, index, file)))
-    for (const file of files) await checkSize(file)
+    for (const file of this.#filesOf(contents)) await checkSize(file)
     const { text, manifest } = encodeManifest(contents)
     const [path, temporary, copy] = [join(this.path, MANIFEST), temporaryPath(this.path), temporaryPath(this.path)]
     await onFile('write', path, async () => {
@@ -133,24 +140,50 @@ export class BackupDirectory {
         await syncDirectory(this.path)
         // Unlike a rename, a link fails if the manifest exists.
         if (!(await tryLink(temporary, path))) {
-          if ((await ifExists(stat(path))) !== undefined) throw alreadyFinished(this.path)
+          if (await this.#isOvertaken()) throw overtaken(this.path)
           await rename(temporary, path)
         }
+        this.#hasWrittenManifest = true
         await rename(copy, join(this.path, MANIFEST_COPY))
       } catch (error) {
-        throw codeOf(error) === 'EEXIST' ? alreadyFinished(this.path) : error
+        throw codeOf(error) === 'EEXIST' ? overtaken(this.path) : error
       } finally {
         for (const file of [temporary, copy]) await rm(file, { force: true })
       }
       await syncDirectory(this.path)
-      await this.close()
-      const needed = new Set(files.map(({ path }) => basename(path)))
-      for (const name of await readdir(this.path)) {
-        if (name === JOURNAL || (isDataFileName(name) && !needed.has(name)))
-          await rm(join(this.path, name), { force: true })
-      }
+      await this.#removeUnneeded(contents, name => isDataFileName(name) || isTemporaryName(name))
     })
     return { manifest, bytes: 2 * Buffer.byteLength(text) }
+  }
+
+  /**
+   * Returns the error with which a failed backup ends. If another process has finished the backup, it has removed the
+   * files of this one, which is no damage. The files that this process has written since are removed too.
+   */
+  async explain(error: unknown): Promise<unknown> {
+    if (!FILE_CODES.has(codeOf(error))) return error
+    // A directory that cannot be read shows nothing, and the first error is the one to report.
+    if (!(await this.#isOvertaken().catch(() => false))) return error
+    const { manifest } = await findManifest(this.path)
+    // The other process may still need its temporary files.
+    await onFile('write', this.path, () => this.#removeUnneeded(manifest, isDataFileName))
+    return overtaken(this.path)
+  }
+
+  async #isOvertaken(): Promise<boolean> {
+    const path = join(this.path, MANIFEST)
+    return !this.#hasWrittenManifest && (await onFile('write', path, () => ifExists(stat(path)))) !== undefined
+  }
+
+  async #removeUnneeded(contents: ManifestContents, isCandidate: (name: string) => boolean): Promise<void> {
+    await this.close()
+    const needed = new Set(this.#filesOf(contents).map(({ path }) => basename(path)))
+    for (const name of await readdir(this.path))
+      if (name === JOURNAL || (isCandidate(name) && !needed.has(name))) await rm(join(this.path, name), { force: true })
+  }
+
+  #filesOf({ partitions }: ManifestContents): LocatedFile[] {
+    return partitions.flatMap(({ files }, index) => files.map(file => locate(this.path, index, file)))
   }
 
   async close(): Promise<void> {
@@ -160,6 +193,9 @@ export class BackupDirectory {
 
 const alreadyFinished = (path: string): StoreError =>
   new StoreError('BACKUP_EXISTS', `${path} already has a finished backup`)
+
+const overtaken = (path: string): StoreError =>
+  new StoreError('BACKUP_EXISTS', `another backup to ${path} has finished first: give each backup its own directory`)
 
 /** True unless the group that can read `model` cannot read `file`. A hard link keeps the mode and group of its file. */
 function isAsReadable(file: Stats, model: Stats): boolean {

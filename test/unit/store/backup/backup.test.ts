@@ -4,6 +4,8 @@ import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, describe, expect, test, vi } from 'vitest'
 import { backup, type BackupProgress, checkBackup, type Client, restore } from '../../../../store/index.ts'
+import { DataFileWriter } from '../../../../store/backup/data-file.ts'
+import { MANIFEST, MANIFEST_COPY } from '../../../../store/backup/manifest.ts'
 import { startTestCluster, type TestCluster } from '../../../../store/testing/index.ts'
 import { contentsOf, fill, FIXTURE, scratchPaths } from './scratch.ts'
 
@@ -122,6 +124,29 @@ describe('backup', () => {
     const results = await Promise.allSettled([backup(db, directory), backup(db, directory)])
     const finished = results.flatMap(result => (result.status === 'fulfilled' ? result.value.id : []))
     expect(finished).toEqual([(await checkBackup(directory)).id])
+    expect(results.find(({ status }) => status === 'rejected')).toMatchObject({ reason: { code: 'BACKUP_EXISTS' } })
+  })
+
+  test.each([1, 8, 16])('fails with BACKUP_EXISTS if it is overtaken at its file number %i', async number => {
+    const directory = newPath()
+    const change = (value: string): Promise<void> =>
+      fill(db, Object.fromEntries(Array.from({ length: 200 }, (_, key) => [`key ${key}`, value.padEnd(100)])))
+    let files = 0
+    let faster: Promise<unknown> | undefined
+    // eslint-disable-next-line @typescript-eslint/unbound-method -- it is called with its receiver
+    const { finish } = DataFileWriter.prototype
+    vi.spyOn(DataFileWriter.prototype, 'finish').mockImplementation(async function (this: DataFileWriter) {
+      const isOvertaken = ++files === number
+      const file = await finish.call(this)
+      if (isOvertaken) await (faster = change(`overtaken at ${number}`).then(() => backup(db, directory)))
+      return file
+    })
+    await expect(backup(db, directory)).rejects.toMatchObject({ code: 'BACKUP_EXISTS' })
+    await faster
+    await expectCurrent(directory)
+    const manifest = readFileSync(join(directory, MANIFEST), 'utf8')
+    const strays = readdirSync(directory).filter(name => !manifest.includes(/[\da-f]{16}/.exec(name)?.[0] ?? name))
+    expect(strays.sort()).toEqual([MANIFEST, MANIFEST_COPY].sort())
   })
 
   test('refuses an earlier backup that is gone or from another cluster, and bad arguments', async () => {
