@@ -109,7 +109,7 @@ export class CoterieKeyv extends EventEmitter {
 
   /** Like `has`, for several keys. */
   async hasMany(keys: string[]): Promise<boolean[]> {
-    return await inPages(keys, async page => (await this.getMany(page)).map(value => value !== undefined))
+    return (await this.getMany(keys)).map(value => value !== undefined)
   }
 
   /**

@@ -60,7 +60,7 @@ export function checkKey(key: Uint8Array): void {
 }
 
 const isHidden = (key: Uint8Array, options: PerformOptions | undefined): boolean =>
-  isInternalKey(key) && options?.[PURPOSE] === undefined
+  isInternalKey(key) && (options?.[PURPOSE] === undefined || options[PURPOSE] === 'readLocked')
 
 /** @throws {StoreError} STORE_INVALID_KEY; STORE_INVALID_VALUE */
 export function checkStep(operation: TransactionStep, options: PerformOptions | undefined): void {
@@ -136,6 +136,17 @@ function groupReads(
     group.places.push(place)
     group.bytes += key.length
   })
+  // Only the response for several keys shows the state at its log index (rule X14), so a split leaves no key alone.
+  if (groups.length > open.size)
+    for (const last of open.values()) {
+      const full = last.items.length === 1 ? groups.find(({ partition }) => partition === last.partition)! : last
+      if (full === last) continue
+      const key = full.items.pop()!
+      last.items.push(key)
+      last.places.push(full.places.pop()!)
+      last.bytes += key.length
+      full.bytes -= key.length
+    }
   return groups
 }
 

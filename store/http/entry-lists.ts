@@ -97,26 +97,27 @@ export async function readValues(
   // The limit applies to each partition, and there are no more of those than keys.
   const limited = { [BYTES_MAX]: Math.floor(VALUES_BYTES_MAX / keys.length), signal }
   const found = await client.getEntries(keys, limited).catch((error: unknown) => {
-    if (error instanceof StoreError && error.code === 'STORE_INVALID_VALUE') return readInTurn(client, keys, signal)
+    if (error instanceof StoreError && error.code === 'STORE_INVALID_VALUE') return readUneven(client, keys, signal)
     throw error
   })
   return { entries: found.map((entry, index) => (entry === undefined ? null : { key: keys[index]!, ...entry })) }
 }
 
-/** Reads one key at a time, so that at most one value is loaded beyond the limit. */
-async function readInTurn(
+/** Reads values of uneven sizes. It measures them one at a time, so that at most one is loaded beyond the limit. */
+async function readUneven(
   client: Client<Buffer, Buffer>,
-  keys: readonly Buffer[],
+  keys: Buffer[],
   signal: AbortSignal
 ): Promise<(VersionedEntry<Buffer> | undefined)[]> {
-  const found = []
   let bytes = 0
-  for (const key of keys) {
-    const entry = await client.getEntry(key, { signal })
-    bytes += entry?.value.length ?? 0
-    if (bytes > VALUES_BYTES_MAX)
-      throw new HttpError(413, 'STORE_INVALID_VALUE', `The values exceed ${VALUES_BYTES_MAX} bytes. Read fewer keys.`)
-    found.push(entry)
-  }
+  for (const key of keys) checkSize((bytes += (await client.get(key, { signal }))?.length ?? 0))
+  // Those values were not from one moment, and may have grown since.
+  const found = await client.getEntries(keys, { signal })
+  checkSize(found.reduce((sum, entry) => sum + (entry?.value.length ?? 0), 0))
   return found
+}
+
+function checkSize(bytes: number): void {
+  if (bytes > VALUES_BYTES_MAX)
+    throw new HttpError(413, 'STORE_INVALID_VALUE', `The values exceed ${VALUES_BYTES_MAX} bytes. Read fewer keys.`)
 }

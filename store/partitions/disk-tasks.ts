@@ -71,8 +71,8 @@ export class DiskTasks {
 
   perform(partition: number, effect: DiskEffect): void {
     if (effect.kind !== 'readKeys') return this.run(() => this.#work(partition, effect))
-    const { token, ticket, dataId, keys, bytesMax } = effect
-    this.#keyReads.push({ partition, token, ticket, dataId, keys, bytesMax })
+    const { token, ticket, dataId, keys, bytesMax, skipsValues } = effect
+    this.#keyReads.push({ partition, token, ticket, dataId, keys, bytesMax, skipsValues })
   }
 
   /** Reads log entries for a caller other than the replica. */
@@ -123,12 +123,13 @@ export class DiskTasks {
     return left
   }
 
-  #cancellable({ partition, dataId, keys, bytesMax = Infinity, ticket }: KeyRead): KeyReadRequest {
+  #cancellable({ partition, dataId, keys, bytesMax = Infinity, skipsValues, ticket }: KeyRead): KeyReadRequest {
     return {
       partition,
       dataId,
       keys,
       bytesMax,
+      skipsValues,
       isCancelled: () => ticket !== undefined && this.#host.isCancelled(ticket)
     }
   }

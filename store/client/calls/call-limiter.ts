@@ -5,9 +5,10 @@
  * one kind cannot starve the others. Each lane also has a congestion window, which shrinks while its calls miss their
  * deadlines at a busy node. That moves the backlog from the node's sockets into the lane, where dropping it is free.
  *
- * A call that is backing off holds no slot, so that an unavailable partition does not block the others. Two kinds of
+ * A call that is backing off holds no slot, so that an unavailable partition does not block the others. Three kinds of
  * call are exempt from all limits. The leader lookups of watches have no deadline, and there is at most one per
- * partition. Renewals must never wait, and their holders bound their number.
+ * partition. Renewals must never wait, and their holders bound their number. A read under read locks must not wait for
+ * the writes that it holds back.
  *
  * Pure.
  */
@@ -32,7 +33,8 @@ const WINDOW_MIN = 16
 /** A window grows by this much per success, and shrinks by 1 per missed deadline. At most one call in 17 is wasted. */
 const WINDOW_GROWTH = 1 / 16
 
-const isExempt = (call: Call): boolean => call.isRenewal || call.payload.kind === 'lookup'
+const isExempt = (call: Call): boolean =>
+  call.isRenewal || call.payload.kind === 'lookup' || call.purpose === 'readLocked'
 
 const callWeight = ({ payload }: Call): number => (payload.kind === 'write' ? (payload.weight ?? 1) : 1)
 

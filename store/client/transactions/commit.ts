@@ -12,7 +12,7 @@ import type { CallOptions } from '../options.ts'
 import type { PerformOptions } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 
-/** The checks per `validate` request. This many stay below `transactionBytesMax` even with the largest bounds. */
+/** The checks per request. This many stay below `transactionBytesMax` even with the largest bounds. */
 const CHECKS_PER_REQUEST_MAX = 1000
 
 export interface Commit {
@@ -55,6 +55,18 @@ export async function commit(
   return new Map(partitions.map((partition, index) => [partition, seqs[index]!])).set(home, seq)
 }
 
+/** Divides checks into the parts that one request can carry. */
+export const splitChecks = (
+  checks: readonly TransactionStep[],
+  partitions: number
+): Omit<TransactionPart, 'indexes'>[] =>
+  splitTransaction(checks, partitions).flatMap(({ partition, steps }) =>
+    Array.from({ length: Math.ceil(steps.length / CHECKS_PER_REQUEST_MAX) }, (_, index) => ({
+      partition,
+      steps: steps.slice(index * CHECKS_PER_REQUEST_MAX, (index + 1) * CHECKS_PER_REQUEST_MAX)
+    }))
+  )
+
 /**
  * Tests whether reads are still current, without logging anything. If they are, they were all current at once, when
  * this function was called (rule X9).
@@ -66,12 +78,11 @@ export async function areCurrent(
 ): Promise<boolean> {
   // A single linearizable read needs no validation.
   if (checks.length === 0 || (checks.length === 1 && checks[0]!.kind === 'check')) return true
-  const calls = splitTransaction(checks, runner.router.partitions).flatMap(({ partition, steps: all }) =>
-    Array.from({ length: Math.ceil(all.length / CHECKS_PER_REQUEST_MAX) }, (_, index) => {
-      const steps = all.slice(index * CHECKS_PER_REQUEST_MAX, (index + 1) * CHECKS_PER_REQUEST_MAX)
-      return { payload: { kind: 'validate', steps } as const, partition, bytes: stepsBytes(steps) }
-    })
-  )
+  const calls = splitChecks(checks, runner.router.partitions).map(({ partition, steps }) => ({
+    payload: { kind: 'validate', steps } as const,
+    partition,
+    bytes: stepsBytes(steps)
+  }))
   const errors = (await runner.performAll(calls, options)).filter(outcome => outcome instanceof StoreError)
   if (errors.some(({ code }) => code === 'CONDITION_FAILED')) return false
   if (errors[0] !== undefined) throw errors[0]

@@ -22,6 +22,10 @@ export interface ConsumedRange {
   readonly since: number
 }
 
+/** The check that a key is still as it was read. @param since the log index of the response */
+export const checkOf = (key: Uint8Array, version: number, since: number): TransactionStep =>
+  version === 0 ? { kind: 'check', key, ifVersion: 0, since } : { kind: 'check', key, ifVersion: version }
+
 export class ReadSet {
   readonly #keys = new Map<string, KnownKey>()
   readonly #keyChecks: TransactionStep[] = []
@@ -44,9 +48,7 @@ export class ReadSet {
     const { key } = read
     if (this.lookup(key) !== undefined) return
     this.#keys.set(keyText(key), read)
-    this.#keyChecks.push(
-      version === 0 ? { kind: 'check', key, ifVersion: 0, since } : { kind: 'check', key, ifVersion: version }
-    )
+    this.#keyChecks.push(checkOf(key, version, since))
   }
 
   /** Records an item of a page, unless the key is known. The caller must then `consume` a range that includes it. */

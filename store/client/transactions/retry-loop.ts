@@ -5,7 +5,9 @@
  * a check fails, the failure is in the home partition's log, so that run can never commit, and the function runs again.
  * After any other error it does not, so a transaction takes effect at most once (rule X6).
  *
- * Before a rerun, the transaction reserves the keys of the failed run and waits for older transactions (reserver.ts).
+ * Before a rerun, the transaction reserves the keys of the failed run and waits for older transactions (reserver.ts). If
+ * that run has only read, the next one gets its keys from one moment instead. If that fails too, because the function
+ * reads other keys or ranges, it runs under read locks (rule X15).
  *
  * A run may read a mix of old and new values. So a run that writes nothing, and a run that throws, is validated before
  * its result or its error is passed on (rule X9).
@@ -19,6 +21,7 @@ import { fromApplication } from '../../base/caller-stack.ts'
 import { hasTrait } from '../../base/error-traits.ts'
 import { StoreError } from '../../base/errors.ts'
 import type { Operation, TransactionStep } from '../../protocol/client-messages.ts'
+import { isInternalKey } from '../../protocol/internal-keys.ts'
 import { AGE_RANKS, ageOf, splitTransaction } from '../../protocol/transaction-parts.ts'
 import type { EphemeralKeys } from '../writes/ephemeral-keys.ts'
 import type { Fence } from '../writes/fence.ts'
@@ -29,6 +32,7 @@ import type { Runner } from '../calls/runner.ts'
 import { CallTracker } from './call-tracker.ts'
 import { areCurrent, commit, sizeProblem, startTime } from './commit.ts'
 import { commitGuarded, isGuarded } from './guarded-commit.ts'
+import { ReadLocker } from './read-locker.ts'
 import { Reserver } from './reserver.ts'
 import { TransactionRun } from './run.ts'
 import { type Level, TransactionHandle, type TransactionOptions } from './transaction.ts'
@@ -63,6 +67,13 @@ export interface Companion {
 type Body<T> = (tx: TransactionHandle) => T | Promise<T>
 type Outcome<T> = { readonly value: T } | { readonly error: unknown }
 
+interface FailedRun {
+  readonly checks: readonly TransactionStep[]
+  readonly writes: readonly Operation[]
+  /** How long it took. */
+  readonly ms: number
+}
+
 export class RetryLoop<T> {
   readonly #components: TransactionComponents
   readonly #body: Body<T>
@@ -72,7 +83,9 @@ export class RetryLoop<T> {
   readonly #rank: number
   readonly #fences: ReadonlySet<Fence>
   readonly #companion: Companion | undefined
+  readonly #locker: ReadLocker
   #conflicts = 0
+  #hasPrefetched = false
 
   /** @throws {StoreError} STORE_INVALID_OPTIONS */
   constructor(
@@ -91,6 +104,7 @@ export class RetryLoop<T> {
     this.#deadline = components.clock.now() + callDeadlineMs(options, components.deadlineMs)
     this.#startedAt = startTime(components.clock)
     this.#rank = components.number % AGE_RANKS
+    this.#locker = new ReadLocker(components.runner, this.#startedAt, this.#rank)
   }
 
   /** @throws as `Client.transaction` */
@@ -101,27 +115,45 @@ export class RetryLoop<T> {
     let run: TransactionRun
     let outcome: Outcome<T> | undefined
     try {
-      for (;;) {
-        const startedAt = clock.now()
+      for (let failed: FailedRun | undefined; ; ) {
+        if (failed?.writes.length === 0) reserver.release()
+        else if (failed !== undefined) await reserver.reserve([...failed.checks, ...failed.writes], failed.ms, options)
         run = this.#newRun(options)
+        if (failed?.writes.length === 0) await this.#protectReads(run, failed)
+        const startedAt = clock.now()
         outcome = await this.#settle(run, await this.#execute(run))
         if (outcome !== undefined) break
         this.#conflicts++
-        await reserver.reserve([...run.reads.checks(), ...run.writes()], clock.now() - startedAt, options)
+        this.#locker.release()
+        failed = { checks: run.reads.checks(), writes: run.writes(), ms: clock.now() - startedAt }
       }
     } catch (error) {
       throw this.#explain(error)
     } finally {
       reserver.release()
+      this.#locker.release()
     }
     if ('error' in outcome) throw outcome.error
     run.committed()
     return outcome.value
   }
 
+  /** Keeps writers from failing a run whose predecessor has only read. */
+  async #protectReads(run: TransactionRun, { checks, ms }: FailedRun): Promise<void> {
+    const keys = checks.filter(({ kind, key }) => kind === 'check' && !isInternalKey(key))
+    // A run with a fence is checked by its commit, however it has read.
+    if (!this.#hasPrefetched && keys.length > 0 && keys.length === checks.length && run.fences.size === 0) {
+      this.#hasPrefetched = true
+      this.#locker.begin(0)
+      return await run.prefetch(keys)
+    }
+    this.#locker.begin(ms)
+    await this.#locker.lock(keys, this.#callOptions())
+  }
+
   #newRun(options: () => CallOptions): TransactionRun {
     const { runner } = this.#components
-    const run = new TransactionRun(runner, options)
+    const run = new TransactionRun(runner, this.#locker, options)
     for (const fence of this.#fences) run.fences.add(fence)
     if (this.#companion !== undefined) {
       run.fences.add(this.#companion.fence)
@@ -200,10 +232,13 @@ export class RetryLoop<T> {
     if ('error' in outcome && isInterruption(outcome.error)) throw outcome.error
     const checks = run.reads.checks()
     const ifCurrent = async (result: Outcome<T>): Promise<Outcome<T> | undefined> =>
-      (await areCurrent(runner, checks, this.#callOptions())) ? result : undefined
+      (await areCurrent(runner, checks, this.#locker.optionsOf(this.#callOptions()))) ? result : undefined
     const writes = 'error' in outcome ? [] : run.writes()
-    if (writes.length === 0 && ('error' in outcome || run.fences.size === 0)) return await ifCurrent(outcome)
+    if (writes.length === 0 && ('error' in outcome || run.fences.size === 0))
+      return run.needsValidation ? await ifCurrent(outcome) : outcome
 
+    // The commit must not wait for the run's own read locks.
+    if (writes.length > 0) this.#locker.release()
     const steps = [...checks, ...writes, ...run.conditions]
     const problem = sizeProblem(steps)
     if (problem !== undefined)

@@ -176,6 +176,16 @@ export class Conditions implements LeaderModule {
    * log are known. `clear` drops the callback.
    */
   read(keys: readonly Uint8Array[], then: (found: StoredValues) => void): void {
+    this.#out.push({ kind: 'readKeys', token: this.#beginRead(keys, then), dataId: this.#term.data.id, keys })
+  }
+
+  /** Like `read`, without loading the values, which may be far larger than one response. */
+  readVersions(keys: readonly Uint8Array[], then: () => void): void {
+    const token = this.#beginRead(keys, then)
+    this.#out.push({ kind: 'readKeys', token, dataId: this.#term.data.id, keys, skipsValues: true })
+  }
+
+  #beginRead(keys: readonly Uint8Array[], then: (found: StoredValues) => void): number {
     this.#hasVersions = true
     for (const key of keys) {
       const text = keyText(key)
@@ -188,7 +198,7 @@ export class Conditions implements LeaderModule {
     }
     const token = this.#out.token()
     this.#keyReads.set(token, { keys, then })
-    this.#out.push({ kind: 'readKeys', token, dataId: this.#term.data.id, keys })
+    return token
   }
 
   /**

@@ -34,7 +34,7 @@ import type { ReplicaState } from '../state/replica-state.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
 import { type Conditional, type Conditions, type KeyState, observesValue } from './conditions.ts'
 import type { PartitionClock } from './partition-clock.ts'
-import { Access, LOCK_WAIT_MS_MAX, type LockTable, plainClaim } from './transactions/locks.ts'
+import { Access, LOCK_WAIT_MS_MAX, type LockTable, plainClaim, removalClaim } from './transactions/locks.ts'
 
 /**
  * Expiry times are rounded up to a step of at most 1/32 of the TTL. Rewrites of a key within one step then share one
@@ -194,7 +194,7 @@ export class Expiry implements LeaderModule {
   tryRemove(deletions: readonly Operation[]): boolean {
     if (deletions.length === 0) return true
     if (this.#term.phase !== 'serving') return false
-    if (!this.#locks.isFree && this.#locks.blocks(Access.of(deletions))) return false
+    if (!this.#locks.isFree && this.#locks.blocksClaim(removalClaim(Access.of(deletions)))) return false
     this.#remove(
       deletions.map(({ key }) => key),
       0
@@ -222,7 +222,7 @@ export class Expiry implements LeaderModule {
         this.committed()
       } else if (this.#term.phase !== 'serving') then('paused')
       else
-        this.#locks.wait(plainClaim(Access.of(deletions)), timeout => {
+        this.#locks.wait(removalClaim(Access.of(deletions)), timeout => {
           if (timeout === undefined) this.removeOverdue(keys, then)
           else then(timeout)
         })

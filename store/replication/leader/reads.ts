@@ -5,6 +5,9 @@
  * Either way, no other leader had committed anything when the values were taken (rule S7). If values come from disk,
  * the lease is checked again when they arrive. If it has expired by then, the read waits for a confirmation.
  *
+ * A response shows one state of the partition (rule X14). Entries may commit while the disk is read, so a read of
+ * several keys retains their changes, and catches up with them before it responds.
+ *
  * A read that finds overdue values has them removed (expiry.ts), and takes the values again once that has committed.
  *
  * Pure.
@@ -27,6 +30,14 @@ const NO_SKIPS: readonly Skip[] = Object.freeze([])
 
 const isMissing = (value: unknown): boolean => value === undefined
 
+/** Returns undefined if the value on disk is current. */
+function unappliedValue(data: ReplicaData, key: Uint8Array): StoredValues[number] | undefined {
+  const pending = data.unappliedChange(key)
+  if (pending === undefined) return undefined
+  const { value, seq, expires } = pending
+  return value === null ? null : expires === undefined ? { value, seq } : { value, seq, expires }
+}
+
 /**
  * Collects the values for one read: unapplied changes from memory, and the rest from disk. If the values are large, the
  * response covers only the first keys.
@@ -48,12 +59,15 @@ export class KeyLookup {
     this.request = request
     this.data = data
     this.commit = data.commit
-    this.#values = request.keys.map(key => {
-      const pending = data.unappliedChange(key)
-      if (pending === undefined) return undefined
-      const { value, seq, expires } = pending
-      return value === null ? null : expires === undefined ? { value, seq } : { value, seq, expires }
-    })
+    this.#values = request.keys.map(key => unappliedValue(data, key))
+  }
+
+  /** Moves the values to the current commit index. The changes since the start must have been retained. */
+  catchUp(): void {
+    for (const [index, key] of this.request.keys.entries()) {
+      const value = unappliedValue(this.data, key)
+      if (value !== undefined) this.#values[index] = value
+    }
   }
 
   /** Reads the missing values from disk. Returns the effect's token, or undefined if no value is missing. */
@@ -144,6 +158,8 @@ export class Reads implements LeaderModule {
   /** Reads waiting for a leadership check, a lock or the removal of overdue values. */
   readonly #unconfirmed = new Set<ReadRequest>()
   readonly #keyReads = new Map<number, PendingRead>()
+  /** For each read of several keys that has gone to the disk, the function that releases the retained changes. */
+  readonly #retained = new Map<ReadRequest, () => void>()
   /** Number of reads served under a lease. */
   leased = 0
 
@@ -192,23 +208,30 @@ export class Reads implements LeaderModule {
 
   /** Takes the current values. The caller has established that no other leader has committed anything. */
   #read(request: ReadRequest, leased: boolean, time?: number): void {
-    if (!this.#locks.isFree && this.#waitsForLocks(request, time)) return
+    // The leadership was confirmed after the request arrived. During another check, a new lock could get in first.
+    if (!this.#locks.isFree && this.#waitsForLocks(request, () => this.#read(request, false, time))) return
     const fetch: PendingRead = { lookup: new KeyLookup(request, this.#term.data, this.#expiry.skips), leased, time }
     const token = fetch.lookup.fetch(this.#out)
-    if (token === undefined) this.#respond(fetch)
-    else this.#keyReads.set(token, fetch)
+    if (token === undefined) return this.#respond(fetch)
+    this.#keyReads.set(token, fetch)
+    if (request.keys.length > 1) this.#retained.set(request, this.#term.data.retainChanges())
+  }
+
+  #release(request: ReadRequest): void {
+    this.#retained.get(request)?.()
+    this.#retained.delete(request)
   }
 
   /** A transaction that locks a key for writing may have committed elsewhere already (rule X3). */
-  #waitsForLocks(request: ReadRequest, time: number | undefined): boolean {
+  #waitsForLocks(request: ReadRequest, then: () => void): boolean {
     const access = new Access().read(request.keys)
     if (!this.#locks.blocks(access)) return false
     this.#unconfirmed.add(request)
     this.#locks.wait(plainClaim(access), timeout => {
       this.#unconfirmed.delete(request)
-      // The leadership was confirmed after the request arrived. During another check, a new lock could get in first.
-      if (timeout === undefined) this.#read(request, false, time)
-      else this.#out.respond(request.ticket, timeout)
+      if (timeout === undefined) return then()
+      this.#release(request)
+      this.#out.respond(request.ticket, timeout)
     })
     return true
   }
@@ -229,7 +252,17 @@ export class Reads implements LeaderModule {
     return true
   }
 
-  #respond({ lookup, leased, time = this.#expiry.timeAt() }: PendingRead): void {
+  #respond(fetch: PendingRead): void {
+    const { lookup, leased, time = this.#expiry.timeAt() } = fetch
+    const { request } = lookup
+    if (request.keys.length > 1) {
+      if (lookup.commit !== lookup.data.commit) {
+        // The response shows a later moment now, at which a transaction may have locked a key.
+        if (!this.#locks.isFree && this.#waitsForLocks(request, () => this.#respond(fetch))) return
+        lookup.catchUp()
+      }
+      this.#release(request)
+    }
     const overdue = lookup.overdue(time)
     if (overdue.length > 0) return this.#removeOverdue(lookup.request, overdue, time)
     if (leased) this.leased++
@@ -253,11 +286,13 @@ export class Reads implements LeaderModule {
     const response = { ...notLeader, definite: true }
     for (const { lookup } of this.#keyReads.values()) this.#out.respond(lookup.request.ticket, response)
     this.#keyReads.clear()
+    for (const request of this.#retained.keys()) this.#release(request)
   }
 
   takeRetryable(): ReadRequest[] {
     const reads = [...this.#unconfirmed]
     this.#unconfirmed.clear()
+    for (const request of reads) this.#release(request)
     return reads
   }
 }

@@ -125,6 +125,8 @@ export type Effect =
       readonly dataId: number
       readonly keys: readonly Uint8Array[]
       readonly bytesMax?: number
+      /** Returns every value as empty. */
+      readonly skipsValues?: true
     }
   /** Reads a chunk of a full transfer, and returns a `chunkRead` input. */
   | ({ readonly kind: 'readChunk'; readonly token: number; readonly dataId: number } & ChunkSpec)

@@ -82,6 +82,7 @@ export type Request =
       readonly ticket: Ticket
       readonly age: number
       readonly holdMs: number
+      readonly isReadLock?: true | undefined
       readonly steps: readonly TransactionStep[]
     }
   | { readonly kind: 'twoPhase'; readonly ticket: Ticket; readonly message: TwoPhaseMessage }

@@ -18,6 +18,8 @@ export interface KeyReadRequest {
   readonly dataId: number
   readonly keys: readonly Uint8Array[]
   readonly bytesMax?: number | undefined
+  /** Returns every value as empty, with its version and its expiry time. */
+  readonly skipsValues?: true | undefined
   /** If this returns true when the list's turn comes, the rest of the list is not read, and its values are omitted. */
   readonly isCancelled?: (() => boolean) | undefined
 }
@@ -74,7 +76,7 @@ export class KeyReader {
   }
 
   /** Reads the values of a list synchronously, until they reach `bytesMax`. Requires `readsSynchronously`. */
-  readSync({ partition, dataId, keys, bytesMax = Infinity }: KeyReadRequest): StoredValues {
+  readSync({ partition, dataId, keys, bytesMax = Infinity, skipsValues }: KeyReadRequest): StoredValues {
     const values = new Array<StoredValues[number]>(keys.length)
     let count = 0
     let bytes = 0
@@ -83,7 +85,7 @@ export class KeyReader {
       const buffered = this.#index.buffered(wanted)
       const record =
         buffered === undefined ? this.#database.getSync<Uint8Array, Uint8Array>(wanted, BINARY) : buffered[1]
-      const item = record == null ? null : this.#segments.loadSync(decodeValue(wanted, record))
+      const item = record == null ? null : this.#segments.loadSync(recordOf(wanted, record, skipsValues))
       values[count++] = item
       bytes += item?.value.length ?? 0
       if (bytes >= bytesMax) return values.slice(0, count)
@@ -116,9 +118,11 @@ export class KeyReader {
     const missing = wanted.filter((_, index) => buffered[index] === undefined)
     const found = missing.length === 0 ? [] : await this.#database.getMany<Uint8Array, Uint8Array>(missing, BINARY)
     let next = 0
+    let [list, listEnd] = [-1, 0]
     const stored = wanted.map((key, index) => {
+      while (index === listEnd) listEnd += lists[++list]!.keys.length
       const record = buffered[index] === undefined ? found[next++] : buffered[index][1]
-      return record == null ? null : decodeValue(key, record)
+      return record == null ? null : recordOf(key, record, lists[list]!.skipsValues)
     })
     const chosen = withinLimits(lists, stored)
     const loaded = await this.#segments.load(chosen.flat())
@@ -149,6 +153,13 @@ export class KeyReader {
   stop(): void {
     this.#requests.stop()
   }
+}
+
+const NO_VALUE = new Uint8Array(0)
+
+function recordOf(key: Uint8Array, bytes: Uint8Array, skipsValue: true | undefined): DataRecord {
+  const record = decodeValue(key, bytes)
+  return skipsValue === true ? { ...record, value: NO_VALUE } : record
 }
 
 /**

@@ -31,7 +31,7 @@ export const OVERDUE_MUTANTS: readonly Mutant[] = [
   mutant(
     'a value is removed under a shared lock',
     staged('expiry.ts'),
-    'if (!this.#locks.isFree && this.#locks.blocks(Access.of(deletions))) return false',
+    'if (!this.#locks.isFree && this.#locks.blocksClaim(removalClaim(Access.of(deletions)))) return false',
     ''
   ),
   mutant('a check passes', staged('transactions/gate.ts'), 'this.#expiry.tryRemove(overdue)', ''),

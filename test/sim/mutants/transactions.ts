@@ -11,6 +11,8 @@ const DECISIONS = `${LEADER}/transactions/decisions.ts`
 const GATE = `${LEADER}/transactions/gate.ts`
 const LOCKS = `${LEADER}/transactions/locks.ts`
 const PARTICIPANT = `${LEADER}/transactions/participant.ts`
+const READ_LOCKS = `${LEADER}/transactions/read-locks.ts`
+const ATOMIC_READ = 'store/client/transactions/atomic-read.ts'
 const RESERVATIONS = `${LEADER}/transactions/reservations.ts`
 const STALE_READS = `${LEADER}/stale-reads.ts`
 const TRANSACTIONS = `${LEADER}/transactions/transactions.ts`
@@ -19,6 +21,8 @@ const PARTITION_CALLS = 'store/node/partition-calls.ts'
 const SCAN_SERVER = 'store/partitions/scan-server.ts'
 
 const STAGED = 'test/unit/store/replication/leader/transactions/transactions.test.ts'
+const STAGED_READS = 'test/unit/store/replication/leader/transactions/reads.test.ts'
+const READS = 'test/sim/store/atomic-reads.test.ts'
 const EXCHANGED = 'test/unit/store/node/call-exchange.test.ts'
 const BLOCKS = 'test/sim/store/call-blocks.test.ts'
 const TRIPS = 'test/sim/store/transaction-trips.test.ts'
@@ -30,7 +34,7 @@ const MUTANTS: readonly Mutant[] = [
     name: '1: a get ignores write locks',
     rule: 'X3',
     file: `${LEADER}/reads.ts`,
-    find: 'if (!this.#locks.isFree && this.#waitsForLocks(request, time)) return',
+    find: 'if (!this.#locks.isFree && this.#waitsForLocks(request, () => this.#read(request, false, time))) return',
     replace: ''
   },
   {
@@ -499,6 +503,134 @@ const MUTANTS: readonly Mutant[] = [
     find: 'hintIn(response) !== relay.to',
     replace: 'hintIn(response) !== undefined',
     test: 'test/sim/store/transactions.test.ts'
+  },
+  {
+    name: 'atomic reads: a response mixes memory and a later disk',
+    rule: 'X14',
+    file: `${LEADER}/reads.ts`,
+    find: 'lookup.catchUp()',
+    replace: '',
+    test: STAGED_READS
+  },
+  {
+    name: 'atomic reads: a read retains no changes',
+    rule: 'X14',
+    file: `${LEADER}/reads.ts`,
+    find: 'this.#term.data.retainChanges()',
+    replace: '() => {}',
+    test: STAGED_READS
+  },
+  {
+    name: 'atomic reads: a read that catches up ignores new locks',
+    rule: 'X14',
+    file: `${LEADER}/reads.ts`,
+    find: 'this.#waitsForLocks(request, () => this.#respond(fetch))',
+    replace: 'false',
+    test: STAGED_READS
+  },
+  {
+    name: 'atomic reads: a read across partitions is not validated',
+    rule: 'X14',
+    file: ATOMIC_READ,
+    find: 'if (keys.some(key => router.partitionOf(key) !== partition)) return false',
+    replace: 'if (keys.some(key => router.partitionOf(key) !== partition)) return true',
+    test: READS
+  },
+  {
+    name: 'atomic reads: the responses of one partition count as one state',
+    rule: 'X14',
+    file: ATOMIC_READ,
+    find: 'logIndex === lowest ||',
+    replace: 'logIndex >= lowest ||',
+    test: READS
+  },
+  {
+    name: 'atomic reads: a response of the previous release counts as one state',
+    rule: 'X14',
+    file: ATOMIC_READ,
+    find: 'runner.router.level >= ATOMIC_RESPONSE_LEVEL',
+    replace: 'true',
+    test: READS
+  },
+  {
+    name: 'atomic reads: writes pass read locks',
+    rule: 'X15',
+    file: LOCKS,
+    find: '(age === OLDEST || lock.age < age)',
+    replace: 'lock.age < age',
+    test: STAGED_READS
+  },
+  {
+    name: 'atomic reads: a read lock holds back older transactions',
+    rule: 'X15',
+    file: LOCKS,
+    find: '(age === OLDEST || lock.age < age) &&',
+    replace: '',
+    test: STAGED_READS
+  },
+  {
+    name: 'atomic reads: a transaction keeps its locks while it waits for a reader',
+    rule: 'X15',
+    file: LOCKS,
+    find: "if (this.#isRead(claim)) return holdsLocks ? 'backOff' : 'wait'",
+    replace: "if (this.#isRead(claim)) return 'wait'",
+    test: STAGED_READS
+  },
+  {
+    name: 'atomic reads: a read lock holds back the removal that its read waits for',
+    rule: 'X15',
+    file: LOCKS,
+    find: 'passesReaders !== true &&',
+    replace: '',
+    test: STAGED_READS
+  },
+  {
+    name: 'atomic reads: read locks overtake waiting writes',
+    rule: 'X15',
+    file: READ_LOCKS,
+    find: 'youngest < lock.age &&',
+    replace: 'false &&',
+    test: STAGED_READS
+  },
+  {
+    name: 'atomic reads: a reader waits for younger readers',
+    rule: 'X15',
+    file: READ_LOCKS,
+    find: 'youngest < lock.age &&',
+    replace: '',
+    test: STAGED_READS
+  },
+  {
+    name: 'atomic reads: a read lock is granted before earlier writes commit',
+    rule: 'X15',
+    file: READ_LOCKS,
+    find: 'commits.after(term.data.log.last,',
+    replace: 'commits.after(0,',
+    test: STAGED_READS
+  },
+  {
+    name: 'atomic reads: a read lock never expires',
+    rule: 'X15',
+    file: READ_LOCKS,
+    find: 'state.now + lock.holdMs',
+    replace: 'Infinity',
+    test: STAGED_READS
+  },
+  {
+    name: 'atomic reads: a reader stays younger than a clock that is behind',
+    rule: 'X15',
+    file: 'store/client/transactions/read-locker.ts',
+    find: 'const FAIR_ATTEMPTS = 2',
+    replace: 'const FAIR_ATTEMPTS = Infinity',
+    test: READS
+  },
+  {
+    name: "atomic reads: a locked read waits for its client's limits",
+    rule: 'X15',
+    file: 'store/client/calls/call-limiter.ts',
+    find: "|| call.purpose === 'readLocked'",
+    replace: '',
+    test: READS
   }
 ]
 

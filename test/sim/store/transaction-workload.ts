@@ -44,7 +44,17 @@ interface Call {
   end: number
 }
 
-const WEIGHTS = { transaction: 5, readOnly: 2, batch: 2, batchIf: 2, put: 1, get: 3, scan: 1, command: 1 } as const
+const WEIGHTS = {
+  transaction: 5,
+  readOnly: 2,
+  batch: 2,
+  batchIf: 2,
+  put: 1,
+  get: 3,
+  getMany: 3,
+  scan: 1,
+  command: 1
+} as const
 /** Snapshots have no weight, because the scenario takes them in a loop of their own. */
 type Action = keyof typeof WEIGHTS | 'snapshot'
 const ACTIONS = Object.entries(WEIGHTS).flatMap(([action, weight]) => Array<Action>(weight).fill(action as Action))
@@ -60,7 +70,7 @@ export class TransactionWorkload {
   readonly #truth: TrueState
   readonly #random: SeededRandom
   readonly #calls: Call[] = []
-  /** The versions that batches returned. */
+  /** The versions that batches and reads returned. */
   readonly #versions: { readonly key: string; readonly value: string; readonly version: number }[] = []
   #values = 0
   snapshotReads = 0
@@ -115,6 +125,8 @@ export class TransactionWorkload {
         return this.#put(client, call)
       case 'get':
         return this.#get(client, call)
+      case 'getMany':
+        return this.#getMany(client, call)
       case 'scan':
         return this.#scan(client, call)
       case 'command':
@@ -215,6 +227,14 @@ export class TransactionWorkload {
     call.snapshots.push(new Map([[key, await client.get(key)]]))
   }
 
+  async #getMany(client: Client, call: Call): Promise<void> {
+    const keys = this.#random.chance(0.25) ? TAGGED : this.#someKeys(2, KEYS.length)
+    const entries = await client.getEntries(keys)
+    call.snapshots.push(new Map(keys.map((key, index) => [key, entries[index]?.value])))
+    for (const [index, entry] of entries.entries())
+      if (entry !== undefined) this.#versions.push({ key: keys[index]!, ...entry })
+  }
+
   /** The keys are few enough for one page, so each partition must be seen at one moment. */
   async #scan(client: Client, call: Call): Promise<void> {
     const prefix = this.#random.pick([PREFIX, TAGGED_PREFIX])
@@ -271,7 +291,7 @@ export class TransactionWorkload {
         oracle.keyHistory(partitionOf(key, options.partitions), key).find(write => write.value === value)?.seq !==
         version
     )
-    return wrong === undefined ? undefined : `a batch returned a wrong version: ${JSON.stringify(wrong)}`
+    return wrong === undefined ? undefined : `a call returned a wrong version: ${JSON.stringify(wrong)}`
   }
 
   #problemOf({ start, end, runs, snapshots, outcome }: Call): string | undefined {

@@ -117,7 +117,7 @@ export class TransactionGate {
   hasVersions(steps: readonly TransactionStep[], retry: () => void): boolean {
     if (this.#conditions.unknown(steps).length === 0) return true
     // Reads the known keys too, which keeps their versions in memory until the disk has responded.
-    this.#conditions.read(
+    this.#conditions.readVersions(
       steps.filter(needsState).map(({ key }) => key),
       retry
     )

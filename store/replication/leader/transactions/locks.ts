@@ -8,6 +8,9 @@
  * Deadlocks are avoided by wait-die (Rosenkrantz, Stearns and Lewis, TODS 1978): a transaction that may hold locks in
  * other partitions waits only for younger ones, and otherwise backs off. A request that holds no locks may always wait.
  *
+ * The table also has the read locks that are in force (read-locks.ts). They hold back every write, except that of an
+ * older transaction.
+ *
  * Pure.
  */
 import type { TransactionStep } from '../../../protocol/client-messages.ts'
@@ -86,10 +89,23 @@ export interface LockClaim {
   readonly age: number
   /** True if the transaction may hold locks in other partitions while it waits here. */
   readonly holdsLocks: boolean
+  /** True if read locks do not hold it back. */
+  readonly passesReaders?: true
 }
 
 /** The claim of a read, a write, a command or an expiry. */
 export const plainClaim = (access: Access): LockClaim => ({ access, age: OLDEST, holdsLocks: false })
+
+/** The claim of a request that has found overdue values. It may be the read for which their keys are locked. */
+export const removalClaim = (access: Access): LockClaim => ({ ...plainClaim(access), passesReaders: true })
+
+export interface ReadLock {
+  readonly access: Access
+  readonly age: number
+}
+
+const holdsBack = (lock: ReadLock, { access, age, passesReaders }: LockClaim): boolean =>
+  passesReaders !== true && (age === OLDEST || lock.age < age) && lock.access.conflictsWith(access)
 
 export interface TransactionLock {
   readonly access: Access
@@ -121,6 +137,7 @@ interface ScanFence {
 export class LockTable implements LeaderModule {
   readonly #state: ReplicaState
   readonly #held = new Set<TransactionLock>()
+  readonly #readLocks = new Set<ReadLock>()
   readonly #waiters = new Set<LockWaiter>()
   readonly #fences = new Set<ScanFence>()
   /** True if a fence was removed since the last tick. */
@@ -138,7 +155,7 @@ export class LockTable implements LeaderModule {
 
   /** True if no request can be blocked. Hot paths test this before they build an `Access`. */
   get isFree(): boolean {
-    return this.#isLoaded && this.#held.size === 0
+    return this.#isLoaded && this.#held.size === 0 && this.#readLocks.size === 0
   }
 
   get held(): ReadonlySet<TransactionLock> {
@@ -159,8 +176,37 @@ export class LockTable implements LeaderModule {
     this.#resumeWaiters()
   }
 
+  acquireRead(lock: ReadLock): void {
+    this.#readLocks.add(lock)
+  }
+
+  releaseReads(locks: readonly ReadLock[]): void {
+    for (const lock of locks) this.#readLocks.delete(lock)
+    this.#resumeWaiters()
+  }
+
+  /** The requests that read locks hold back, each with the age of the youngest such lock. */
+  waitingForReaders(): { readonly access: Access; readonly youngest: number }[] {
+    if (this.#waiters.size === 0) return []
+    const youngestFirst = [...this.#readLocks].sort((a, b) => b.age - a.age)
+    return [...this.#waiters].flatMap(({ claim }) => {
+      const lock = youngestFirst.find(lock => holdsBack(lock, claim))
+      return lock === undefined ? [] : { access: claim.access, youngest: lock.age }
+    })
+  }
+
+  /** True if a request that is not a transaction has to wait. */
   blocks(access: Access): boolean {
-    return !this.#isLoaded || this.#holdersOf(access).length > 0
+    return this.blocksClaim(plainClaim(access))
+  }
+
+  blocksClaim(claim: LockClaim): boolean {
+    return !this.#isLoaded || this.#holdersOf(claim.access).length > 0 || this.#isRead(claim)
+  }
+
+  #isRead(claim: LockClaim): boolean {
+    for (const lock of this.#readLocks) if (holdsBack(lock, claim)) return true
+    return false
   }
 
   isStuck(access: Access): boolean {
@@ -178,8 +224,11 @@ export class LockTable implements LeaderModule {
    * Decides whether a transaction may proceed, must wait, or must release its other locks and start again.
    * @param locks true if it will take a lock. It then also gives way to older waiters, which would starve otherwise.
    */
-  judge({ access, age, holdsLocks }: LockClaim, locks: boolean): 'proceed' | 'wait' | 'backOff' {
+  judge(claim: LockClaim, locks: boolean): 'proceed' | 'wait' | 'backOff' {
+    const { access, age, holdsLocks } = claim
     if (!this.#isLoaded) return 'wait'
+    // The reader may be waiting for one of the transaction's locks.
+    if (this.#isRead(claim)) return holdsLocks ? 'backOff' : 'wait'
     const holders = this.#holdersOf(access)
     if (holders.length > 0)
       return holdsLocks && holders.some(lock => lock.age <= age && !lock.isFinishing) ? 'backOff' : 'wait'
@@ -226,7 +275,7 @@ export class LockTable implements LeaderModule {
     if (this.#waiters.size === 0 || !this.#isLoaded) return
     for (const waiter of [...this.#waiters].sort((a, b) => a.claim.age - b.claim.age)) {
       const { claim, resume } = waiter
-      if ((claim.holdsLocks || !this.blocks(claim.access)) && this.#waiters.delete(waiter)) resume()
+      if ((claim.holdsLocks || !this.blocksClaim(claim)) && this.#waiters.delete(waiter)) resume()
     }
   }
 
@@ -247,7 +296,7 @@ export class LockTable implements LeaderModule {
     const home = this.#holdersOf(access)[0]?.home
     const message =
       home === undefined
-        ? 'the request is waiting for the locks of transactions'
+        ? 'the request is waiting for the locks of transactions or reads'
         : `a key is locked by a transaction that partition ${home} has not completed yet`
     return definiteError(this.#state, 'NOT_READY', message)
   }

@@ -26,6 +26,7 @@ import { Decisions } from './decisions.ts'
 import { TransactionGate } from './gate.ts'
 import { Access, type LockTable, plainClaim } from './locks.ts'
 import { type LockedPart, Participant } from './participant.ts'
+import { ReadLocks } from './read-locks.ts'
 import { TransactionRecords } from './records.ts'
 import { Reservations } from './reservations.ts'
 
@@ -48,6 +49,7 @@ export class Transactions implements LeaderModule {
   readonly #coordinator: Coordinator
   readonly #decisions: Decisions
   readonly #participant: Participant
+  readonly #readLocks: ReadLocks
   /** Requests that wait for the records, the gate or a confirmation of the ballot. None has had any effect. */
   readonly #waiting = new Set<Request>()
   #isLoading = false
@@ -70,12 +72,18 @@ export class Transactions implements LeaderModule {
     this.#decisions = new Decisions(context)
     this.#coordinator = new Coordinator(context, this.#decisions, respondOnCommit)
     this.#participant = new Participant(context)
-    this.modules = [this, calls, this.#coordinator, this.#decisions, this.#participant, reservations]
+    this.#readLocks = new ReadLocks(context)
+    this.modules = [this, calls, this.#coordinator, this.#decisions, this.#participant, reservations, this.#readLocks]
   }
 
   /** Number of client requests in progress. Two-phase messages do not count, because they free locks (rule X11). */
   get pending(): number {
     return this.#coordinator.pending + this.#waiting.size
+  }
+
+  /** The part of `pending` that writes nothing, once the records are loaded. */
+  get validating(): number {
+    return this.#waiting.size
   }
 
   /** Rebuilds the locks and decisions from the history that the leader has just adopted (rule X2). */
@@ -123,7 +131,8 @@ export class Transactions implements LeaderModule {
   }
 
   reserve(request: ReserveRequest): void {
-    this.#context.reservations.request(request)
+    if (request.isReadLock === true) this.#readLocks.request(request)
+    else this.#context.reservations.request(request)
   }
 
   /** Holds a request back until the records are loaded, and then handles it again. @returns false if they are */
@@ -165,7 +174,7 @@ export class Transactions implements LeaderModule {
     })
   }
 
-  /** Tests that the reads of a read-only transaction are still current (rule X9). */
+  /** Tests that reads are still current (rules X9 and X14). */
   validate(request: ValidateRequest): void {
     const { state, term, gate, commits } = this.#context
     const { steps } = request

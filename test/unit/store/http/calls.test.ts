@@ -98,6 +98,16 @@ describe('/scan and /values', () => {
     expect(await call('/values?key=large/1&key=large/1&key=large/2')).toMatchObject({ status: 413 })
   })
 
+  test('values are from one moment, even if one of them is far larger than its share of the limit', async () => {
+    const write = (value: string): Promise<void> => db.batch().put('pair/a', value).put('pair/z', value).write()
+    await Promise.all([write('0'), db.put('pair/large', 'x'.repeat(WIRE_LIMITS.valueBytesMax / 2))])
+    let isOver = false as boolean
+    const reading = call('/values?key=pair/a&key=pair/large&key=pair/z').finally(() => (isOver = true))
+    for (let round = 1; !isOver; round++) await write(String(round))
+    const { entries } = await reading
+    expect(entries[0]!.value).toBe(entries[2]!.value)
+  })
+
   test('internal keys read as absent', async () => {
     await db.queue('hidden').add('secret')
     expect((await call('/scan?prefix={coterie')).entries).toEqual([])

@@ -1,0 +1,95 @@
+/**
+ * Takes the read locks for the next attempt of a reader that has met a conflict (rule X15). The leader's side is in
+ * ../../replication/leader/transactions/read-locks.ts.
+ *
+ * Owns the attempt's locks until `release`.
+ */
+import { StoreError } from '../../base/errors.ts'
+import { stepsBytes, type TransactionStep } from '../../protocol/client-messages.ts'
+import { keyText } from '../../protocol/key-range.ts'
+import { AGE_RANKS, ageOf } from '../../protocol/transaction-parts.ts'
+import { READ_LOCKED } from '../calls/call.ts'
+import type { Runner } from '../calls/runner.ts'
+import type { CallOptions } from '../options.ts'
+import { splitChecks } from './commit.ts'
+
+/** A lock lasts this long, plus twice the duration of the last attempt, unless it is released. */
+const HOLD_MS = 1000
+/** Writes with the default deadline outlast the locks of a client that has died. */
+const HOLD_MS_MAX = 5000
+/**
+ * After this many attempts with locks, a reader counts as older than any transaction. Otherwise a writer whose clock is
+ * behind would pass its locks for ever.
+ */
+const FAIR_ATTEMPTS = 2
+
+export class ReadLocker {
+  readonly #runner: Runner
+  readonly #startedAt: number
+  readonly #rank: number
+  #attempts = 0
+  #age = 0
+  /** 0 while the attempt takes no locks. */
+  #holdMs = 0
+  readonly #keys = new Set<string>()
+  /** The partitions that may have a lock. */
+  readonly #partitions = new Set<number>()
+
+  constructor(runner: Runner, startedAt: number, rank: number) {
+    this.#runner = runner
+    this.#startedAt = startedAt
+    this.#rank = rank
+  }
+
+  get isLocking(): boolean {
+    return this.#holdMs > 0
+  }
+
+  /** Adds what the calls of the attempt need to their options. */
+  optionsOf<Options extends CallOptions>(options: Options): Options {
+    return this.isLocking ? { ...options, ...READ_LOCKED } : options
+  }
+
+  /** Starts an attempt with locks. @param lastMs the duration of the attempt that failed */
+  begin(lastMs: number): void {
+    this.release()
+    // Locks that expire before the validation would delay writers in vain.
+    if (lastMs >= HOLD_MS_MAX) return
+    // Each attempt has its own age, so that a late release cannot end the locks of the next one.
+    this.#age = ageOf(this.#attempts < FAIR_ATTEMPTS ? this.#startedAt : 0, (this.#rank + this.#attempts++) % AGE_RANKS)
+    this.#holdMs = Math.min(HOLD_MS_MAX, Math.ceil(HOLD_MS + 2 * lastMs))
+  }
+
+  /**
+   * Locks the keys and ranges of checks, if the attempt takes locks.
+   * @throws {StoreError} as any read
+   */
+  async lock(checks: readonly TransactionStep[], options: CallOptions): Promise<void> {
+    if (!this.isLocking) return
+    const added = checks.filter(({ kind, key }) => kind !== 'check' || !this.#keys.has(keyText(key)))
+    if (added.length === 0) return
+    const calls = splitChecks(added, this.#runner.router.partitions).map(part => this.#call(part.partition, part.steps))
+    for (const { partition } of calls) this.#partitions.add(partition)
+    const age = this.#age
+    const outcomes = await this.#runner.performAll(calls, this.optionsOf(options))
+    const error = outcomes.find(outcome => outcome instanceof StoreError)
+    if (error !== undefined) throw error
+    if (age === this.#age) for (const { kind, key } of added) if (kind === 'check') this.#keys.add(keyText(key))
+  }
+
+  /** Ends the attempt and releases its locks, without waiting for the responses. */
+  release(): void {
+    if (!this.isLocking) return
+    this.#holdMs = 0
+    const calls = Array.from(this.#partitions, partition => this.#call(partition, []))
+    this.#partitions.clear()
+    this.#keys.clear()
+    // The outcomes do not matter: a lock that is not released expires.
+    if (calls.length > 0) void this.#runner.performAll(calls, { deadlineMs: HOLD_MS, ...READ_LOCKED })
+  }
+
+  #call(partition: number, steps: readonly TransactionStep[]): Parameters<Runner['performAll']>[0][number] {
+    const payload = { kind: 'reserve', age: this.#age, holdMs: this.#holdMs, steps, isReadLock: true } as const
+    return { payload, partition, bytes: stepsBytes(steps) }
+  }
+}
