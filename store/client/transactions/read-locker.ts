@@ -7,6 +7,7 @@
 import { StoreError } from '../../base/errors.ts'
 import { stepsBytes, type TransactionStep } from '../../protocol/client-messages.ts'
 import { keyText } from '../../protocol/key-range.ts'
+import { ATOMIC_RESPONSE_LEVEL } from '../../protocol/levels.ts'
 import { AGE_RANKS, ageOf } from '../../protocol/transaction-parts.ts'
 import { READ_LOCKED } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
@@ -22,6 +23,11 @@ const HOLD_MS_MAX = 5000
  * behind would pass its locks for ever.
  */
 const FAIR_ATTEMPTS = 2
+/**
+ * Release 0.7.0 ignores read locks. While it may lead a partition, a reader that keeps failing takes them only in
+ * `some` of `every` attempts, or it would starve the writers of its other keys.
+ */
+const MIXED_ATTEMPTS = Object.freeze({ some: 4, every: 20 })
 
 export class ReadLocker {
   readonly #runner: Runner
@@ -55,8 +61,11 @@ export class ReadLocker {
     this.release()
     // Locks that expire before the validation would delay writers in vain.
     if (lastMs >= HOLD_MS_MAX) return
+    const attempt = this.#attempts++
+    const isMixed = this.#runner.router.level < ATOMIC_RESPONSE_LEVEL
+    if (isMixed && attempt % MIXED_ATTEMPTS.every >= MIXED_ATTEMPTS.some) return
     // Each attempt has its own age, so that a late release cannot end the locks of the next one.
-    this.#age = ageOf(this.#attempts < FAIR_ATTEMPTS ? this.#startedAt : 0, (this.#rank + this.#attempts++) % AGE_RANKS)
+    this.#age = ageOf(attempt < FAIR_ATTEMPTS ? this.#startedAt : 0, (this.#rank + attempt) % AGE_RANKS)
     this.#holdMs = Math.min(HOLD_MS_MAX, Math.ceil(HOLD_MS + 2 * lastMs))
   }
 
