@@ -170,7 +170,7 @@ describe('deadlines', () => {
 })
 
 describe('many keys', () => {
-  test('getMany sends one request per partition and keeps the order', async () => {
+  test('getMany sends one read and one validation per partition, and keeps the order', async () => {
     const fixture = await Fixture.open()
     const keys = Array.from({ length: 40 }, (_, index) => `k${index}`)
     const got = fixture.client.getMany(keys)
@@ -183,6 +183,9 @@ describe('many keys', () => {
       const asked = read(one).keys.map(key => Buffer.from(key).toString())
       fixture.answer(one, values(1, ...asked.map(key => (key === 'k7' ? null : `v-${key}`))))
     }
+    const validations = await fixture.take()
+    expect(validations.map(({ message }) => message.kind)).toEqual(sent.map(() => 'validate'))
+    for (const one of validations) fixture.answer(one, { kind: 'done', seq: 1 })
     expect(await got).toEqual(keys.map(key => (key === 'k7' ? undefined : `v-${key}`)))
   })
 
@@ -198,6 +201,7 @@ describe('many keys', () => {
     const third = await fixture.one('read')
     expect(read(third).keys.map(key => Buffer.from(key).toString())).toEqual(keys.slice(3))
     fixture.answer(third, values(3, 'D'))
+    fixture.answer(await fixture.one('validate'), { kind: 'done', seq: 3 })
     await fixture.take()
     expect(got).toMatchObject({
       state: 'done',
