@@ -133,7 +133,6 @@ describe('backup', () => {
       fill(db, Object.fromEntries(Array.from({ length: 200 }, (_, key) => [`key ${key}`, value.padEnd(100)])))
     let files = 0
     let faster: Promise<unknown> | undefined
-    // eslint-disable-next-line @typescript-eslint/unbound-method -- it is called with its receiver
     const { finish } = DataFileWriter.prototype
     vi.spyOn(DataFileWriter.prototype, 'finish').mockImplementation(async function (this: DataFileWriter) {
       const isOvertaken = ++files === number
