@@ -201,7 +201,9 @@ describe('many keys', () => {
     const third = await fixture.one('read')
     expect(read(third).keys.map(key => Buffer.from(key).toString())).toEqual(keys.slice(3))
     fixture.answer(third, values(3, 'D'))
-    fixture.answer(await fixture.one('validate'), { kind: 'done', seq: 3 })
+    const [validation] = await fixture.take()
+    expect(validation!.message.kind).toBe('validate')
+    fixture.answer(validation!, { kind: 'done', seq: 3 })
     await fixture.take()
     expect(got).toMatchObject({
       state: 'done',
