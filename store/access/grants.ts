@@ -96,8 +96,16 @@ export class Grants {
   }
 
   command(name: string): MissingPermission | undefined {
+    return this.#run(name, 'run the command')
+  }
+
+  query(index: string): MissingPermission | undefined {
+    return this.#run(index, 'query the index')
+  }
+
+  #run(name: string, action: string): MissingPermission | undefined {
     if (this.#commands.has('*') || this.#commands.has(name)) return undefined
-    return { permission: 'run', action: `run the command ${JSON.stringify(name)}` }
+    return { permission: 'run', action: `${action} ${JSON.stringify(name)}` }
   }
 
   /** Requires that some key may be read. */

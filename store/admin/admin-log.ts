@@ -42,7 +42,8 @@ export const CHANGES: Readonly<Record<ClusterChange['kind'], string>> = Object.f
   takeBack: 'take a store back'
 })
 
-export function logChange(log: Log, caller: string, { leave, update, force, drain, configure }: NodeChange): void {
+export function logChange(log: Log, caller: string, change: NodeChange): void {
+  const { leave, update, force, drain, configure, reindex } = change
   // A program does not need a warning about its own calls.
   const level = caller === THIS_PROCESS ? 'info' : 'warn'
   if (leave !== undefined) {
@@ -67,6 +68,8 @@ export function logChange(log: Log, caller: string, { leave, update, force, drai
   } else if (configure !== undefined) {
     const { kind, ...fields } = configure
     log[level]({ ...fields, action: kind, caller }, `asked to ${CHANGES[kind]}`)
+  } else if (reindex !== undefined) {
+    log[level]({ action: 'reindex', caller, index: reindex }, `asked to build the index '${reindex}' again`)
   } else if (drain === true) log[level]({ action: 'drain', caller }, 'asked to drain this node')
   else log.info({ action: 'undrain', caller }, 'asked to cancel the drain of this node')
 }

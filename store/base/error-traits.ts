@@ -78,6 +78,9 @@ export const ERROR_TRAITS = Object.freeze<Record<StoreErrorCode, Traits>>({
   // The worker knows whether it has lost the lease, and then excuses the job.
   JOB_LOST: { fault: 'caller' },
   COMMAND_UNKNOWN: { fault: 'caller', final: true },
+  INDEX_UNKNOWN: { fault: 'caller', final: true },
+  INDEX_FAILED: { fault: 'caller' },
+  QUERY_FAILED: { fault: 'caller' },
   WATCH_TOO_OLD: { fault: 'caller' },
   STORE_NOT_EMPTY: { fault: 'caller' },
   BACKUP_NOT_FOUND: { fault: 'caller' },

@@ -104,6 +104,12 @@ export const STORE_ERROR_CODES = Object.freeze([
   'COMMAND_FAILED',
   /** The node that leads the partition was started without this command. */
   'COMMAND_UNKNOWN',
+  /** The nodes were started without an index of this name. */
+  'INDEX_UNKNOWN',
+  /** No replica of some partition can open or update the index. The message has the reason. */
+  'INDEX_FAILED',
+  /** The `query` of an index threw an error, which is the `cause`, or its result cannot be sent. */
+  'QUERY_FAILED',
   /** A watch requested changes that are no longer in the log. A watch with `initial` recovers by itself. */
   'WATCH_TOO_OLD',
   /** A snapshot could not be taken: its partitions could not be held at once in time, or a node has too many open. */

@@ -3,7 +3,7 @@ import { optionChecks } from '../base/validation.ts'
 import { StoreError } from '../base/errors.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
-import { type CommandError, decodeOutcome, encodeInput } from '../protocol/command-outcome.ts'
+import { decodeOutcome, encodeInput, errorOf } from '../protocol/command-outcome.ts'
 import { blamed } from './calls/blame.ts'
 import type { CallOptions } from './options.ts'
 import { isCommandTimeout } from './outages.ts'
@@ -53,14 +53,6 @@ export type CommandResult<C, Name, Untyped> = unknown extends C
     ? Received<Awaited<Returned>>
     : never
 
-/** Rebuilds the error that a command threw, from its name, message and code. */
-function causeOf({ name, message, code }: CommandError): Error {
-  const error = Object.assign(new Error(message), { name }, code === undefined ? {} : { code })
-  // A local stack trace would be misleading, because the error was thrown on a node.
-  delete error.stack
-  return error
-}
-
 /** @throws {StoreError} as `Client.run` */
 export async function runCommand(
   runner: Runner,
@@ -90,7 +82,7 @@ export async function runCommand(
   )
   const outcome = decodeOutcome(response.outcome)
   if ('value' in outcome) return { value: outcome.value, version: response.seq }
-  const cause = causeOf(outcome.error)
+  const cause = errorOf(outcome.error)
   const error = new StoreError('COMMAND_FAILED', `the command '${name}' failed: ${cause.message}`, {
     definite: true,
     cause

@@ -20,6 +20,7 @@ import {
   optionTables,
   rangeLimit
 } from '../base/option-table.ts'
+import { isWellFormed } from '../base/stored-form.ts'
 import { optionChecks } from '../base/validation.ts'
 import { WIRE_LIMITS } from '../protocol/wire-limits.ts'
 import { fenceOf } from './locks/lock-fence.ts'
@@ -49,6 +50,12 @@ const lock: OptionRule = value => {
 
 const sublevel: OptionRule = value =>
   value == null || optionChecks.object<{ prefixKey: unknown }>(value, 'sublevel', 'a sublevel', ['prefixKey'])
+
+/** An undefined tag would widen a query to all partitions. */
+const tag: OptionRule = value =>
+  value instanceof Uint8Array ||
+  (typeof value === 'string' && isWellFormed(value)) ||
+  fail(`the option tag must be text or bytes, not ${describeValue(value)}: leave it out to query all partitions`)
 
 const ttlMs: OptionRule = optional((value, name) => integer(value, name, 1, WIRE_LIMITS.ttlMsMax))
 
@@ -203,6 +210,7 @@ export const OPTIONS = optionTables({
   snapshot: { options: named('tag', 'deadlineMs'), unlisted: named('owner') },
   watch: { options: named('deadlineMs', 'initial', 'signal', 'since', 'waitMs') },
   run: { options: { ...named('tag'), ...CALL } },
+  query: { options: { tag, partial: flag, ...CALL }, advice: TIMEOUT },
   lock: { options: named('ttlMs', 'waitMs', 'signal', 'value') },
   oncePer: { options: named('signal') },
   add: { options: { ...JOB, ...CALL } },

@@ -10,6 +10,7 @@ import { StoreError } from '../base/errors.ts'
 import type { PartitionState } from '../admin/partition-states.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import { count } from '../../membership/base/index.ts'
+import type { IndexStatus } from '../protocol/index-status.ts'
 import { RESTORE_ADVICE } from '../protocol/restore-state.ts'
 import { describeHungDisk } from '../protocol/slow-status.ts'
 
@@ -31,7 +32,7 @@ export function liveness({ state }: NodeStatus): ProbeResult {
   return { ok: true, reason: 'The node is alive.' }
 }
 
-/** Readiness by the node's own status: its disk works, it is a member, its partitions have quorum, and it is current. */
+/** Readiness by the node's own status: its disk works, it is a member, its partitions have quorum, and it and its indexes are current. */
 export function readiness(status: NodeStatus): ProbeResult {
   const alive = liveness(status)
   if (!alive.ok) return alive
@@ -68,7 +69,17 @@ export function readiness(status: NodeStatus): ProbeResult {
       reason: `This node has yet to receive ${count(partitions.awaited, 'replica')}. Do not restart another node yet.`
     }
   }
+  const index = status.indexes?.find(({ starting }) => starting)
+  if (index !== undefined) return { ok: false, reason: `${describeStart(index)}. Do not restart another node yet.` }
   return { ok: true, reason: `The node is ready. The cluster has ${count(members, 'node')}.` }
+}
+
+/** The probe needs no credentials, so it does not quote an error, which may contain stored values. */
+function describeStart({ name, state, partitions: { current, building } }: IndexStatus): string {
+  if (state === 'failed') return `The index '${name}' has failed, and the node's log says why`
+  if (state === 'opening') return `The index '${name}' is being opened`
+  if (state === 'current') return `The index '${name}' is catching up`
+  return `The index '${name}' is being built: it has ${current} of ${count(current + building, 'partition')}`
 }
 
 /**

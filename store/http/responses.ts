@@ -21,6 +21,9 @@ const STATUS_OF: Readonly<Record<StoreErrorCode, number>> = Object.freeze({
   STORE_INVALID_VALUE: 413,
   TRANSACTION_TOO_LARGE: 413,
   COMMAND_UNKNOWN: 404,
+  INDEX_UNKNOWN: 404,
+  QUERY_FAILED: 422,
+  INDEX_FAILED: 500,
   // Not 503, because retries fail until an operator acts.
   STORE_UPGRADE_REQUIRED: 409,
   COMMAND_FAILED: 422,

@@ -33,6 +33,8 @@ export interface AdminActions {
   update(metadata: Partial<Metadata>): Promise<void>
   force(order: ForceOrder): Promise<void>
   configure(change: ClusterChange): Promise<void>
+  /** Resolves when the index's files are discarded. The status shows the progress of the build. */
+  reindex(name: string): Promise<void>
   /** Starts to leave. The status shows the progress. */
   leave(mode: LeaveMode): void
 }
@@ -101,6 +103,10 @@ export class AdminHandler {
 
   configure({ request, change }: RequestOf<'configure'>, remote: Remote): void {
     void this.#change(request, remote, { configure: change }, () => this.#actions.configure(change))
+  }
+
+  reindex({ request, reindex }: RequestOf<'reindex'>, remote: Remote): void {
+    void this.#change(request, remote, { reindex }, () => this.#actions.reindex(reindex))
   }
 
   leave({ request, leave }: RequestOf<'leave'>, remote: Remote): void {

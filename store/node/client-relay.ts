@@ -320,6 +320,7 @@ const RESPONSE_KINDS: ReadonlySet<unknown> = new Set<NodeResponse['kind']>([
   'done',
   'resolved',
   'page',
+  'queried',
   'progress',
   'error'
 ])

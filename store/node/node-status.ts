@@ -46,6 +46,7 @@ export function nodeStatus(sources: StatusSources, rebalancesSince: number): Nod
   const repairHold = running?.placement.hold.status(clock.now())
   const hungDisk = host?.hungDisk
   const hotPartition = host?.slow.hotPartition
+  const indexes = running?.indexes.status() ?? []
   const announced = view === undefined ? [] : announcedServices(view.configuration, storeId)
   return {
     storeId,
@@ -92,6 +93,7 @@ export function nodeStatus(sources: StatusSources, rebalancesSince: number): Nod
     transactions: (clients?.data.transactions ?? new TransactionMeter()).status(host?.replicas ?? [], clock.now()),
     ...(services.length === 0 ? {} : { services }),
     ...(announced.length === 0 ? {} : { announcedServices: announced }),
+    ...(indexes.length === 0 ? {} : { indexes }),
     scrub: running?.scrubber.status() ?? NO_SCRUBBING,
     memory: { logBytes: host?.logMemory.bytes ?? 0, logBytesMax, unwrittenBytes: host?.unwrittenBytes ?? 0 },
     ...(host === undefined ? {} : { disk: host.diskTimes }),

@@ -41,7 +41,8 @@ export interface RequestControlComponents {
   /** The pending requests. Tickets increase in order of arrival. */
   readonly pending: ReadonlyMap<Ticket, TrackedRequest>
   readonly lastTicket: () => Ticket
-  readonly isRelayed: (ticket: Ticket) => boolean
+  /** True for a request that is relayed, or that any replica may serve however long it takes. */
+  readonly needsNoLeader: (ticket: Ticket) => boolean
   /** Undefined unless this node serves the partition. */
   readonly quorumOf: (partition: number) => Quorum | undefined
   readonly cancel: (ticket: Ticket) => void
@@ -70,13 +71,13 @@ export class RequestControl {
   }
 
   check({ request, requests, waitMs }: ClientRequest & { readonly kind: 'check' }, remote: Remote): void {
-    const { clock, verifier, pending, isRelayed } = this.#components
+    const { clock, verifier, pending, needsNoLeader } = this.#components
     this.#extendIndex()
     const confirmed = new Set<number>()
     const unverified = new Set<number>()
     for (const number of requests) {
       const ticket = this.#tickets.get(nameOf(remote, number))
-      if (ticket !== undefined && !isRelayed(ticket)) unverified.add(pending.get(ticket)!.partition)
+      if (ticket !== undefined && !needsNoLeader(ticket)) unverified.add(pending.get(ticket)!.partition)
     }
     const since = clock.now() - waitMs
     const leads = (partition: number): boolean => confirmed.has(partition) || this.isReplicating(partition, since)
@@ -104,14 +105,14 @@ export class RequestControl {
   }
 
   #report(remote: Remote, check: number, requests: readonly number[], leads: (partition: number) => boolean): void {
-    const { responder, pending, isRelayed } = this.#components
+    const { responder, pending, needsNoLeader } = this.#components
     // A missing request is lost or complete.
     const [working, stalled, missing]: [number[], number[], number[]] = [[], [], []]
     for (const number of requests) {
       const ticket = this.#tickets.get(nameOf(remote, number))
       if (ticket === undefined) missing.push(number)
       // The relay checks the leader itself, and fails the request if that has stalled.
-      else if (isRelayed(ticket) || leads(pending.get(ticket)!.partition)) working.push(number)
+      else if (needsNoLeader(ticket) || leads(pending.get(ticket)!.partition)) working.push(number)
       else stalled.push(number)
     }
     if (missing.length > 0 && remote.queuedBytes() > LARGE_BYTES)

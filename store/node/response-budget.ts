@@ -53,6 +53,8 @@ export function responseBytes(response: ReplicaResponse): number {
       return response.values.reduce((bytes, value) => bytes + (value?.length ?? 0) + ITEM_BYTES, 0)
     case 'page':
       return response.page.bytes.length + 2 * response.page.lengths.length
+    case 'queried':
+      return response.reply.answer?.value.length ?? 0
     case 'backupPage':
       return response.page.records.length + response.page.fingerprints.length
     default:

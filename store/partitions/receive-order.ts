@@ -57,7 +57,7 @@ export class ReceiveOrder {
   }
 
   /** Returns the interface for one partition's replica. */
-  intakeOf(partition: number): Omit<Intake, 'waitMs'> {
+  intakeOf(partition: number): Omit<Intake, 'waitMs' | 'isWarming'> {
     return {
       defers: () => this.#defers(partition),
       received: isComplete => {

@@ -32,7 +32,7 @@ import { DeadlineQueue } from '../../membership/base/index.ts'
 import type { Skip } from '../protocol/clock-record.ts'
 import { isListedKey } from '../protocol/internal-keys.ts'
 import { upTo } from '../protocol/key-range.ts'
-import { NOT_COVERED, type PageResult, type ScanSpec } from '../protocol/scan-messages.ts'
+import { NOT_COVERED, type PageResult, type PageSpec, type ScanSpec } from '../protocol/scan-messages.ts'
 import type { Leader } from '../replication/leader/leader.ts'
 import { Access, STUCK_MS } from '../replication/leader/transactions/locks.ts'
 import type { ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
@@ -48,6 +48,16 @@ export const PAGES_AT_ONCE_MAX = 3
 export const SCANS_MAX = 1024
 /** After this time a scan stops waiting for every partition, and is served as soon as its anchor is confirmed. */
 export const CONFIRM_WAIT_MS = 50
+
+const STOPPED_SERVING = 'the partition stopped serving while the scan was queued'
+const NO_KEYS: PageSpec = Object.freeze({
+  from: new Uint8Array(0),
+  to: new Uint8Array(0),
+  reverse: false,
+  returns: 'count',
+  limit: 1,
+  bytesMax: 0
+})
 
 export interface ScanServerComponents {
   readonly clock: Clock
@@ -149,6 +159,11 @@ export class ScanServer {
     else this.#confirm(scan)
   }
 
+  /** Only confirms the partitions. The response is an empty page, which has their commit indexes. */
+  confirm(ticket: Ticket, anchor: number, partitions: readonly number[]): void {
+    this.request(ticket, anchor, { ...NO_KEYS, partitions })
+  }
+
   /** Drops a scan whose page is not being read yet. */
   cancel(ticket: Ticket): void {
     const probing = this.#probing.get(ticket)
@@ -243,11 +258,18 @@ export class ScanServer {
       this.#probe(scan, [scan.anchor])
       return
     }
+    if (scan.spec.from === NO_KEYS.from) return this.#respondWithoutKeys(scan)
     this.#endConfirming(scan)
     scan.phase = 'queued'
     const now = this.#components.clock.now()
     this.#queue.add(scan, now, scan.deadline)
     this.#startReads(now)
+  }
+
+  #respondWithoutKeys(scan: Scan): void {
+    if (this.#servingLeader(scan.anchor) === undefined) return this.#refuse(scan, 'NOT_READY', STOPPED_SERVING)
+    const logIndexes = scan.spec.partitions.map(one => this.#confirmedLeader(scan, one)?.data.commit ?? NOT_COVERED)
+    this.#respond(scan, { kind: 'page', page: { logIndexes, count: 0, bytes: NO_KEYS.from, lengths: [], next: null } })
   }
 
   #endConfirming(scan: Scan): void {
@@ -351,7 +373,7 @@ export class ScanServer {
     if (dataIds[scan.anchor] === undefined) {
       const message =
         this.#servingLeader(scan.anchor) === undefined
-          ? 'the partition stopped serving while the scan was queued'
+          ? STOPPED_SERVING
           : 'a key in the range is locked by a transaction that has not completed yet'
       this.#refuse(scan, 'NOT_READY', message)
       return

@@ -63,8 +63,16 @@ export function describeThrown(thrown: unknown): CommandError {
       ...coded
     }
   } catch {
-    return { name: 'Error', message: 'the command threw a value that cannot be converted to a string' }
+    return { name: 'Error', message: 'the thrown value cannot be converted to a string' }
   }
+}
+
+/** Rebuilds the error that the user's code threw, from its name, message and code. */
+export function errorOf({ name, message, code }: CommandError): Error {
+  const error = Object.assign(new Error(message), { name }, code === undefined ? {} : { code })
+  // A local stack trace would be misleading, because the error was thrown in another process.
+  delete error.stack
+  return error
 }
 
 /** @throws {StoreError} STORE_INVALID_MESSAGE */

@@ -25,6 +25,7 @@ import { type Disk, DISK_DEFAULTS, type DiskOptions } from './world/disk.ts'
 import { type LinkFaults, type LinkShape, NO_FAULTS } from './world/faults.ts'
 import type { SimulatedHost } from './world/host.ts'
 import type { SharedLink } from './world/link.ts'
+import { IndexFiles, refuseIndexModules } from './world/index-files.ts'
 import { Simulation } from './world/simulation.ts'
 
 /** Options for `createTestWorld`. */
@@ -118,6 +119,7 @@ export class TestWorld {
   readonly #clientHosts = new Map<string, SimulatedHost>()
   readonly #clientNames = new WeakMap<object, string>()
   readonly #warnedSettings = new Set<string>()
+  readonly #indexFiles = new IndexFiles()
   #running = false
 
   /** @internal */
@@ -206,6 +208,7 @@ export class TestWorld {
     // Whatever is not named here goes to StoreNode, which rejects unknown components. So nothing is dropped.
     const { storage, transport, log, tls, placement, fold, ...components } = checkPlugins(nodePlugins)
     const agreedState = resolveFold({ fold, placement })
+    refuseIndexModules(components.indexes)
     const host = this.#host(name)
     const previous = this.#nodes.get(name)
     if (previous !== undefined && isClosed(previous)) await previous.close()
@@ -225,6 +228,7 @@ export class TestWorld {
     this.#warnUnused([...unused, ...(tls === undefined ? [] : ['tls'])], log)
     const { directory = DIRECTORY } = options
     const writeScratch = storage === undefined ? host.writeScratch.bind(host) : undefined
+    const indexDirectory = (path: string): string => this.#indexFiles.pathOf(name, path)
     const probe = new ReadinessProbe(
       async () => {
         const client = new OwnClient({
@@ -238,7 +242,14 @@ export class TestWorld {
     )
     const node: CoterieNode = Object.assign(
       new StoreNode(
-        { environment, bootId: host.bootId, writeScratch, fold: agreedState, ...components } as NodeComponents,
+        {
+          environment,
+          bootId: host.bootId,
+          writeScratch,
+          indexDirectory,
+          fold: agreedState,
+          ...components
+        } as NodeComponents,
         {
           ...(others.length === 0 ? { found: true, partitions: 16 } : { seeds: others }),
           ...options,

@@ -1,6 +1,7 @@
 /** Imports the user's module with the plugins, inside the node's thread. */
 import { messageOf, misspelledNameProblem } from '../../membership/base/index.ts'
 import { codeOf } from '../base/files.ts'
+import { importUserModule } from '../node/import-module.ts'
 import { exportsOf } from '../node/module-exports.ts'
 import type { NodeOptions } from '../node/options.ts'
 import { type NodePlugins, PLUGIN_NAMES } from '../node/plugins.ts'
@@ -21,12 +22,10 @@ export async function loadPluginModule({ module: url, options, tls, hasLog }: Th
   const { fail } = optionChecks
   // A data URL can be long, and can contain a secret.
   const subject = url.startsWith('data:') ? 'the plugin module' : `the plugin module ${url}`
-  const namespace = await registerTsx(url)
-    .then(() => importModule(url))
-    .catch((cause: unknown) => {
-      const advice = codeOf(cause) === 'ERR_UNKNOWN_FILE_EXTENSION' ? '; name a JavaScript file, or install tsx' : ''
-      return fail(`${subject} cannot be loaded: ${messageOf(cause)}${advice}`, cause)
-    })
+  const namespace = await importUserModule(url).catch((cause: unknown) => {
+    const advice = codeOf(cause) === 'ERR_UNKNOWN_FILE_EXTENSION' ? '; name a JavaScript file, or install tsx' : ''
+    return fail(`${subject} cannot be loaded: ${messageOf(cause)}${advice}`, cause)
+  })
   const all = { ...namespace, ...(exportsOf(namespace) as object) }
   const known = Object.entries(all).filter(
     ([name, value]) => NAMES.includes(name) && value !== undefined && value !== null
@@ -38,29 +37,4 @@ export async function loadPluginModule({ module: url, options, tls, hasLog }: Th
   for (const [name] of known)
     if (fromHost[name] !== undefined) fail(`${name} is both an argument and an export of ${subject}: remove one`)
   return Object.fromEntries(known)
-}
-
-/**
- * Lets tsx compile the module, if the process runs under tsx, or if the runtime cannot run that TypeScript file itself.
- * On Node.js 20, tsx registers itself only in the main thread, and Vitest's transforms never reach another thread.
- */
-async function registerTsx(url: string): Promise<void> {
-  // The tsx command passes the URL of its loader, which may be outside the project.
-  const loader = process.execArgv.find(flag => /^file:.*\/tsx\/dist\/loader\.mjs$/.test(flag))
-  const runsTypeScript =
-    Reflect.get(process.features, 'typescript') || 'bun' in process.versions || 'deno' in process.versions
-  if (loader === undefined && (runsTypeScript || !/\.[cm]?ts$/.test(new URL(url).pathname))) return
-  try {
-    for (const api of ['cjs/api', 'esm/api']) {
-      const { register } = await importModule(loader?.replace(/loader\.mjs$/, `${api}/index.mjs`) ?? `tsx/${api}`)
-      if (typeof register === 'function') register()
-    }
-  } catch (error) {
-    // Another loader may be registered. If not, importing the module fails with advice.
-    if (codeOf(error) !== 'ERR_MODULE_NOT_FOUND') throw error
-  }
-}
-
-async function importModule(url: string): Promise<Readonly<Record<string, unknown>>> {
-  return await import(/* webpackIgnore: true */ /* @vite-ignore */ url)
 }

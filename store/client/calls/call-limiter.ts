@@ -131,6 +131,7 @@ export class CallLimiter {
         if (payload.isBatch !== true) return this.#writes
         return payload.isWide === true ? this.#wideBatches : this.#batches
       case 'scan':
+      case 'query':
         return this.#scans
       case 'run':
         return this.#commands

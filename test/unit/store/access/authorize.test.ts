@@ -127,6 +127,11 @@ const TABLE: Record<GuardedRequest['kind'], readonly Case[]> = {
   force: [[{}, ADMINS]],
   leave: [[{}, ADMINS]],
   configure: [[{}, ADMINS]],
+  reindex: [[{}, ADMINS]],
+  query: [
+    [{ query: { index: 'transfer' } }, [...ADMINS, 'run', 'runAll', 'anonymousWrite']],
+    [{ query: { index: 'search' } }, [...ADMINS, 'runAll', 'anonymousWrite']]
+  ],
   httpRoute: [[{ route: '/status' }, MONITORS]],
   httpAnyKey: [[{}, [...READERS, 'elsewhere']]],
   httpRead: [[{ key }, READERS]],

@@ -294,7 +294,12 @@ export class ReplicaNet {
       self: id(name),
       transfers,
       peers: { ...UNSHARED, isUnreachable: (store: StoreId) => this.unreachable.has(name + store) },
-      intake: { defers: () => this.deferring.has(name), waitMs: () => this.waitsMs.get(name) ?? 0, received: () => {} },
+      intake: {
+        isWarming: () => false,
+        defers: () => this.deferring.has(name),
+        waitMs: () => this.waitsMs.get(name) ?? 0,
+        received: () => {}
+      },
       nonce,
       durability: this.#durability,
       crashed,

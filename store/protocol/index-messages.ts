@@ -1,0 +1,75 @@
+/**
+ * A query of an index, and a node's reply to it. The protocol is described in ../docs/internals/indexes.md.
+ *
+ * Pure.
+ */
+import { wire } from '../../membership/base/index.ts'
+import type { StoreId } from '../../membership/model/index.ts'
+import { NOT_COVERED, PARTITIONS_MAX, partitionSet } from './scan-messages.ts'
+import { WIRE_LIMITS } from './wire-limits.ts'
+
+const { bytes, integer, list, natural, object, oneOf, optional, refine } = wire
+
+const text = wire.text(WIRE_LIMITS.textMax)
+
+/** The name is also that of a directory, and a label of metrics. */
+export const isIndexName = (name: unknown): name is string =>
+  typeof name === 'string' && /^[a-z][a-z\d_-]{0,63}$/i.test(name)
+export const INDEX_NAME_RULE = "a letter, followed by up to 63 letters, digits, '-' or '_'"
+
+export const indexName = refine(text, isIndexName, 'the name of an index is invalid')
+
+export const IndexQuery = refine(
+  object({
+    index: indexName,
+    /** Encoded by user-values.ts. */
+    input: bytes(WIRE_LIMITS.queryInputBytesMax),
+    /** They include the request's `partition`, the anchor. */
+    partitions: partitionSet,
+    /**
+     * For each partition, the log index that an answer must include. Any replica may then answer. Without floors, the
+     * node must lead the anchor, and takes the commit indexes of the partitions that it leads.
+     */
+    floors: optional(list(natural(), PARTITIONS_MAX))
+  }),
+  ({ partitions, floors = partitions }) => floors.length === partitions.length,
+  'the partitions and the floors of a query differ in number'
+)
+export type IndexQuery = wire.Infer<typeof IndexQuery>
+
+/** The result of one call of the index's `query`. */
+const QueryAnswer = object({
+  partitions: partitionSet,
+  version: natural(),
+  /** Encoded by user-values.ts. */
+  value: bytes(WIRE_LIMITS.queryResultBytesMax)
+})
+
+/** Why waiting would not make this node answer for some partitions. */
+const QueryFailure = object({
+  partitions: partitionSet,
+  code: oneOf(['INDEX_UNKNOWN', 'INDEX_FAILED', 'QUERY_FAILED']),
+  error: object({ name: text, message: text, code: optional(text) })
+})
+export type QueryFailure = wire.Infer<typeof QueryFailure>
+
+/** A partition that is neither answered nor failed is being built, is behind, or is not on this node. */
+export const QueryReply = object({
+  store: wire.text<StoreId>(WIRE_LIMITS.textMax),
+  /** For each requested partition: its floor, or `NOT_COVERED` if the node was asked to lead it and does not. */
+  logIndexes: list(integer(NOT_COVERED), PARTITIONS_MAX),
+  answer: optional(QueryAnswer),
+  failure: optional(QueryFailure)
+})
+export type QueryReply = wire.Infer<typeof QueryReply>
+
+/** What an index contributes to a reply. */
+export type QueryOutcome = Pick<QueryReply, 'answer' | 'failure'>
+
+/** True if a reply has a floor for the anchor, and speaks only of requested partitions that have one. */
+export function isReplyTo({ logIndexes, answer, failure }: QueryReply, query: IndexQuery, anchor: number): boolean {
+  if (logIndexes.length !== query.partitions.length) return false
+  const covered = new Set(query.partitions.filter((_, at) => logIndexes[at] !== NOT_COVERED))
+  const named = [...(answer?.partitions ?? []), ...(failure?.partitions ?? [])]
+  return covered.has(anchor) && named.every(partition => covered.delete(partition))
+}
