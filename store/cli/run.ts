@@ -5,7 +5,7 @@
  */
 import { RELEASE_VERSION } from '../../membership/base/index.ts'
 import { hideCredentials } from '../../membership/transport/index.ts'
-import type { CommandError } from '../protocol/command-outcome.ts'
+import { type CommandError, hasUserCause } from '../protocol/command-outcome.ts'
 import {
   type Arguments,
   type CliCommand,
@@ -36,6 +36,7 @@ import { parseTarget } from './connection.ts'
 import { nextStep } from './advice.ts'
 import { ReaderGone } from './output.ts'
 import { planCommand } from './commands/plan.ts'
+import { queryCommand, reindexCommand } from './commands/indexes.ts'
 import { queueCommand } from './commands/queue.ts'
 import { countCommand, scanCommand, watchCommand } from './commands/range.ts'
 import { announceCommand } from './commands/announce.ts'
@@ -61,7 +62,7 @@ export const COMMAND_GROUPS: readonly CommandGroup[] = [
   },
   {
     title: 'Read and write data',
-    commands: [getCommand, putCommand, delCommand, scanCommand, countCommand, watchCommand, runCommand, queueCommand]
+    commands: [getCommand, putCommand, delCommand, scanCommand, countCommand, watchCommand, runCommand, queryCommand, queueCommand]
   },
   {
     title: 'Change the cluster',
@@ -77,7 +78,7 @@ export const COMMAND_GROUPS: readonly CommandGroup[] = [
     ]
   },
   { title: 'Back up, import and export', commands: [backupCommand, restoreCommand, importCommand, exportCommand] },
-  { title: 'Test and repair', commands: [verifyCommand, checkCommand, forceCommand, forgetCommand] },
+  { title: 'Test and repair', commands: [verifyCommand, checkCommand, reindexCommand, forceCommand, forgetCommand] },
   { title: 'Control access', commands: [secretCommand, tokenCommand, revokeCommand] },
   { title: 'Set up your shell', commands: [completionCommand(() => COMMANDS)] }
 ]
@@ -260,7 +261,7 @@ function report(
     name: kind,
     message: reason,
     code: reasonCode
-  } = (codeOf(error) === 'COMMAND_FAILED' ? (error as Error).cause : {}) as Partial<CommandError>
+  } = (hasUserCause(codeOf(error)) ? (error as Error).cause : {}) as Partial<CommandError>
   terminal.out(
     jsonLine({
       ...(command?.name === 'start' ? { event: 'failed' } : {}),

@@ -29,7 +29,7 @@ interface ModuleKind {
 }
 
 /** @throws {UsageError} unless `file` is a regular file */
-function checkFile(file: string, { option }: ModuleKind): void {
+export function checkFile(file: string, { option }: Pick<ModuleKind, 'option'>): void {
   let problem = 'is not a file'
   try {
     if (statSync(file).isFile()) return

@@ -1,5 +1,6 @@
 /**
- * The routes that call one method of the client: `/increment/<key>`, `/run/<command>` and `/enqueue/<queue>`.
+ * The routes that call one method of the client: `/increment/<key>`, `/run/<command>`, `/query/<index>` and
+ * `/enqueue/<queue>`.
  *
  * The path names all that needs a permission, so a caller is refused before its body is read. The body is a JSON object
  * with the other arguments, which the client validates. keys.ts reads it, within the budgets.
@@ -14,7 +15,7 @@ import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import { checkNotInternalKey } from '../protocol/internal-keys.ts'
 import { nameKey } from '../protocol/queue-records.ts'
 import { decodeField, type Fields, isObject, parseJson, refuseBody, refuseUnknownFields } from './json-body.ts'
-import { jsonResult } from './json-values.ts'
+import { jsonQueryResult, jsonResult } from './json-values.ts'
 import { HttpError, percentDecoded } from './responses.ts'
 
 export interface HttpCall {
@@ -28,7 +29,7 @@ export interface HttpCall {
 }
 
 /** By route, the function that takes the rest of the path. Each throws an error with status 400 if that is invalid. */
-export const CALLS = Object.freeze({ '/increment/': increment, '/run/': run, '/enqueue/': enqueue })
+export const CALLS = Object.freeze({ '/increment/': increment, '/run/': run, '/query/': query, '/enqueue/': enqueue })
 export type CallRoute = keyof typeof CALLS
 
 /** An empty body has no fields. @throws {HttpError} 400 */
@@ -66,6 +67,19 @@ function run(encoded: string): HttpCall {
       const tag = decodeField(fields.tag, fields.tagEncoding, 'The body', 'tag')
       const { value, version } = await client.runEntry(command, fields.input, { tag, signal })
       return { value: jsonResult(value), version }
+    }
+  }
+}
+
+function query(encoded: string): HttpCall {
+  const index = nameOf(encoded, 'index')
+  return {
+    access: { kind: 'httpQuery', index },
+    names: ['input', 'tag', 'tagEncoding', 'partial'],
+    example: '{"input":"compiler"}',
+    async perform(client, { input, tag, tagEncoding, ...options }, signal) {
+      const scope = tag === undefined && tagEncoding === undefined ? {} : { tag: decodeField(tag, tagEncoding, 'The body', 'tag') }
+      return jsonQueryResult(await client.query(index, input, { ...options, ...scope, signal }))
     }
   }
 }

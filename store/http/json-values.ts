@@ -1,11 +1,12 @@
 /**
- * Writes stored values and the results of commands as JSON.
+ * Writes stored values and the results of commands and queries as JSON.
  *
  * Pure.
  */
 import { isUtf8 } from 'node:buffer'
 import { StringDecoder } from 'node:string_decoder'
 import { objectWith } from '../../membership/base/index.ts'
+import type { QueryResult } from '../client/query.ts'
 
 /**
  * Values are encoded in slices of this size, since JSON can take six times the space. It is a multiple of 3, so that
@@ -56,3 +57,8 @@ export function jsonResult(result: unknown): unknown {
   }
   return convert(result)
 }
+
+export const jsonQueryResult = ({ parts, missing }: QueryResult): QueryResult => ({
+  parts: parts.map(part => ({ ...part, value: jsonResult(part.value) })),
+  missing
+})

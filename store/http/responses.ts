@@ -3,7 +3,7 @@ import type { ServerResponse } from 'node:http'
 import { unknownNameProblem } from '../../membership/base/index.ts'
 import { hasTrait } from '../base/error-traits.ts'
 import { StoreError, type StoreErrorCode } from '../base/errors.ts'
-import { type CommandError, describeThrown } from '../protocol/command-outcome.ts'
+import { type CommandError, describeThrown, hasUserCause } from '../protocol/command-outcome.ts'
 
 /** Sent with every response, so that browsers never sniff, execute or cache a stored value. */
 const HEADERS = Object.freeze({
@@ -22,11 +22,12 @@ const STATUS_OF: Readonly<Record<StoreErrorCode, number>> = Object.freeze({
   TRANSACTION_TOO_LARGE: 413,
   COMMAND_UNKNOWN: 404,
   INDEX_UNKNOWN: 404,
-  QUERY_FAILED: 422,
-  INDEX_FAILED: 500,
   // Not 503, because retries fail until an operator acts.
   STORE_UPGRADE_REQUIRED: 409,
   COMMAND_FAILED: 422,
+  QUERY_FAILED: 422,
+  // The node retries, and may succeed without an operator.
+  INDEX_FAILED: 503,
   CONDITION_FAILED: 412,
   WATCH_TOO_OLD: 410,
   STORE_NOT_SUPPORTED: 501,
@@ -180,7 +181,7 @@ export interface HttpErrorResponse {
     readonly message: string
     readonly definite: boolean
     readonly version?: number
-    /** For COMMAND_FAILED: the error that the command threw. */
+    /** For COMMAND_FAILED and QUERY_FAILED: the error that the user's code threw. */
     readonly cause?: CommandError
   }
 }
@@ -199,7 +200,7 @@ export function errorResponse(error: unknown): HttpErrorResponse {
       ...(status === 503 ? { 'retry-after': '1' } : {}),
       ...(version === undefined || version === 0 ? {} : { etag: `"${version}"` })
     }
-    const cause = code === 'COMMAND_FAILED' && error.cause !== undefined ? { cause: describeThrown(error.cause) } : {}
+    const cause = hasUserCause(code) && error.cause !== undefined ? { cause: describeThrown(error.cause) } : {}
     return {
       status,
       headers,

@@ -67,6 +67,9 @@ export function describeThrown(thrown: unknown): CommandError {
   }
 }
 
+/** True for the codes of errors whose `cause` the user's code has thrown on a node. */
+export const hasUserCause = (code: unknown): boolean => code === 'COMMAND_FAILED' || code === 'QUERY_FAILED'
+
 /** Rebuilds the error that the user's code threw, from its name, message and code. */
 export function errorOf({ name, message, code }: CommandError): Error {
   const error = Object.assign(new Error(message), { name }, code === undefined ? {} : { code })

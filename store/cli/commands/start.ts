@@ -33,6 +33,7 @@ import { ENGINE_NAMES, engineFilesOf, loadStorage, storageModuleOf } from '../st
 import { RejoinFile } from '../rejoin-file.ts'
 import { jsonLine } from '../text.ts'
 import { NODE_ACCESS_OPTIONS } from '../options/access.ts'
+import { parseIndexes } from '../options/indexes.ts'
 import { NODE_TLS_OPTIONS, parseTls } from '../options/tls.ts'
 import { ReplaceableDamage } from '../../scrub/replacement.ts'
 
@@ -127,12 +128,13 @@ async function start(given: Arguments, terminal: Terminal): Promise<number> {
   checkRepair(given)
   // Storage engines create their files in native code, where only the umask can restrict them.
   terminal.restrictFiles?.(modesIn(options.directory).directory)
+  const indexes = withOrigin(given, parseIndexes)
   const file = given.text('commands')
   const notices = new StartNotices({ clock: createSystemClock(), log })
   const commands = file === undefined ? {} : await notices.during(`the module ${file} to load`, loadCommands(file))
   const engine = given.text('storage')
   const storage = loadStorage(engine ?? 'level', options.directory)
-  const loaded = { commands, storage: await notices.during(`the storage ${engine ?? 'level'} to load`, storage) }
+  const loaded = { commands, indexes, storage: await notices.during(`the storage ${engine ?? 'level'} to load`, storage) }
   const rejoin = new RejoinFile(options.directory)
   // The recorded addresses may be outdated by now, so `--seed` applies too.
   let seeds = rejoin.read()?.concat(given.texts('seed')).slice(-SEEDS_MAX)
@@ -166,7 +168,7 @@ async function start(given: Arguments, terminal: Terminal): Promise<number> {
 async function run(
   given: Arguments,
   options: NodeOptions,
-  { commands = {}, storage }: NodePlugins,
+  { commands = {}, indexes, storage }: NodePlugins,
   terminal: Terminal,
   onJoined?: () => void
 ): Promise<number> {
@@ -176,6 +178,7 @@ async function run(
   const plugins = {
     log: logsLifecycle ? withoutViewChanges(log) : log,
     commands,
+    indexes,
     storage,
     ...(tls === undefined ? {} : { tls })
   }
@@ -333,6 +336,12 @@ export const startCommand: CliCommand = {
       value: 'file',
       help: 'module of server-side commands, which clients run atomically with db.run or coterie run. Use the same module on all nodes. It exports each command by name, or a default object of commands'
     },
+    index: {
+      type: 'string',
+      multiple: true,
+      value: 'name=file',
+      help: 'module of an index, which clients query with db.query or coterie query; repeatable. Use the same indexes on all nodes. Without name=, the index has the name of the file'
+    },
     'command-timeout': {
       type: 'string',
       value: 'time',
@@ -418,7 +427,7 @@ export const startCommand: CliCommand = {
     'coterie start --dev --directory data',
     'coterie start --directory data --listen 10.0.0.1:7000 --secret-file secret --expect 3 --seed 10.0.0.1:7000 --seed 10.0.0.2:7000 --seed 10.0.0.3:7000',
     'coterie start --directory data --listen 10.0.0.4:7000 --secret-file secret --seed 10.0.0.1:7000',
-    'coterie start --dev --directory data --commands ./commands.mjs'
+    'coterie start --dev --directory data --commands ./commands.mjs --index search=./search.mjs'
   ],
   run: start
 }

@@ -133,6 +133,7 @@ const TABLE: Record<GuardedRequest['kind'], readonly Case[]> = {
     [{ query: { index: 'search' } }, [...ADMINS, 'runAll', 'anonymousWrite']]
   ],
   httpRoute: [[{ route: '/status' }, MONITORS]],
+  httpQuery: [[{ index: 'search' }, [...ADMINS, 'runAll', 'anonymousWrite']]],
   httpAnyKey: [[{}, [...READERS, 'elsewhere']]],
   httpRead: [[{ key }, READERS]],
   httpWrite: [[{ key }, WRITERS]],

@@ -1,0 +1,22 @@
+/** The option `--index` of `coterie start`. The node imports each module in a process of its own. */
+import { parse, resolve } from 'node:path'
+import type { Indexes } from '../../indexes/definition.ts'
+import { INDEX_NAME_RULE, isIndexName } from '../../protocol/index-messages.ts'
+import { type Arguments, UsageError } from '../command.ts'
+import { checkFile } from '../user-module.ts'
+
+/** @throws {UsageError} for a missing file, or a name that is invalid or repeated */
+export function parseIndexes(given: Arguments): Indexes {
+  const indexes = new Map<string, string>()
+  for (const text of given.texts('index')) {
+    const [, explicit, path = text] = /^([^=/\\]*)=(.*)$/s.exec(text) ?? []
+    const file = resolve(path)
+    checkFile(file, { option: 'index' })
+    const name = explicit ?? parse(file).name
+    const next = `name it yourself, as in --index search=${path}`
+    if (!isIndexName(name)) throw new UsageError(`the name of an index must be ${INDEX_NAME_RULE}, not '${String(name)}'`, next)
+    if (indexes.has(name)) throw new UsageError(`two indexes have the name '${name}'`, next)
+    indexes.set(name, file)
+  }
+  return Object.fromEntries(indexes)
+}
