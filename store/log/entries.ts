@@ -13,7 +13,9 @@ import type { OperationId } from '../protocol/client-messages.ts'
 import type { FailedCondition } from '../base/errors.ts'
 import { changeCount, EncodedWrite, payloadBytes } from './encoded-write.ts'
 import { clientHash, operationFingerprint } from './fingerprint.ts'
+import { CLOCK_KEY } from '../protocol/clock-record.ts'
 import { ERA_NUMBERS } from '../protocol/force-order.ts'
+import { sameKey } from '../protocol/key-range.ts'
 
 /**
  * Identifies one leader's term within a generation. Ballots are ordered by epoch, then attempt, then store ID. No
@@ -160,9 +162,18 @@ export const isKeysOnly = ({ body }: Entry): boolean =>
 /** True for an entry that only logs the partition time. */
 export const isStamp = (body: EntryBody | undefined): boolean => body?.kind === 'noop' && body.time !== undefined
 
-/** True if an entry certainly changes no key, like a no-op, a stop sign, or a write whose condition failed. */
-export const isKeyless = (body: EntryBody): boolean =>
-  body.kind !== 'write' || (!(body instanceof EncodedWrite) && (body.operations ?? body.changed?.keys)?.length === 0)
+/**
+ * True if an entry certainly changes no key, like a no-op, a stop sign, or a write whose condition failed. The clock
+ * record does not count: every new leader writes it, and no watch can see it.
+ */
+export function isKeyless(body: EntryBody): boolean {
+  if (body.kind !== 'write') return true
+  if (body instanceof EncodedWrite) return false
+  const { operations, changed } = body
+  return (operations?.every(({ key }) => isClockKey(key)) ?? changed?.keys.every(isClockKey)) === true
+}
+
+const isClockKey = (key: Uint8Array): boolean => sameKey(key, CLOCK_KEY)
 
 /** The fingerprint of an entry's operation id, or 0 if it has none. */
 export const fingerprintOf = ({ body }: Entry): number => (body.kind === 'write' ? operationFingerprint(body.id) : 0)
