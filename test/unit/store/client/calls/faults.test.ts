@@ -36,6 +36,8 @@ interface Partition {
 class Truth {
   readonly cluster = new FakeCluster(['a', 'b', 'c'])
   readonly data = new Map<string, Uint8Array>()
+  /** The log index of each key's last change. */
+  readonly changedAt = new Map<string, number>()
   readonly partitions: Partition[]
   /** How often each write was applied, by client and number. */
   readonly carriedOut = new Map<string, number>()
@@ -56,6 +58,7 @@ class Truth {
     this.carriedOut.set(id, (this.carriedOut.get(id) ?? 0) + 1)
     for (const operation of operations) {
       const key = Buffer.from(operation.key).toString()
+      this.changedAt.set(key, partition.seq)
       if (operation.kind === 'del') {
         this.data.delete(key)
       } else {
@@ -125,6 +128,15 @@ class ModelNode {
           versions: values.map(() => 0),
           seq: partition.seq
         })
+      }
+      // The model has no locks, so a reader retries until its keys stay unchanged.
+      if (request.kind === 'validate' || request.kind === 'reserve') {
+        const operation = request.steps.findIndex(
+          step => step.kind === 'check' && this.#truth.changedAt.get(Buffer.from(step.key).toString())! > step.since!
+        )
+        if (request.kind === 'validate' && operation >= 0)
+          return refuse('CONDITION_FAILED', { failed: { operation, version: 0 } })
+        return from.reply({ kind: 'done', request: request.request, seq: partition.seq })
       }
       if (request.kind !== 'write') throw new Error(`this node serves no '${request.kind}'`)
       const { client, number, base } = request.id
