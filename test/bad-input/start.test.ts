@@ -319,7 +319,8 @@ describe('addresses', () => {
   })
 
   test('an address of another machine is refused', async () => {
-    expect((await failure(nodes.found({ listen: '203.0.113.1:7000' }))).code).toBe('TRANSPORT_ADDRESS_INVALID')
+    const options = { listen: '203.0.113.1:7000', anonymous: 'all' } as const
+    expect((await failure(nodes.found(options))).code).toBe('TRANSPORT_ADDRESS_INVALID')
   })
 
   test('an unreachable seed: MEMBERSHIP_JOIN_TIMEOUT after joinTimeoutMs', async () => {

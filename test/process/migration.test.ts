@@ -99,12 +99,9 @@ async function startAndCheck(storage: StorageFactory = levelStorage): Promise<st
     const records = stdout
       .trimEnd()
       .split('\n')
-      .map(line => JSON.parse(line) as Put)
-    expect(records.filter(({ ttlMs = 0 }) => ttlMs > YEARS_MS / 2).map(({ key }) => key)).toEqual([
-      'early:expires',
-      'last:expires',
-      'watched:expires'
-    ])
+      .map(line => JSON.parse(line) as { key: string; expiresAt?: string })
+    const lasting = records.filter(({ expiresAt = '' }) => Date.parse(expiresAt) > Date.now() + YEARS_MS / 2)
+    expect(lasting.map(({ key }) => key)).toEqual(['early:expires', 'last:expires', 'watched:expires'])
   } finally {
     await client.close()
     await node.close()

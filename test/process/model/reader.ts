@@ -112,7 +112,7 @@ interface ExportLine {
   readonly keyEncoding?: 'base64'
   readonly value: string
   readonly valueEncoding?: 'base64'
-  readonly ttlMs?: number
+  readonly expiresAt?: string
 }
 
 /**
@@ -143,8 +143,10 @@ export async function compareExport(
       yield [Buffer.from(line.key, line.keyEncoding), Buffer.from(line.value, line.valueEncoding)]
       const index = indexes[position++]!
       const { ttlMs } = contents[index]!
-      if ((line.ttlMs === undefined) !== (ttlMs === undefined))
-        throw new Error(`an export has the TTL ${line.ttlMs} for ${model.describe(index)}, which was given ${ttlMs}`)
+      if ((line.expiresAt === undefined) !== (ttlMs === undefined))
+        throw new Error(
+          `an export has the expiry ${line.expiresAt} for ${model.describe(index)}, whose TTL is ${ttlMs}`
+        )
     }
     await closed
     if (child.exitCode !== 0) throw new Error(`coterie export exited with code ${child.exitCode}: ${errors}`)
