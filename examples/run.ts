@@ -10,7 +10,6 @@ const EXAMPLES: Readonly<Record<string, () => Promise<unknown>>> = {
   'membership-only': () => import('./membership-only.ts'),
   nginx: () => import('./nginx/main.ts'),
   'observe-rebalance': () => import('./observe-rebalance.ts'),
-  'own-data-store': () => import('./own-data-store/main.ts'),
   shop: () => import('./shop/main.ts'),
   'storage-engines': () => import('./storage-engines.ts')
 }

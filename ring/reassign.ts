@@ -1,7 +1,6 @@
 /**
  * The fold for partitions that have one holder each: gives every store its weighted share, rounded up or down, and moves
- * as few partitions as that allows. Unlike a placement, it can start from any holders, such as those of a rebalance
- * that is half done.
+ * as few partitions as that allows. Unlike a placement, it can start from any holders.
  *
  * Pure. The result does not depend on the order of the stores. The agreed state uses it, so it must never change.
  */
@@ -16,12 +15,10 @@ export interface WeightedStore {
 /**
  * Returns the next holder of each partition, or no holders if there are no stores.
  * @param holders by partition. A partition moves if its holder is undefined or not among `stores`.
- * @param isLastToMove true for a partition that its holder should keep if it can give up another instead
  */
 export function reassign(
   holders: readonly (StoreId | undefined)[],
-  stores: readonly WeightedStore[],
-  isLastToMove: (partition: number) => boolean = () => false
+  stores: readonly WeightedStore[]
 ): (StoreId | undefined)[] {
   const room = targetsOf(holders, stores)
   const next = holders.map((): StoreId | undefined => undefined)
@@ -29,9 +26,7 @@ export function reassign(
     next[partition] = store
     room.set(store, room.get(store)! - 1)
   }
-  const order = [...holders.keys()].sort((a, b) => Number(isLastToMove(b)) - Number(isLastToMove(a)))
-  for (const partition of order) {
-    const holder = holders[partition]
+  for (const [partition, holder] of holders.entries()) {
     if (holder !== undefined && (room.get(holder) ?? 0) > 0) give(partition, holder)
   }
   // The receivers take turns, so that each draws from many stores, and none waits for all the others.

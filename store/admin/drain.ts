@@ -24,7 +24,7 @@ import type { Replica } from '../replication/replica.ts'
 import type { OwnWeight, SendWeight } from './own-weight.ts'
 import { drainShortage } from './remaining-nodes.ts'
 import { DAMAGE_ADVICE } from './scrub-status.ts'
-import { type DrainingService, drainingServices, serviceBlockage } from './service-drain.ts'
+import { type DrainingService, drainingServices } from './service-drain.ts'
 
 /** The interval at which a drain is checked for completion. */
 const POLL_MS = 50
@@ -88,11 +88,8 @@ export class Drain {
   status(): DrainStatus {
     const store = this.storeStatus()
     if (store.state === 'none') return store
-    const statuses = this.#components.services()
-    const services = drainingServices(statuses)
-    if (services.length === 0) return store
-    const blocked = store.blocked ?? serviceBlockage(statuses)
-    return { ...store, state: 'draining', services, ...(blocked === undefined ? {} : { blocked }) }
+    const services = drainingServices(this.#components.services())
+    return services.length === 0 ? store : { ...store, state: 'draining', services }
   }
 
   /** The status without regard to services. */
@@ -173,12 +170,6 @@ export class Drain {
   checkShortage({ blocked }: Pick<DrainStatus, 'blocked'>): void {
     if (blocked !== undefined)
       throw new StoreError('STORE_TOO_FEW_STORES', `the drain cannot finish: ${blocked}`, { definite: false })
-  }
-
-  /** @throws {StoreError} STORE_TOO_FEW_STORES if no other node can take the data of a service */
-  checkServices(): void {
-    const blocked = serviceBlockage(this.#components.services())
-    if (blocked !== undefined) this.checkShortage({ blocked })
   }
 
   /** @throws {StoreError} STORE_CHANGE_REFUSED if damage keeps every partition that this store leads from moving */

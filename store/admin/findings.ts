@@ -30,7 +30,7 @@ import { burstOf, describeBurst } from './burst.ts'
 import { type Layout, layoutWarning } from './fault-tolerance.ts'
 import { hasStalled, movementOf } from './movement.ts'
 import { DAMAGE_ADVICE } from './scrub-status.ts'
-import { serviceBlockage, servicesAwaited } from './service-drain.ts'
+import { servicesAwaited } from './service-drain.ts'
 import type { NodeStatus } from './status.ts'
 import { partitionShortage } from './partition-advice.ts'
 
@@ -111,18 +111,10 @@ export interface Finding {
     | 'few-partitions'
     /** A TLS certificate that nodes depend on expires soon, or has expired. Always a note. */
     | 'certificate'
-    /** A service's `acquire` throws or times out. This and the other kinds for services are always notes. */
+    /** A service's `acquire` throws or times out. Always a note. */
     | 'service-failing'
-    /** No process serves some partitions of a service. */
+    /** No process serves some partitions of a service. Always a note. */
     | 'service-unserved'
-    /** Homes of a service with data do not run the service. */
-    | 'service-away'
-    /** Stores that a service has given up have returned with old data. */
-    | 'service-returned'
-    /** Moves or drops of a service with data fail, or its partitions cannot leave a draining node. */
-    | 'service-stuck'
-    /** A service with data is planning or making moves, or has moves that are paused. */
-    | 'service-moving'
   /** A `problem` needs attention or time. A `note` is only informational. */
   readonly severity: 'problem' | 'note'
   /** A description for people. */
@@ -545,15 +537,14 @@ export function announcedChange(statuses: readonly NodeStatus[]): Finding[] {
 
 /** Nodes that are draining, drained or leaving. */
 export function departingNodes(statuses: readonly StatusReport[]): Finding[] {
-  return statuses.flatMap(({ node, status: { drain, leaving, weightless, services = [] } }): Finding[] => {
+  return statuses.flatMap(({ node, status: { drain, leaving, weightless } }): Finding[] => {
     if (leaving !== undefined && leaving.state !== 'failed')
       return [note('leaving', [node], `${node} is leaving the cluster`)]
     if (drain === undefined || drain.state === 'none') return []
     const next = weightless
       ? `its weight is 0; to let it hold data, run coterie update --weight 1 --node ${node}`
       : `to cancel the drain, run coterie drain --undo --node ${node}`
-    // A service is never a problem of the store. Its own note says why it blocks the drain.
-    if (drain.blocked !== undefined && drain.blocked !== serviceBlockage(services))
+    if (drain.blocked !== undefined)
       return [problem('leaving', [node], `${node} cannot be drained: ${drain.blocked}`, next)]
     const message =
       drain.state === 'drained'

@@ -86,7 +86,6 @@ export class LeavePreparation {
       const step = await drain.until(status => {
         // A cancellation that is not agreed yet would give the node new replicas while it leaves.
         if (!weight.isSettled) return false
-        drain.checkServices()
         let step = drain.storeStatus().state === 'drained' ? 'leave' : nextStep()
         // Services hand over even if the node leaves with its replicas.
         if (step === 'leave' && status.services !== undefined) step = 'wait'

@@ -12,8 +12,6 @@ import type { PartitionIndex, Placement } from '../../ring/index.ts'
 import { type Group, type Layout, toleranceAfter } from './fault-tolerance.ts'
 import { classifyMembers, type KnownCluster, type NodeReport, partitionStatesOf } from './member-states.ts'
 import type { PartitionState } from './partition-states.ts'
-import { summarizeServices } from './service-health.ts'
-import type { NodeStatus } from './status.ts'
 
 /** The number of partitions that a warning lists. */
 const LISTED_MAX = 20
@@ -76,7 +74,6 @@ export function forecastOutage(
     warnings: [
       ...(unavailable.length === 0 ? [] : [describeUnavailable(unavailable, already, after.partitions)]),
       ...(hasQuorum ? [] : ['the voters would have no majority, so no node could join or be removed']),
-      ...unservedServices(statuses, lost),
       ...(isHeld ? [`repairs are held, so ${count(short.length, 'partition')} would stay short of a replica`] : [])
     ]
   }
@@ -91,16 +88,4 @@ function describeUnavailable(partitions: readonly number[], already: number, tot
   const now = already === 0 ? '' : ` (${number(already)} ${already === 1 ? 'is' : 'are'} unavailable now)`
   const names = partitions.length === total ? '' : `: ${list(partitions.map(String), LISTED_MAX)}`
   return `${number(partitions.length)} of ${count(total, 'partition')} would be unavailable until missing nodes return${now}${names}`
-}
-
-/** A service with data has one copy of each partition, at its home. */
-function unservedServices(statuses: readonly NodeStatus[], lost: readonly string[]): string[] {
-  const lostServices = statuses.flatMap(({ storeId, services = [] }) => (lost.includes(storeId) ? services : []))
-  return summarizeServices(statuses).flatMap(({ name, partitions, data, unserved, unknown }) => {
-    if (data === undefined) return []
-    const homes = lostServices.reduce((sum, own) => sum + (own.name === name ? (own.data?.homes ?? 0) : 0), 0)
-    const total = Math.min(partitions, homes + unserved + unknown)
-    if (total === 0) return []
-    return `${number(total)} of ${count(partitions, 'partition')} of the service ${name} would be unserved until their homes return`
-  })
 }

@@ -15,30 +15,21 @@ export interface DrainingService {
   readonly releasing: number
 }
 
-/** The services that are not drained yet. Until a due plan is made, an earlier one may still send data to the node. */
+/** The services that are not drained yet. */
 export function drainingServices(services: readonly ServiceStatus[]): DrainingService[] {
   return services
-    .filter(service => remainingOf(service) > 0 || service.data?.isPlanDue === true)
+    .filter(service => remainingOf(service) > 0)
     .map(service => ({ name: service.name, remaining: remainingOf(service), releasing: service.releasing }))
 }
 
-function remainingOf({ owned, loading, failing, releasing, isLastResort, data }: ServiceStatus): number {
-  const inMemory = owned + loading + failing + releasing
-  // The partitions that a node serves are among its homes.
-  if (data !== undefined) return Math.max(inMemory, data.homes + data.dropping)
+function remainingOf({ owned, loading, failing, releasing, isLastResort }: ServiceStatus): number {
   // States that no other node can take are saved in the store when the service closes.
-  return isLastResort === true ? releasing : inMemory
-}
-
-/** Why a service cannot be drained; undefined if all can. */
-export function serviceBlockage(services: readonly ServiceStatus[]): string | undefined {
-  const blocked = services.find(service => service.data?.blocked !== undefined && remainingOf(service) > 0)
-  return blocked && `the service '${blocked.name}' cannot move its partitions: ${blocked.data!.blocked!}`
+  return isLastResort === true ? releasing : owned + loading + failing + releasing
 }
 
 /** `3 partitions of the service 'rooms' (2 being released)` */
 export const describeDraining = ({ name, remaining, releasing }: DrainingService): string =>
-  `${remaining === 0 ? 'the next plan' : plainCount(remaining, 'partition')} of the service '${name}'${releasing > 0 ? ` (${releasing} being released)` : ''}`
+  `${plainCount(remaining, 'partition')} of the service '${name}'${releasing > 0 ? ` (${releasing} being released)` : ''}`
 
 /** A suffix for a description of a drain's progress. It is empty unless the drain waits for services. */
 export const servicesAwaited = (services: readonly DrainingService[] = []): string =>

@@ -94,7 +94,7 @@ export class StopCheck {
   #waitedAt = -Infinity
   #replicasMin = Infinity
   /** The fewest partitions that the services had left to move, and the bytes that they have sent. */
-  #services = { remainingMin: Infinity, bytesSent: 0 }
+  #servicePartitionsMin = Infinity
   /** What handovers have been waiting for since the last progress. */
   #obstacle: string | undefined
 
@@ -160,15 +160,10 @@ export class StopCheck {
   }
 
   #observeServices(now: number, services: readonly ServiceStatus[]): void {
-    const { remainingMin, bytesSent: sentBefore } = this.#services
     const remaining = drainingServices(services).reduce((sum, service) => sum + service.remaining, 0)
-    const bytesSent = services.reduce((sum, { data }) => sum + (data?.bytesSent ?? 0), 0)
-    // A move that keeps failing sends the same bytes again and again.
-    const isSending = bytesSent > sentBefore && services.every(({ data }) => data?.error === undefined)
-    if (remaining < remainingMin || isSending) this.progressed(now)
-    if (services.some(({ releasing, data }) => releasing + (data?.sending.length ?? 0) + (data?.dropping ?? 0) > 0))
-      this.expectsProgress(now, now)
-    this.#services = { remainingMin: Math.min(remaining, remainingMin), bytesSent }
+    if (remaining < this.#servicePartitionsMin) this.progressed(now)
+    if (services.some(({ releasing }) => releasing > 0)) this.expectsProgress(now, now)
+    this.#servicePartitionsMin = Math.min(remaining, this.#servicePartitionsMin)
   }
 
   /** If too many members stop, those with the highest store IDs keep their weight, so that the others can leave. */

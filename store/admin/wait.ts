@@ -14,8 +14,7 @@ import { countUnsettled } from './status.ts'
  *
  * - `available`: every partition has a leader and a majority, so every key can be read and written.
  * - `healthy`: every partition has all its replicas, and no node has a problem. Data may be moving.
- * - `balanced`: every replica is on its assigned node, no change is announced, and services with data have made all
- *   moves that do not wait for an absent store.
+ * - `balanced`: every replica is on its assigned node, and no change is announced.
  */
 export type WaitGoal = 'available' | 'healthy' | 'balanced'
 
@@ -69,11 +68,8 @@ export const isAvailable = ({ state, findings }: Health): boolean =>
 const isPendingMove = ({ kind, nodes }: Finding): boolean =>
   kind === 'moving' || kind === 'announced' || (kind === 'paused' && nodes.length > 0)
 
-/** One sentence for the moves that the store has left, and one for those of each service. */
-export function describeMoves({ findings }: Health): string[] {
-  const moves = [findings.find(isPendingMove), ...findings.filter(({ kind }) => kind === 'service-moving')]
-  return moves.flatMap(move => move?.message ?? [])
-}
+/** One sentence for the moves that are left; undefined if there are none. */
+export const describeMoves = ({ findings }: Health): string | undefined => findings.find(isPendingMove)?.message
 
 /** Returns why the cluster does not meet `goal`, or undefined if it does. */
 export function obstacleTo(goal: WaitGoal, { named, all, epoch, health }: Inspection): string | undefined {
@@ -88,8 +84,8 @@ export function obstacleTo(goal: WaitGoal, { named, all, epoch, health }: Inspec
   if (epochs.some(own => own > epoch || (own < epoch && goal === 'balanced')))
     return 'The latest view change has not reached every node yet'
   if (goal === 'healthy') return undefined
-  const sentences = describeMoves(health)
-  if (sentences.length > 0) return sentences.join('. ')
+  const moves = describeMoves(health)
+  if (moves !== undefined) return moves
   // A partition that is between two leaders is in no node's list of handovers.
   const unsettled = countUnsettled(statusesIn(all))
   return unsettled > 0 ? `Waiting for ${count(unsettled, 'partition')} to settle` : undefined

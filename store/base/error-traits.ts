@@ -35,7 +35,6 @@ interface Traits {
 export const ERROR_TRAITS = Object.freeze<Record<StoreErrorCode, Traits>>({
   STORE_DISK_FULL: { fault: 'cluster', transient: true, final: true },
   STORE_RESTORING: { fault: 'cluster', transient: true, timeout: true },
-  SERVICE_HOME_AWAY: { fault: 'cluster', transient: true },
   STORE_FAILED: { fault: 'cluster', oneNode: true },
   PARTITION_UNAVAILABLE: { fault: 'cluster', transient: true, timeout: true },
   OPERATION_EXPIRED: { fault: 'cluster', transient: true },

@@ -98,8 +98,6 @@ export const STORE_ERROR_CODES = Object.freeze([
   'EPHEMERAL_KEYS_LOST',
   /** A service call failed on the partition's owner, or the owner was lost before it responded. */
   'SERVICE_CALL_FAILED',
-  /** The node that has the partition's data does not run the service now. The call had no effect. */
-  'SERVICE_HOME_AWAY',
   /** The command threw an error, which is the `cause`, or timed out. It had no effect. */
   'COMMAND_FAILED',
   /** The node that leads the partition was started without this command. */

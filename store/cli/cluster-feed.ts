@@ -33,8 +33,10 @@ export interface ProgressEvent extends Omit<WaitProgress, 'health' | 'nodes'> {
 export type FetchChange = (node: string, epoch: number) => Promise<ChangeSummary | undefined>
 
 /** The reason for a wait, after the moves that it does not mention. They come first, because a line may be cut off. */
-export const progressText = (summary: string, health: Health): string =>
-  [...describeMoves(health).filter(moves => !summary.includes(moves)), summary].join('. ')
+export function progressText(summary: string, health: Health): string {
+  const moves = describeMoves(health)
+  return moves === undefined || summary.includes(moves) ? summary : `${moves}. ${summary}`
+}
 
 export class ClusterFeed {
   readonly #named: readonly string[]

@@ -43,7 +43,6 @@ import { rebalanceCommand } from './commands/rebalance.ts'
 import { replicasCommand } from './commands/replicas.ts'
 import { runCommand } from './commands/run.ts'
 import { forceCommand } from './commands/force.ts'
-import { forgetCommand } from './commands/forget.ts'
 import { startCommand } from './commands/start.ts'
 import { adviceIfUnavailable, statusCommand } from './commands/status.ts'
 import { type CommandGroup, commandHelp, generalHelp } from './help.ts'
@@ -77,7 +76,7 @@ export const COMMAND_GROUPS: readonly CommandGroup[] = [
     ]
   },
   { title: 'Back up, import and export', commands: [backupCommand, restoreCommand, importCommand, exportCommand] },
-  { title: 'Test and repair', commands: [verifyCommand, checkCommand, forceCommand, forgetCommand] },
+  { title: 'Test and repair', commands: [verifyCommand, checkCommand, forceCommand] },
   { title: 'Control access', commands: [secretCommand, tokenCommand, revokeCommand] },
   { title: 'Set up your shell', commands: [completionCommand(() => COMMANDS)] }
 ]
@@ -108,6 +107,7 @@ const OTHER_NAMES: Readonly<Record<string, string>> = Object.freeze({
   server: 'start',
   join: 'start',
   decommission: 'leave',
+  forget: 'rebalance forget',
   health: 'status',
   info: 'status',
   nodes: 'members',

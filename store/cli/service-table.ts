@@ -6,16 +6,11 @@
 import type { ServiceHealth } from '../admin/service-health.ts'
 import { table } from './table.ts'
 
-/** Returns no lines if there are no services. The columns `unknown` and `moves left` appear only where they apply. */
+/** Returns no lines if there are no services. The column `unknown` appears only where it applies. */
 export function serviceTable(services: readonly ServiceHealth[], columns: number | undefined): string[] {
   if (services.length === 0) return []
   const counts = ['nodes', 'partitions', 'owned', 'loading', 'failing', 'unserved', 'unknown'] as const
   const shown = counts.filter(name => name !== 'unknown' || services.some(({ unknown }) => unknown > 0))
-  const head = ['service', ...shown, ...(services.some(({ data }) => data !== undefined) ? ['moves left'] : [])]
-  const rows = services.map(service => [
-    service.name,
-    ...shown.map(name => String(service[name])),
-    String(service.data?.remaining ?? '')
-  ])
-  return table(head, rows, columns)
+  const rows = services.map(service => [service.name, ...shown.map(name => String(service[name]))])
+  return table(['service', ...shown], rows, columns)
 }

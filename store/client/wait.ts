@@ -11,7 +11,6 @@ import { reportCluster, STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
 import { statusesIn } from '../admin/member-states.ts'
 import { movementOf } from '../admin/movement.ts'
 import { askAbout, silentIn, withWitness } from '../admin/reach.ts'
-import { countServiceMoves } from '../admin/service-health.ts'
 import { countUnsettled, type NodeStatus, RECENT_ONLY, statusRequest } from '../admin/status.ts'
 import {
   type Inspection,
@@ -56,13 +55,11 @@ export interface WaitProgress {
   /** One line that says what the call is waiting for. In the last report, it is the summary of `health`. */
   readonly summary: string
   /**
-   * The number of partitions that have replicas left to move or rebuild, or that have no leader at the moment. It
-   * includes the partitions that services with data have left to move, unless they wait for an absent store.
+   * The number of partitions that have replicas left to move or rebuild, or that have no leader at the moment.
    */
   readonly partitionsLeft: number
   /**
-   * The estimated time until the moves are done, in milliseconds. It is absent if nothing moves, if the rate is unknown,
-   * and while a service has moves left, because their size is unknown.
+   * The estimated time until the moves are done, in milliseconds. It is absent if nothing moves or the rate is unknown.
    */
   readonly leftMs?: number
   /** The cluster's health, with advice for each problem. */
@@ -220,8 +217,7 @@ function checkArguments(
 
 export function progressOf({ all, health }: Inspection, summary: string): WaitProgress {
   const nodes = statusesIn(all)
-  const serviceMoves = countServiceMoves(health.services)
-  const leftMs = serviceMoves > 0 ? 0 : movementOf(nodes).leftMs
-  const partitionsLeft = Math.max(0, countUnsettled(nodes)) + serviceMoves
+  const { leftMs } = movementOf(nodes)
+  const partitionsLeft = Math.max(0, countUnsettled(nodes))
   return { summary, partitionsLeft, ...(leftMs > 0 && { leftMs }), health, nodes }
 }

@@ -13,7 +13,6 @@ import { OPERATION_KINDS } from '../admin/operation-meter.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import type { QueueCounts } from '../client/queue/job-info.ts'
 import type { QueueReport } from '../protocol/queue-count.ts'
-import type { ServiceDataStatus } from '../protocol/service-status.ts'
 import { SLOW_CAUSES } from '../protocol/slow-status.ts'
 import type { ViewChangeLog } from './view-change-log.ts'
 
@@ -74,12 +73,6 @@ const byService = <Service extends { readonly name: string }>(
   (services ?? []).flatMap(service =>
     read(service).map(({ labels, value }) => ({ labels: { service: service.name, ...labels }, value }))
   )
-
-/** The samples of each service with the option `data` that this node runs. */
-const byDataService =
-  (read: (data: ServiceDataStatus) => MetricSample[]): Family['read'] =>
-  ({ services }) =>
-    byService(services, ({ data }) => (data === undefined ? [] : read(data)))
 
 function histogram(own: Readonly<Record<string, string>>, { buckets, totalMs, count }: DurationTotals): MetricSample[] {
   let below = 0
@@ -352,39 +345,6 @@ const FAMILIES: readonly Family[] = [
     type: 'gauge',
     help: 'Members that announce a service. Aggregate nodes with max.',
     read: ({ announcedServices }) => byService(announcedServices, ({ nodes }) => one(nodes))
-  },
-  {
-    name: 'coterie_service_partitions_away',
-    type: 'gauge',
-    help: 'Partitions of a service with data whose home does not run the service. Aggregate nodes with max.',
-    read: byDataService(({ away }) => one(away.reduce((sum, { partitions }) => sum + partitions, 0)))
-  },
-  {
-    name: 'coterie_service_stores_returned',
-    type: 'gauge',
-    help: 'Stores that a service has given up, and that have returned with old data. Aggregate nodes with max.',
-    read: byDataService(({ returned }) => one(returned.length))
-  },
-  {
-    name: 'coterie_service_moves',
-    type: 'gauge',
-    help: 'Moves in the latest plan of a service with data, by state. stalled: remaining, and waiting for a store that is away. Aggregate nodes with max.',
-    read: byDataService(({ rebalance }) => {
-      const { moves = 0, remaining = 0, stalled = 0 } = rebalance ?? {}
-      return by('state', { planned: moves, remaining, stalled })
-    })
-  },
-  {
-    name: 'coterie_service_move_failing',
-    type: 'gauge',
-    help: '1 if the latest move or drop of a service on this node has failed, otherwise 0.',
-    read: byDataService(({ error }) => one(Number(error !== undefined)))
-  },
-  {
-    name: 'coterie_service_sent_bytes_total',
-    type: 'counter',
-    help: 'Bytes that this node has sent in the moves of a service.',
-    read: byDataService(({ bytesSent }) => one(bytesSent))
   },
   {
     name: 'coterie_log_memory_bytes',

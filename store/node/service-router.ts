@@ -71,8 +71,6 @@ const CLOSE_MS_MAX = 5000
 export class ServiceRouter {
   readonly #environment: Pick<Environment, 'transport' | 'log' | 'clock' | 'random'>
   readonly #receivers = new Map<string, ServiceReceiver>()
-  /** The last status of each service that was closed while this node was the home of partitions. */
-  readonly #closedHomes = new Map<string, ServiceStatus>()
   readonly #gate: AccessGate
   readonly #lines: LogThrottle
   #calls = 0
@@ -105,9 +103,7 @@ export class ServiceRouter {
       },
       onLink: listener => transport.onLink(listener),
       close: () => {
-        if (this.#receivers.get(name) !== receiver) return
-        this.#receivers.delete(name)
-        this.#noteHomes(receiver.status())
+        if (this.#receivers.get(name) === receiver) this.#receivers.delete(name)
       }
     }
   }
@@ -120,19 +116,6 @@ export class ServiceRouter {
   /** The status of each open service, sorted by name. */
   statuses(): ServiceStatus[] {
     return [...this.#receivers.keys()].sort().map(name => this.#receivers.get(name)!.status())
-  }
-
-  /** Like `statuses`, with the closed services whose data is still on this node. It must not leave with that data. */
-  statusesForDrain(): ServiceStatus[] {
-    return [...this.statuses(), ...[...this.#closedHomes.values()].filter(({ name }) => !this.#receivers.has(name))]
-  }
-
-  #noteHomes({ data, ...status }: ServiceStatus): void {
-    // An instance that has never read the record of homes knows nothing new.
-    if (data === undefined || data.revision === 0) return
-    const blocked = 'it is closed on this node, so create it again first'
-    if (data.homes === 0) this.#closedHomes.delete(status.name)
-    else this.#closedHomes.set(status.name, { ...status, data: { ...data, sending: [], dropping: 0, blocked } })
   }
 
   /**

@@ -77,8 +77,6 @@ export class TransferSchedule {
   #raises: readonly { readonly epoch: number; readonly replicasBefore: number }[] = []
   /** By receiver and partition, for the receivers that have been looked up in this placement. */
   readonly #ranks = new Map<StoreId, ReadonlyMap<number, number>>()
-  /** When the rate will have paid for what services have sent. */
-  #servicesPaidAt = -Infinity
   /** Limits how fast the running transfers send. */
   readonly rate: TransferRate
   /** The bytes of all chunks that took a transfer further, and the time of the latest progress of any kind. */
@@ -228,18 +226,6 @@ export class TransferSchedule {
     if (!isReserved && this.#room(now) <= 0) return false
     this.rate.sentChunk(now, bytes)
     return true
-  }
-
-  /**
-   * Counts bytes that a service is about to move, and returns how long it must wait first. While transfers are running,
-   * services get half of the rate.
-   */
-  reserveForService(now: number, bytes: number): number {
-    const rate = this.rate.bytes.rate / (this.#running.size > 0 ? 2 : 1)
-    const waitMs = Math.max(0, this.#servicesPaidAt - now)
-    this.#servicesPaidAt = now + waitMs + (1000 * bytes) / rate
-    this.rate.sent(now, bytes)
-    return waitMs
   }
 
   get hasThrottled(): boolean {

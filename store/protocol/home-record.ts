@@ -1,5 +1,6 @@
 /**
- * The stored form of a service's table of homes (../service/homes/table.ts), as JSON.
+ * The record in which 0.7.0 kept the homes of a service with the option `data`, as JSON. Nothing writes it now. It is
+ * stored data, so the code that reads it stays for good.
  *
  * Pure.
  */

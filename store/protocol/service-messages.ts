@@ -1,5 +1,5 @@
 /**
- * The messages of services: calls to the owner of a partition, their responses, the ownership protocol, and moves.
+ * The messages of services: calls to the owner of a partition, their responses, and the ownership protocol.
  *
  * They share the transport channel `client` with the client protocol, and are recognized by their field `service`.
  * user-values.ts encodes the application's messages and results.

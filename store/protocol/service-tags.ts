@@ -20,7 +20,7 @@ export interface ServiceAnnouncement {
   readonly leaseMs: number
   /** Distinguishes successive instances of a service on the same member. */
   readonly instance: string
-  /** True if the service has the option `data`. Its partitions then have homes, and the assignment names no owners. */
+  /** True for an instance of 0.7.0 with the option `data`, which gets no partitions. */
   readonly hasData: boolean
   /** A closing instance gets no partitions. It keeps its tag until it has handed over or saved its states. */
   readonly isClosing: boolean

@@ -15,7 +15,7 @@ export { type Instance, instanceId, instancesOf, type ServiceAnnouncement, tagVa
 
 export interface Assignment {
   readonly epoch: number
-  /** The owner of each partition; undefined if no instance is open. Empty for a service with data. */
+  /** The owner of each partition; undefined if no instance is open. */
   readonly owners: readonly (Instance | undefined)[]
   /** All instances by ID, including closing instances. */
   readonly instances: ReadonlyMap<string, Instance>
@@ -39,7 +39,6 @@ const GRANTERS = 3
 
 /**
  * @param aside the stores that are set aside (rule S32)
- * @param hasData the kind of this process. Instances of the other kind fail to start, and do not count.
  * @param agreed the service's entry in the agreed state of this configuration, if it has one
  */
 export function computeAssignment(
@@ -47,15 +46,14 @@ export function computeAssignment(
   tag: string,
   partitions: number,
   aside: readonly StoreId[] = [],
-  hasData = false,
   agreed?: readonly StoreId[]
 ): Assignment {
-  const announced = instancesOf(configuration, tag).filter(instance => instance.hasData === hasData)
+  const announced = instancesOf(configuration, tag).filter(({ hasData }) => !hasData)
   const hasPartitionMismatch = (mostCommonPartitionCount(announced) ?? partitions) !== partitions
   const instances = hasPartitionMismatch ? [] : announced.filter(instance => instance.partitions === partitions)
   const { open, excluded } = openInstances(instances, aside)
   const byStore = new Map(open.map(instance => [instance.storeId, instance]))
-  const stores = hasData ? [] : ((hasPartitionMismatch ? undefined : agreed) ?? assign(partitions, open))
+  const stores = (hasPartitionMismatch ? undefined : agreed) ?? assign(partitions, open)
   const ranked = (open.length > 0 ? open : instances)
     .map(instance => ({ instance, rank: hash32(instance.member, 0n) }))
     .sort((a, b) => a.rank - b.rank)

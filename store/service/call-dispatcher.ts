@@ -21,8 +21,6 @@ interface CallDispatcherComponents {
   readonly self: StoreId
   /** The partition's owner in the latest known assignment. */
   readonly ownerOf: (partition: number) => StoreId | undefined
-  /** The error for a partition whose home is away. Unless `isFinal`, it is undefined while that is not certain. */
-  readonly absenceOf: (partition: number, isFinal: boolean) => StoreError | undefined
   /** Returns undefined if the store is not a member. */
   readonly addressOf: (storeId: StoreId) => Address | undefined
   /** Runs a call in this process, if it owns the partition. */
@@ -60,7 +58,7 @@ export class CallDispatcher {
 
   /**
    * @returns the encoded result of the owner's `call` function
-   * @throws {StoreError} SERVICE_CALL_FAILED, SERVICE_HOME_AWAY, STORE_DEADLINE_EXCEEDED, STORE_ABORTED, STORE_CLOSED
+   * @throws {StoreError} SERVICE_CALL_FAILED, STORE_DEADLINE_EXCEEDED, STORE_ABORTED, STORE_CLOSED
    */
   async call(
     partition: number,
@@ -76,8 +74,6 @@ export class CallDispatcher {
     let hint: StoreId | null = null
     for (let attempt = 0; ; attempt++) {
       const leftMs = deadline - clock.now()
-      const absence = this.#components.absenceOf(partition, leftMs <= 0)
-      if (absence !== undefined) throw absence
       if (leftMs <= 0)
         throw new StoreError(
           'STORE_DEADLINE_EXCEEDED',

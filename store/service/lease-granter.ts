@@ -60,7 +60,7 @@ export class LeaseGranter {
   /**
    * Grants a lease for an epoch. Returns its length in milliseconds, or 0 if the confirmation has expired.
    * @param isWhole grants the whole confirmed time, where shorter leases would not speed up failover. After the crash of
-   * an instance that is its own granter, no granter is left to report that they have expired. A home has no failover.
+   * an instance that is its own granter, no granter is left to report that they have expired.
    */
   grant(at: Moment, { id, leaseMs }: Pick<Instance, 'id' | 'leaseMs'>, epoch: number, isWhole = false): number {
     const forMs = Math.floor(Math.min(isWhole ? leaseMs : grantMsMax(leaseMs), this.#timeLeft(at, leaseMs)))

@@ -13,14 +13,7 @@ import { StoreError } from '../base/errors.ts'
 import type { ServicePort } from '../node/service-router.ts'
 import { MemberTags } from '../node/member-tags.ts'
 import type { OwnershipMessage } from '../protocol/ownership-messages.ts'
-import {
-  type Assignment,
-  computeAssignment,
-  instanceId,
-  instancesOf,
-  type ServiceAnnouncement,
-  tagValue
-} from './assignment.ts'
+import { computeAssignment, instanceId, instancesOf, type ServiceAnnouncement, tagValue } from './assignment.ts'
 import type { ResolvedServiceOptions } from './options.ts'
 import type { Ownership } from './ownership.ts'
 import type { StateStore } from './state-store.ts'
@@ -57,8 +50,6 @@ export interface OwnershipDriverComponents {
   readonly runUserCode: (effect: UserCodeEffect) => void
   /** Called when the owners have changed or a lease has been renewed. */
   readonly ownershipChanged: () => void
-  /** Called after each step of the protocol. */
-  readonly stepped?: () => void
   readonly memberLeft: (address: Address) => void
   /** Called when the membership has closed or halted. */
   readonly membershipEnded: () => void
@@ -82,7 +73,7 @@ const LOSS_REASONS: Readonly<Record<StateLoss | 'unsaved' | 'superseded' | 'ende
     'too-large': 'they exceed the frame size of the transport'
   })
 
-export const describeInterruption = (service: string): string =>
+const describeInterruption = (service: string): string =>
   `the service '${service}' was interrupted: this process hung, or could not renew its lease`
 
 export class OwnershipDriver implements Ownership {
@@ -94,8 +85,6 @@ export class OwnershipDriver implements Ownership {
   readonly #wallClock = new ForwardClock()
   #configurationId: ConfigurationId | undefined
   #addresses = new Map<StoreId, Address>()
-  #assignment: Assignment | undefined
-  #instanceId = ''
   #isRunning = false
   /** Cancels the pending quorum confirmation. */
   readonly #stopped = new AbortController()
@@ -125,24 +114,13 @@ export class OwnershipDriver implements Ownership {
       partitions,
       leaseMs,
       instance: components.port.random.id().slice(0, INSTANCE_LENGTH),
-      hasData: options.data !== undefined,
+      hasData: false,
       isClosing: false
     }
   }
 
   get self(): StoreId {
     return this.#components.membership.self.storeId
-  }
-
-  /** The assignment of the latest view, and this instance's ID in it. */
-  get assignment(): Assignment | undefined {
-    return this.#assignment
-  }
-  get instanceId(): string {
-    return this.#instanceId
-  }
-  get leaseLeftMs(): number {
-    return this.#isRunning ? this.#protocol.leaseLeftMs(this.#moment) : 0
   }
 
   get #moment(): Moment {
@@ -197,21 +175,21 @@ export class OwnershipDriver implements Ownership {
     this.#checkOthers()
   }
 
-  /** @throws {StoreError} STORE_INVALID_OPTIONS if another member runs the service with other partitions or another kind */
+  /** @throws {StoreError} STORE_INVALID_OPTIONS if another member runs the service with other partitions or with data */
   #checkOthers(): void {
     const { name } = this.#options
-    const { partitions, hasData } = this.#announcement
+    const { partitions } = this.#announcement
     const {
       membership: { configuration, self },
       tag
     } = this.#components
     // Skip this member, whose tag may be left over from an earlier attempt.
     const others = instancesOf(configuration, tag).filter(({ member }) => member !== self.id)
-    const otherKind = others.find(instance => instance.hasData !== hasData)
-    if (otherKind !== undefined) {
+    const withData = others.find(({ hasData }) => hasData)
+    if (withData !== undefined) {
       optionChecks.fail(
-        `${otherKind.address} runs the service '${name}' ${hasData ? 'without' : 'with'} the option data. Use that ` +
-          `option in all of its processes or in none, or give this service another name`
+        `${withData.address} still runs the service '${name}' with the option data of release 0.7.0. Stop it there ` +
+          `first, or give this service another name`
       )
     }
     const other = others.find(instance => instance.partitions !== partitions)
@@ -323,14 +301,12 @@ export class OwnershipDriver implements Ownership {
     this.#addresses = new Map(configuration.members.map(({ storeId, address }) => [storeId, address]))
     const present = new Set(this.#addresses.values())
     for (const address of before.values()) if (!present.has(address)) memberLeft(address)
-    const { partitions, hasData } = this.#announcement
-    const assignment = computeAssignment(configuration, tag, partitions, storesAside(), hasData, agreedOwners?.())
-    this.#assignment = assignment
-    this.#instanceId = instanceId(self.id, this.#announcement.instance)
+    const { partitions } = this.#announcement
+    const assignment = computeAssignment(configuration, tag, partitions, storesAside(), agreedOwners?.())
     this.#apply({
       kind: 'view',
       assignment,
-      self: { id: this.#instanceId, storeId: self.storeId },
+      self: { id: instanceId(self.id, this.#announcement.instance), storeId: self.storeId },
       follows,
       epochOffset: this.#components.epochOffset()
     })
@@ -344,7 +320,6 @@ export class OwnershipDriver implements Ownership {
     if (partitions.length > 0) this.#components.port.log.warn({ partitions }, describeInterruption(this.#options.name))
     for (const effect of effects) this.#runEffect(effect)
     this.#setTimer()
-    this.#components.stepped?.()
     this.#checkWaits()
   }
 

@@ -76,8 +76,8 @@ const TOKEN_BASE = 2 ** 45
 /** The limit on messages that are buffered for a future epoch. Further messages are dropped; their senders retry. */
 const BUFFERED_MAX = 4096
 
-/** The first fencing token of an owner that starts in this epoch, or in this revision of a table of homes. */
-export const tokenOf = (epoch: number): number => TOKEN_BASE + epoch * TOKENS_PER_EPOCH
+/** The first fencing token of an owner that starts in this epoch. */
+const tokenOf = (epoch: number): number => TOKEN_BASE + epoch * TOKENS_PER_EPOCH
 
 export class OwnershipProtocol {
   readonly #leaseMs: number
@@ -108,11 +108,6 @@ export class OwnershipProtocol {
   owns(at: Moment, partition: number): boolean {
     const term = this.#active.get(partition)
     return term?.isStopped === false && this.#leases.timeLeft(at, term) > 0
-  }
-
-  /** How much longer an instance with data may act on its homes (rule T10). */
-  leaseLeftMs(at: Moment): number {
-    return this.#leases.timeLeft(at, { lastEpoch: undefined, extension: undefined })
   }
 
   /** True if this instance serves the partition or is about to. */
@@ -315,9 +310,7 @@ export class OwnershipProtocol {
     }
     if (ended.length > 0) this.#handOver(at.now, ended)
     if (!awaitsExpiry) this.#expiry.clear()
-    const hasData = assignment.instances.get(this.#outbox.self)?.hasData === true
-    if (this.#current.size > 0 || hasData) this.#leases.renewIfDue(at, assignment)
-    if (hasData && this.leaseLeftMs(at) > 0) this.#outbox.wakeAt(at.now + this.leaseLeftMs(at))
+    if (this.#current.size > 0) this.#leases.renewIfDue(at, assignment)
     this.#granter.confirmIfDue(at, assignment, this.#outbox)
   }
 
@@ -505,8 +498,7 @@ export class OwnershipProtocol {
       case 'leaseRequest': {
         // Rule T3: an instance that has not seen the latest configuration gets no lease.
         const instance = epoch < assignment.epoch ? undefined : assignment.instances.get(sender)
-        const isWhole = sender === to || instance?.hasData === true
-        const forMs = instance === undefined ? 0 : this.#granter.grant(at, instance, epoch, isWhole)
+        const forMs = instance === undefined ? 0 : this.#granter.grant(at, instance, epoch, sender === to)
         if (forMs > 0) reply({ kind: 'leaseGrant', epoch, forMs, now: message.now, wall: message.wall })
         return
       }

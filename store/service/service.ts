@@ -26,8 +26,6 @@ import { Activation } from './activation.ts'
 import { callEach, partitionKeys } from './call-all.ts'
 import { CallDispatcher, type CallLimits } from './call-dispatcher.ts'
 import { type CallFailure, failureOf } from './call-failure.ts'
-import type { GivenUpHome } from './homes/give-up.ts'
-import { type DataNode, HomeOwnership } from './homes/home-ownership.ts'
 import { IncomingCalls } from './incoming-calls.ts'
 import { type ResolvedServiceOptions, SERVICE_DEFAULTS } from './options.ts'
 import type { Ownership } from './ownership.ts'
@@ -46,8 +44,6 @@ interface ServiceComponents {
   readonly tag: string
   /** The client for saved states; undefined if the service does not run on a node. */
   readonly client?: AnyClient
-  /** Present if the service has the option `data`. */
-  readonly dataNode?: DataNode | undefined
   /** True if the service closes the client when it stops. */
   readonly ownsClient?: boolean
   /** Returns the `epochOffset` of the cluster's latest restore. Absent if the service does not run on a node. */
@@ -78,8 +74,6 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
   readonly #options: ResolvedServiceOptions<Held>
   readonly #port: ServicePort
   readonly #ownership: Ownership
-  /** The same object as `#ownership` if the service has the option `data`. */
-  readonly #homes: HomeOwnership | undefined
   readonly #incoming: IncomingCalls
   readonly #calls: CallDispatcher
   readonly #warn: WarnOnce
@@ -106,7 +100,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
    * @internal
    */
   constructor(components: ServiceComponents, options: ResolvedServiceOptions<Held>) {
-    const { membership, tag, client, dataNode } = components
+    const { membership, tag, client } = components
     const { name, partitions } = options
     this.#components = components
     this.#options = options
@@ -149,9 +143,10 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
         void this.#end()
       }
     }
-    const untyped = options as ResolvedServiceOptions<unknown>
-    this.#homes = dataNode && new HomeOwnership(parts, dataNode, untyped)
-    const ownership: Ownership = (this.#ownership = this.#homes ?? new OwnershipDriver(parts, untyped))
+    const ownership: Ownership = (this.#ownership = new OwnershipDriver(
+      parts,
+      options as ResolvedServiceOptions<unknown>
+    ))
     this.#incoming = new IncomingCalls({
       port,
       service: name,
@@ -167,7 +162,6 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
         return ownership.self
       },
       ownerOf: partition => ownership.ownerOf(partition),
-      absenceOf: (partition, isFinal) => this.#homes?.absenceOf(partition, isFinal),
       addressOf: storeId => ownership.addressOf(storeId),
       callLocally: (partition, call) => this.#incoming.handle(partition, call, undefined),
       cancelLocally: call => this.#incoming.cancel(undefined, call)
@@ -217,8 +211,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
       partitions,
       ...counts,
       ...(error === undefined ? {} : { error: error.slice(0, ERROR_LENGTH_MAX) }),
-      ...(this.#ownership.isLastResort ? { isLastResort: true } : {}),
-      ...(this.#homes && { data: this.#homes.dataStatus })
+      ...(this.#ownership.isLastResort ? { isLastResort: true } : {})
     }
   }
 
@@ -256,7 +249,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
    * the next owner.
    * @returns the result of the `call` function
    * @throws {StoreError} SERVICE_CALL_FAILED if the function threw, or if the owner was lost before it responded;
-   * SERVICE_HOME_AWAY; STORE_DEADLINE_EXCEEDED; STORE_ABORTED; STORE_INVALID_VALUE; STORE_CLOSED. The error's
+   * STORE_DEADLINE_EXCEEDED; STORE_ABORTED; STORE_INVALID_VALUE; STORE_CLOSED. The error's
    * `definite` is true if the call certainly had no effect. If the deadline passes because `acquire` keeps failing, that
    * error is the `cause`.
    */
@@ -295,22 +288,6 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
     }
   }
 
-  /**
-   * For a service with `data`: gives up a home that is away, whose partitions then start empty on other nodes. If that
-   * store returns, it keeps its old data and gets no partitions. A second call then has it drop that data.
-   * @param store the store's ID or address
-   * @throws {StoreError} STORE_CHANGE_REFUSED if the store is a member, or has no data of the service; the errors of
-   * `Client.put`
-   */
-  async giveUp(store: string): Promise<GivenUpHome> {
-    try {
-      if (typeof store !== 'string') return optionChecks.fail('the store must be a store ID or an address')
-      return await (this.#homes ?? optionChecks.fail('only a service with the option data has homes')).giveUp(store)
-    } catch (error) {
-      throw forCaller(error)
-    }
-  }
-
   #limitsOf(options: CallOptions | undefined): CallLimits {
     refuseUnknownNames(options, ['deadlineMs', 'signal'])
     return { deadlineMs: callDeadlineMs(options, this.#options.deadlineMs), signal: callSignal(options) }
@@ -323,7 +300,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
   /**
    * Releases all partitions and stops this instance. Resolves when the states have been handed over to the next owners,
    * or saved in the store if no other process runs the service. It also resolves if the cluster is unreachable, and the
-   * states are then lost. A service with `data` moves nothing: its partitions are unavailable until it is created again.
+   * states are then lost.
    *
    * Running calls are allowed to finish. After four leases their `signal` is aborted, and one lease later they are
    * abandoned.
@@ -409,7 +386,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
       {
         clock,
         pacer: this.#incoming.pacer,
-        user: this.#homes?.adapt(this.#options) ?? this.#options,
+        user: this.#options,
         mayAct: () => ownership.owns(partition),
         isDraining: () => this.#isDraining,
         releaseIsSlow: ms => {
@@ -495,7 +472,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
         this.#ownership.receive(message.message, remote)
         return
       case 'move':
-        this.#homes?.receiveMove(message.message, remote)
+        // It was meant for the process of 0.7.0 that had this address.
         return
       default:
         this.#calls.onResponse(message, remote.address)

@@ -6,10 +6,9 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { cpSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test } from 'vitest'
+import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { fetchStatuses } from '../../store/cli/connection.ts'
-import { silentLog } from '../../membership/index.ts'
-import { type Client, connect, createService, startNode } from '../../store/index.ts'
+import { type Client, connect } from '../../store/index.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { POSIX } from '../platform.ts'
 import { read } from '../unit/repository.ts'
@@ -26,8 +25,6 @@ const processes = new Map<Name, { readonly child: ChildProcess; readonly exited:
 /** The sections of the page that have commands and have not run yet, by heading. */
 const sections = new Map<string, string[]>()
 let addresses: Record<Name, string>
-/** The address of a node that runs in this process, because it has a service. */
-let homeAddress: string
 let db: Client
 let version = 0
 
@@ -86,11 +83,10 @@ async function expectData(): Promise<void> {
 beforeAll(async () => {
   const [first, ...rest] = (
     await withFreePorts(
-      `10.0.0.1:7000 10.0.0.2:7000 10.0.0.3:7000 10.0.0.4:7000\n## ${read('store/docs/operations/recover.md')}`
+      `10.0.0.1:7000 10.0.0.2:7000 10.0.0.3:7000\n## ${read('store/docs/operations/recover.md')}`
     )
   ).split('\n## ')
-  const [a, b, c, d] = first!.split(' ') as [string, string, string, string]
-  homeAddress = d
+  const [a, b, c] = first!.split(' ') as [string, string, string]
   addresses = { a, b, c }
   for (const section of rest) {
     const blocks = blocksOf(section).filter(({ language }) => language === 'sh')
@@ -217,62 +213,6 @@ test.runIf(POSIX)('deletes keys to free a disk', async () => {
   await runBlock('Free a full disk')
   expect(await db.get('cache/1')).toBeUndefined()
   await expectData()
-})
-
-test.runIf(POSIX)('gives up a home of a service, and drops its old data when it has returned', async () => {
-  /** @param rows the partitions for which the node has a row */
-  const startHome = async (name: string, rows: Set<number>, listen = '127.0.0.1:0') => {
-    const options = { directory: join(project.directory, 'data', name), listen, seeds: [addresses.a] }
-    const node = await startNode(options, { log: silentLog })
-    onTestFinished(() => node.close())
-    const service = await createService(node, {
-      name: 'users',
-      partitions: 4,
-      leaseMs: 1000,
-      data: {
-        export: partition => [rows.has(partition)],
-        import: async (partition, chunks) => {
-          for await (const hasRow of chunks) if (hasRow === true) rows.add(partition)
-        },
-        drop: partition => void rows.delete(partition)
-      },
-      call: (message, { partition }) => (message === 'write' ? rows.add(partition) : rows).has(partition)
-    })
-    await node.waitFor('balanced')
-    return { node, service }
-  }
-  const shows = (text: RegExp): Promise<void> =>
-    eventually(WAIT_TIMEOUT_MS, async () => {
-      const status = await project.runScript(`${WITH_COTERIE}coterie status --node ${addresses.a}`)
-      return text.test(status) ? undefined : status
-    })
-  const oldRows = new Set<number>()
-  const [survivor, lost] = [await startHome('e', new Set()), await startHome('d', oldRows, homeAddress)]
-  const forget = `${WITH_COTERIE}coterie forget ${homeAddress} --service users --node ${addresses.a}`
-  const countRows = async (): Promise<number> => (await survivor.service.callAll('read')).filter(Boolean).length
-  await survivor.service.callAll('write')
-  expect(await project.runScript(`${forget} --accept-loss 2>&1 || true`)).toContain('STORE_CHANGE_REFUSED')
-
-  await lost.node.close()
-  await shows(/cannot serve 2 of 4 partitions[^]*coterie forget/)
-  await eventually(WAIT_TIMEOUT_MS, async () => {
-    const preview = await project.runScript(`${forget} 2>&1 || true`)
-    return preview.includes('2 partitions of the service users would start EMPTY') ? undefined : preview
-  })
-  await expect(countRows()).rejects.toMatchObject({ code: 'SERVICE_HOME_AWAY' })
-  await runBlock('Give up a home of a service')
-  await shows(/^users +1 +4 +4 /m)
-  expect(await countRows()).toBe(2)
-
-  await startHome('d', oldRows, homeAddress)
-  await shows(/has returned with old data of 2 partitions/)
-  expect(await project.runScript(forget)).toContain('would DROP its old data of 2 partitions')
-  expect(oldRows.size).toBe(2)
-  await runBlock('Give up a home of a service')
-  await eventually(WAIT_TIMEOUT_MS, () =>
-    Promise.resolve(survivor.service.owned.size === 2 ? undefined : 'no partition has moved back')
-  )
-  expect(await countRows()).toBe(2)
 })
 
 test.runIf(POSIX)('has run every procedure of the page', () => {

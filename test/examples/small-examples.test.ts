@@ -54,13 +54,6 @@ const EXAMPLES: Readonly<Record<string, readonly (string | RegExp)[]>> = {
     /60 orders have 60 invoices; [1-9]\d* jobs were delivered again/,
     /ordered for ([1-9]\d*) and were charged \1\n/
   ],
-  'own-data-store/main': [
-    /d1 joined: \d+ moves \(minimum 16\); all 500 rows are correct/,
-    /b was killed: its [1-9]\d* rows fail with SERVICE_HOME_AWAY/,
-    'b restarted: 0 moves (minimum 0); all 500 rows are correct',
-    /c left: \d+ moves \(minimum 16\); all 500 rows are correct/,
-    'the file of c has 0 rows left'
-  ],
   'counters/main': [
     'd has joined: a owns 16',
     /b hangs: a owns \d+, c owns/,
@@ -181,16 +174,7 @@ describe.runIf(POSIX).each([
   ['in the middle', /\n/]
 ] as const)('Ctrl-C %s leaves nothing behind, and prints no error', (_when, ctrlC) => {
   // The other examples have no files or processes, and do not catch signals.
-  const names = [
-    'accounts',
-    'counters',
-    'embedded',
-    'jobs',
-    'observe-rebalance',
-    'own-data-store',
-    'shop',
-    'storage-engines'
-  ]
+  const names = ['accounts', 'counters', 'embedded', 'jobs', 'observe-rebalance', 'shop', 'storage-engines']
   test.each(names)('%s', async name => {
     const run = await runNode([built('run.js'), name], { ctrlC })
     expect(run).toMatchObject({ code: 130, stderr: '', leftBehind: [], alive: [] })

@@ -9,7 +9,6 @@ import type { NodeStatus } from '../../store/admin/status.ts'
 import type { NodeOptions } from '../../store/node/options.ts'
 import { type CoterieNode, startNode } from '../../store/start.ts'
 import { LINUX } from '../platform.ts'
-import { dataStatus, reportService, serviceStatus } from '../unit/store/admin/service-reports.ts'
 import { CHROMIUM, launch } from './browser.ts'
 
 // Only Linux has all loopback addresses.
@@ -94,14 +93,6 @@ describe.skipIf(CHROMIUM === undefined || !LINUX)('the dashboard under faults', 
     // The preview follows the cluster.
     vi.restoreAllMocks()
     await shows('#what-if form + div').toMatch(/at least 2 live replicas\. [^.]+\.$/)
-  })
-
-  test('previews the partitions of a service that a crash would leave unserved', async () => {
-    const stop = reportService(nodes[1]!, () => serviceStatus({ owned: 16, data: dataStatus({ homes: 16 }) }))
-    await shows('#services').toContain('16 of 16')
-    await previewCrash(nodes[1]!)
-    await shows('#what-if form + div').toContain('16 of 16 partitions of the service users would be unserved')
-    stop()
   })
 
   test('names the dead nodes on the last live one', async () => {

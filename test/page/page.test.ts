@@ -12,7 +12,7 @@ import type { Overview } from '../../store/http/overview.ts'
 import { type Client, connect, createToken } from '../../store/index.ts'
 import type { NodeOptions } from '../../store/node/options.ts'
 import { type CoterieNode, startNode } from '../../store/start.ts'
-import { dataStatus, plan, reportService, serviceStatus } from '../unit/store/admin/service-reports.ts'
+import { reportService, serviceStatus } from '../unit/store/admin/service-reports.ts'
 import { CHROMIUM, launch } from './browser.ts'
 
 const PARTITIONS = 64
@@ -214,19 +214,13 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     await restore()
   })
 
-  test('shows services only if there are any, with their moves, and their errors as text', async () => {
+  test('shows services only if there are any, and their errors as text', async () => {
     expect(await page.isVisible('#services')).toBe(false)
     const error = '<img src=x onerror=alert(1)>'
-    const sending = [{ partition: 7, to: 'b:7000', state: 'copying', bytes: 2048 }] as const
-    const data = dataStatus({ ...plan(4, 3), sending })
-    const stop = reportService(nodes[1]!, () => serviceStatus({ owned: 13, loading: 2, failing: 1, error, data }))
+    const stop = reportService(nodes[1]!, () => serviceStatus({ owned: 13, loading: 2, failing: 1, error }))
     await expect.poll(() => texts('#services td.n'), PATIENCE).toEqual(['13 of 16', '2', '1', '0'])
     expect(await text('#health')).toContain(`cannot acquire 1 of 16 partitions on ${nodes[1]!.address}: "${error}"`)
     expect(await page.locator('#health img').count()).toBe(0)
-    await shows('#summary').toContain('Rebalance25% 3 service partitions to move')
-    expect(await text('#rebalance .service')).toBe(
-      `Service users: 1 of 4 partitions moved. Partition 7, ${nodes[1]!.address} → b:7000: copying, 2.0 KiB`
-    )
     stop()
     await expect.poll(() => page.isVisible('#services'), PATIENCE).toBe(false)
   })

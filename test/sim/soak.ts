@@ -8,7 +8,7 @@
  *     --duration MS   virtual time under faults, per seed (20000)
  *     --workers W     processes (one per core)
  *     --durability D  sync, or os: acknowledges before it syncs, and loses power (sync)
- *     --scenario S    store, transactions, both of those, queues, links, restarts, liveness, homes, or all (all)
+ *     --scenario S    store, transactions, both of those, queues, links, restarts, liveness, or all (all)
  *     --json          the result as one JSON line
  *
  * For `--scenario liveness`:
@@ -26,7 +26,6 @@ import { parseArgs } from 'node:util'
 import { createSystemClock } from '../../membership/environment/system.ts'
 import type { Durability } from '../../store/replication/protocol/effects.ts'
 import { positiveInteger, runProgram, UsageError } from '../program.ts'
-import { type HomesScenarioResult, runHomesScenario } from './service/homes/scenario.ts'
 import { GROUP_CUTS, LASTING_FAULTS } from './store/lasting-faults.ts'
 import { type LinkScenarioResult, runLinkScenario } from './store/link-scenario.ts'
 import { type LivenessOptions, runLivenessScenario } from './store/liveness-scenario.ts'
@@ -56,8 +55,6 @@ const SUMMED = [
   'reaped',
   'payloadBytes',
   'repeatedBytes',
-  'homesMoved',
-  'homesLost',
   'viewChanges',
   'virtualMs',
   'events'
@@ -73,8 +70,7 @@ const SCENARIOS = {
   links: (seed: number, _durationMs: number, durability?: Durability) => runLinkScenario(seed, durability),
   restarts: runRestartScenario,
   liveness: (seed: number, durationMs: number, durability: Durability = 'sync', options?: LivenessOptions) =>
-    runLivenessScenario(seed, { durationMs, durability, ...options }),
-  homes: runHomesScenario
+    runLivenessScenario(seed, { durationMs, durability, ...options })
 }
 type Scenario = keyof typeof SCENARIOS
 
@@ -88,11 +84,7 @@ interface Order {
 }
 
 type Result = Partial<
-  ScenarioResult &
-    TransactionScenarioResult &
-    QueueScenarioResult &
-    LinkScenarioResult &
-    HomesScenarioResult & { slow: number }
+  ScenarioResult & TransactionScenarioResult & QueueScenarioResult & LinkScenarioResult & { slow: number }
 >
 type Report = { seed: number; result: Result } | { seed: number; error: string }
 
@@ -203,7 +195,7 @@ async function main(): Promise<number> {
   )
   if (scenarios.length === 0)
     throw new UsageError(
-      `--scenario must be store, transactions, queues, links, restarts, liveness, homes or all, not '${values.scenario}'`
+      `--scenario must be store, transactions, queues, links, restarts, liveness or all, not '${values.scenario}'`
     )
   const runs = scenarios.flatMap(scenario => livenessRuns(values).map(liveness => ({ scenario, liveness })))
   const one = values.seed === undefined ? undefined : positiveInteger('seed', values.seed)

@@ -32,6 +32,9 @@ const RELEASED_LEVEL = 5
 /** The hints that were added since that release (rule U2). The fixtures of the next level will record them. */
 const NEW_HINTS: string[] = []
 
+/** The recorded error codes that no longer exist. No release sent them to another process. */
+const REMOVED_CODES = ['error code SERVICE_HOME_AWAY']
+
 /** The recorded kinds without fields that have gained hints since. */
 const ONCE_EMPTY = ['envelope d? kind ask', 'envelope d? kind slow']
 
@@ -115,7 +118,7 @@ const ALL_LEVELS = Array.from({ length: LEVELS.max - LEVELS.min + 1 }, (_, index
 
 describe.each(ALL_LEVELS)('level %i', level => {
   test('every recorded field still has its name, type and bounds', () => {
-    const current = new Set(FIELDS)
+    const current = new Set([...FIELDS, ...REMOVED_CODES])
     const missing = read(level, 'fields').filter(line => !current.has(line))
     expect(missing, ADVICE).toEqual([])
   })

@@ -45,9 +45,7 @@ const NEVER_OBSTACLES: readonly Finding['kind'][] = [
   'aside',
   'certificate',
   'service-failing',
-  'service-unserved',
-  'service-away',
-  'service-returned'
+  'service-unserved'
 ]
 
 /** Fetches the cluster view from the node with the highest epoch. Returns undefined if no member responds. */

@@ -45,8 +45,7 @@ function exposureWarning(addresses: readonly string[]): TemplateResult | typeof 
 }
 
 const isWarning = ({ kind }: Finding): boolean =>
-  ['broken-link', 'failure-domain', 'certificate', 'hot-partition'].includes(kind) ||
-  (kind.startsWith('service-') && kind !== 'service-moving')
+  ['broken-link', 'failure-domain', 'certificate', 'hot-partition'].includes(kind) || kind.startsWith('service-')
 
 const warning = (finding: Finding): TemplateResult =>
   html`<div class="health exposed"><span class="sign" aria-hidden="true">!</span><p>${findingText(finding)}</p></div>`

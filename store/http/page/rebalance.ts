@@ -2,8 +2,7 @@
 import { html, nothing, type TemplateResult } from 'lit-html'
 import type { Overview } from '../overview.ts'
 import { whatChanged } from './changes.ts'
-import { binarySize, count, duration, number, sentence, sum } from './format.ts'
-import { serviceRebalance } from './services.ts'
+import { binarySize, count, duration, number, sentence } from './format.ts'
 
 export interface RebalanceSummary {
   /** A word, or the progress as a percentage. */
@@ -15,31 +14,8 @@ export interface RebalanceSummary {
 const PAUSED: RebalanceSummary = { value: 'Paused', note: 'an operator has paused rebalancing', tone: 'warn' }
 const HELD: RebalanceSummary = { value: 'Held', note: 'an operator holds repairs', tone: 'warn' }
 
-/** What the cluster is doing about the placement of data. The store comes first, and then the services. */
-export function rebalanceSummary(overview: Overview): RebalanceSummary {
-  const store = storeSummary(overview)
-  return store.value === 'Idle' ? (servicesSummary(overview) ?? store) : store
-}
-
-/** Returns undefined if no service has anything to move. */
-function servicesSummary({ health: { services = [] } }: Overview): RebalanceSummary | undefined {
-  const busy = services.flatMap(({ data }) => (data === undefined || data.activity === 'idle' ? [] : data))
-  if (busy.length === 0) return undefined
-  const moving = busy.filter(({ activity }) => activity === 'moving')
-  if (moving.length > 0) {
-    const [moves, left] = [sum(moving, data => data.moves), sum(moving, data => data.remaining)]
-    const value = `${Math.floor((100 * (moves - left)) / moves)}%`
-    const isFailing = moving.some(({ failure }) => failure !== undefined)
-    return { value, note: `${count(left, 'service partition')} to move`, tone: isFailing ? 'warn' : 'move' }
-  }
-  if (busy.some(({ activity }) => activity === 'paused')) return PAUSED
-  return busy.some(({ activity }) => activity === 'planning')
-    ? { value: 'Planning', note: 'a service is planning its moves', tone: 'move' }
-    : { value: 'Waiting', note: 'a home of a service is away', tone: 'warn' }
-}
-
 /** Describes the overview's `activity`, for both the summary and the panel. */
-function storeSummary({ activity, moving, stalled, rebalance, stuck, health }: Overview): RebalanceSummary {
+export function rebalanceSummary({ activity, moving, stalled, rebalance, stuck, health }: Overview): RebalanceSummary {
   const { planned = 0, done = 0, superseded = 0 } = rebalance ?? {}
   const left = planned - done - superseded
   const progress = left > 0 ? `${Math.floor((100 * done) / (done + left))}%` : 'Running'
@@ -72,22 +48,16 @@ function storeSummary({ activity, moving, stalled, rebalance, stuck, health }: O
 const figure = (name: string, value: string, note = ''): TemplateResult =>
   html`<div><dt>${name}</dt><dd>${value}${note === '' ? nothing : html`<small>${note}</small>`}</dd></div>`
 
-export const rebalancePanel = (overview: Overview): TemplateResult =>
-  html`${storeRebalance(overview)}${overview.health.services?.map(serviceRebalance)}`
-
-function storeRebalance(overview: Overview): TemplateResult {
+export function rebalancePanel(overview: Overview): TemplateResult {
   const { rebalance, changes, activity, epoch: current } = overview
-  const { value, note } = storeSummary(overview)
-  const hasServiceMoves = servicesSummary(overview) !== undefined
+  const { value, note } = rebalanceSummary(overview)
   const present = sentence(value === 'Waiting' ? `waiting: ${note}` : note)
   if (rebalance === undefined) {
     const text =
       current === 0
         ? 'This node has not joined a cluster yet.'
         : value === 'Idle'
-          ? hasServiceMoves
-            ? 'No replicas are moving.'
-            : 'Nothing is moving. The next rebalance will appear here.'
+          ? 'Nothing is moving. The next rebalance will appear here.'
           : present
     return html`<div><h2>Rebalance</h2><p class="quiet">${text}</p></div>`
   }
@@ -104,7 +74,7 @@ function storeRebalance(overview: Overview): TemplateResult {
   const epochs = since === undefined ? `Epoch ${epoch}` : `Epochs ${since} to ${epoch} overlap`
   const title = cause === undefined ? epochs : `${epochs}: ${cause}`
   // What the cluster does or waits for now may have nothing to do with an earlier rebalance.
-  const complete = hasServiceMoves ? 'All replicas have moved.' : 'Rebalance complete.'
+  const complete = 'Rebalance complete.'
   const past = epoch < current && left === 0 && !isActive ? `${complete} ` : ''
   const outcome = value === 'Idle' ? complete : past + present
   return html`

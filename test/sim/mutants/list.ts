@@ -24,7 +24,6 @@ import { OWNERSHIP_MUTANTS } from './ownership.ts'
 import { PARTITION_COUNT_MUTANTS } from './partition-count.ts'
 import { PAST_WRITER_MUTANTS } from './past-writers.ts'
 import { HOLD_MUTANTS } from './holds.ts'
-import { HOME_MUTANTS } from './homes.ts'
 import { IDLE_MUTANTS } from './idle.ts'
 import { PAUSE_MUTANTS } from './pauses.ts'
 import { QUEUE_MUTANTS } from './queues.ts'
@@ -77,7 +76,6 @@ export const MUTANTS: readonly Mutant[] = [
   ...SCAN_MUTANTS,
   ...SCRUB_MUTANTS,
   ...SERVICE_MUTANTS,
-  ...HOME_MUTANTS,
   ...SICK_STORE_MUTANTS,
   ...SNAPSHOT_MUTANTS,
   ...STORAGE_MUTANTS,

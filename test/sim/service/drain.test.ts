@@ -3,7 +3,6 @@ import { describe, expect, test } from 'vitest'
 import { delay } from '../../../membership/environment/index.ts'
 import type { StoreNode } from '../../../store/node/node.ts'
 import { createService } from '../../../store/service/create-service.ts'
-import type { ServiceStatus } from '../../../store/protocol/service-status.ts'
 import { StoreCluster } from '../store/cluster.ts'
 import { addToAll, type Counter, counting, keysOf, logOf, lossesIn } from './hosts.ts'
 
@@ -189,41 +188,4 @@ describe('a release that hangs', () => {
     await simulation.runFor(15_000)
     await simulation.settle(Promise.all([service.close(), drained]), 12_000)
   })
-})
-
-test.each([
-  ['drain', 4],
-  ['leave', 3]
-] as const)('%s, of one of %i nodes, waits for homes and drops, and fails if they cannot move', async (way, size) => {
-  const { simulation, nodes } = await StoreCluster.formed({ seed: 1, size, partitions: 2 })
-  const node = nodes.get(0)!
-  const idle = {
-    revision: 1,
-    homes: 0,
-    away: [],
-    returned: [],
-    isPlanDue: false,
-    sending: [],
-    bytesSent: 0,
-    dropping: 0
-  }
-  let data: NonNullable<ServiceStatus['data']> = { ...idle, homes: 2, blocked: 'no other node runs it' }
-  const port = node.openService('files', {
-    status: () => ({ name: 'files', partitions: 2, owned: 0, loading: 0, failing: 0, releasing: 0, data }),
-    receive() {},
-    closing: async () => await Promise.resolve(port.close()),
-    closed() {}
-  })
-  await expect(simulation.settle(node[way]())).rejects.toMatchObject({
-    code: 'STORE_TOO_FEW_STORES',
-    message: "the drain cannot finish: the service 'files' cannot move its partitions: no other node runs it"
-  })
-  data = { ...idle, homes: 1, dropping: 1 }
-  let isDone = false
-  const done = node[way]().then(() => (isDone = true))
-  await simulation.runFor(15_000)
-  expect(node.status().drain?.services).toEqual([{ name: 'files', remaining: 2, releasing: 0 }])
-  expect(isDone).toBe(false)
-  data = idle
-  await simulation.settle(done)
 })

@@ -35,28 +35,20 @@ function fewestMoves(holders: Holders, stores: readonly WeightedStore[]): number
 
 /** Holders may be missing, unknown or far from their shares. */
 const inputs = fc.record({
-  partitions: fc.array(fc.record({ holder: fc.option(fc.nat(7).map(id), { nil: undefined }), isLast: fc.boolean() }), {
-    maxLength: 40,
-    size: 'max'
-  }),
+  holders: fc.array(fc.option(fc.nat(7).map(id), { nil: undefined }), { maxLength: 40, size: 'max' }),
   stores: fc.array(fc.oneof(fc.nat(3), fc.nat(1000)), { minLength: 1, maxLength: 7 }).map(storesOf)
 })
 
-function check(
-  holds: (holders: Holders, stores: WeightedStore[], isLast: (partition: number) => boolean) => void
-): void {
+function check(holds: (holders: Holders, stores: WeightedStore[]) => void): void {
   fc.assert(
-    fc.property(inputs, ({ partitions, stores }) => {
-      const holders = partitions.map(({ holder }) => holder)
-      holds(holders, stores, partition => partitions[partition]!.isLast)
-    }),
+    fc.property(inputs, ({ holders, stores }) => holds(holders, stores)),
     { seed: 1, numRuns: 500 }
   )
 }
 
 test('gives every store its share, with the fewest moves', () => {
-  check((holders, stores, isLast) => {
-    const next = reassign(holders, stores, isLast)
+  check((holders, stores) => {
+    const next = reassign(holders, stores)
     const allowed = allowedCounts(holders.length, stores)
     for (const [index, { storeId }] of stores.entries()) expect(allowed[index]).toContain(countOf(next, storeId))
     expect(next.filter(holder => stores.some(({ storeId }) => storeId === holder))).toHaveLength(holders.length)
@@ -65,19 +57,10 @@ test('gives every store its share, with the fewest moves', () => {
 })
 
 test('does not depend on the order of the stores, and leaves its own result unchanged', () => {
-  check((holders, stores, isLast) => {
-    const next = reassign(holders, stores, isLast)
-    expect(reassign(holders, [...stores].reverse(), isLast)).toEqual(next)
+  check((holders, stores) => {
+    const next = reassign(holders, stores)
+    expect(reassign(holders, [...stores].reverse())).toEqual(next)
     expect(reassign(next, stores)).toEqual(next)
-  })
-})
-
-test('takes a partition that is last to move only from a holder that keeps no other kind', () => {
-  check((holders, stores, isLast) => {
-    const next = reassign(holders, stores, isLast)
-    const keepOthers = holders.filter((holder, partition) => holder === next[partition] && !isLast(partition))
-    const loseLast = holders.filter((holder, partition) => holder !== next[partition] && isLast(partition))
-    expect(loseLast.filter(holder => keepOthers.includes(holder))).toEqual([])
   })
 })
 

@@ -4,7 +4,6 @@ import { afterAll, beforeAll, expect, test, vi } from 'vitest'
 import type { Database } from '../../../../membership/environment/environment.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { type CoterieNode, createService, startNode } from '../../../../store/index.ts'
-import { dataStatus, home, plan, reportService, serviceStatus } from '../admin/service-reports.ts'
 import { runInTerminal } from './terminal.ts'
 
 let node: CoterieNode
@@ -20,8 +19,6 @@ beforeAll(async () => {
     if (partition === 0) throw new Error('no such file')
   }
   await createService(node, { name: 'tenants', partitions: 4, acquire, call: () => 0 })
-  const data = dataStatus({ ...plan(5, 3, 1), away: [home('x', 6)], bytesSent: 70, error: 'disk full' })
-  reportService(node, () => serviceStatus({ owned: 10, data }))
   await vi.waitFor(() => expect(node.status().services![0]).toMatchObject({ owned: 3, failing: 1 }), 60_000)
 })
 
@@ -35,29 +32,15 @@ test('status shows each service and the cause of its failures, and exits with 0'
   expect(out).toContain(`Service tenants cannot acquire 1 of 4 partitions on ${node.address}: "no such file".`)
   expect(out.join('\n')).toContain(
     [
-      'service  nodes  partitions  owned  loading  failing  unserved  moves left',
-      'tenants  1      4           3      0        1        0',
-      'users    0      16          10     0        0        6         3'
+      'service  nodes  partitions  owned  loading  failing  unserved',
+      'tenants  1      4           3      0        1        0'
     ].join('\n')
   )
   expect(JSON.parse((await coterie('status', '--json')).out[0]!)).toMatchObject({
     ok: true,
-    health: { state: 'healthy', services: [{ name: 'tenants', failing: 1 }, { data: { activity: 'moving' } }] },
-    nodes: [{ services: [{ name: 'tenants', error: 'no such file' }, { name: 'users' }] }]
+    health: { state: 'healthy', services: [{ name: 'tenants', failing: 1 }] },
+    nodes: [{ services: [{ name: 'tenants', error: 'no such file' }] }]
   })
-})
-
-test.each([
-  [['x:7000'], 2, '--service is required'],
-  [['x:7000', '--service', 'a}b'], 2, 'is not the name of a service'],
-  [
-    ['x:7000', '--service', 'tenants', '--accept-loss'],
-    1,
-    "STORE_CHANGE_REFUSED: there is no service 'tenants' with data"
-  ]
-])('forget refuses %j', async (args, code, message) => {
-  const result = await coterie('forget', ...args)
-  expect([result.code, result.errors[0]]).toEqual([code, expect.stringContaining(message)])
 })
 
 test('the metrics have a series for each service', async () => {
@@ -67,12 +50,7 @@ test('the metrics have a series for each service', async () => {
       'partitions{service="tenants",state="owned"} 3',
       'partitions{service="tenants",state="failing"} 1',
       'partitions_configured{service="tenants"} 4',
-      'nodes{service="tenants"} 1',
-      'partitions_away{service="users"} 6',
-      'stores_returned{service="users"} 0',
-      'moves{service="users",state="remaining"} 3',
-      'move_failing{service="users"} 1',
-      'sent_bytes_total{service="users"} 70'
+      'nodes{service="tenants"} 1'
     ])
   )
 })

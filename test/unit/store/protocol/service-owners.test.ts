@@ -44,7 +44,7 @@ function ownersOf(
   partitions: number,
   aside: readonly StoreId[] = []
 ): (StoreId | undefined)[] {
-  const { owners } = computeAssignment({ epoch: 1, members }, TAG, partitions, aside, false, services?.get('x'))
+  const { owners } = computeAssignment({ epoch: 1, members }, TAG, partitions, aside, services?.get('x'))
   return owners.map(owner => owner?.storeId)
 }
 

@@ -86,15 +86,11 @@ describe('the owners of a configuration', () => {
     ).toMatchObject([{ member: 'm3' }])
   })
 
-  test('are only instances without data, and a service with data has none', () => {
+  test('are only instances without the option data of 0.7.0', () => {
     const withData = [false, true].map(isClosing => tagValue({ ...open, hasData: true, isClosing }))
     expect(withData).toEqual(['64 2000 a data', '64 2000 a data closing'])
     const members = [member(1), member(2, 1, withData[0]), member(3, 1, withData[1]), member(4, 1, withData[0])]
     expect(counts(members)).toEqual([64, 0, 0, 0])
-    const { owners, instances, granters } = computeAssignment({ epoch: 1, members }, 'x', 64, ['s4' as StoreId], true)
-    expect(owners).toEqual([])
-    expect([...instances.keys()]).toEqual(['m2/a', 'm3/a', 'm4/a'])
-    expect(granters).toMatchObject([{ member: 'm2' }])
   })
 
   test('get their leases from other instances, unless they are alone', () => {
