@@ -2,7 +2,7 @@
 import { describe, expect, test } from 'vitest'
 import type { StoreId } from '../../../membership/model/index.ts'
 import { BACKGROUND } from '../../../store/client/calls/call.ts'
-import { createService, formerHomes } from '../../../store/index.ts'
+import { formerHomes } from '../../../store/index.ts'
 import { homesKey, type StoredHomes } from '../../../store/protocol/home-record.ts'
 import { createTestWorld } from '../../../store/testing/index.ts'
 import { read } from '../../unit/repository.ts'
@@ -11,6 +11,8 @@ import { NEW, OLD, UpgradingCluster } from '../store/upgrading.ts'
 import { counting, ServiceHosts } from './hosts.ts'
 
 type Store = StoredHomes['stores'][number]
+
+const INTERNAL = { valueEncoding: 'utf8', ...BACKGROUND }
 
 const store = (name: string, change: Partial<Store> = {}): Store => ({
   storeId: name as StoreId,
@@ -36,7 +38,7 @@ async function homesOf(text: string, service: unknown = 'users'): Promise<unknow
   return await world.run(async () => {
     const [node] = await world.startCluster(['a'], { partitions: 2, replicas: 1 })
     const db = await node!.connect()
-    await db.put(homesKey('users'), text, BACKGROUND)
+    await db.put(homesKey('users'), text, INTERNAL)
     return await formerHomes(db, service as string)
   })
 }
@@ -77,7 +79,7 @@ describe('formerHomes', () => {
     const cluster = await UpgradingCluster.of([OLD, OLD, OLD])
     const { simulation } = cluster
     const db = await cluster.connect()
-    await simulation.settle(db.put(homesKey('users'), valid, BACKGROUND))
+    await simulation.settle(db.put(homesKey('users'), valid, INTERNAL))
     for (const index of [0, 1]) await cluster.install(index, NEW)
     await expect(simulation.settle(formerHomes(db, 'users'))).rejects.toMatchObject({
       code: 'STORE_UPGRADE_REQUIRED',
