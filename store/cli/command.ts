@@ -23,7 +23,7 @@ export const EXIT = Object.freeze({
   degraded: 4,
   /** `status --exit-code`: some or all keys are unavailable. */
   unavailable: 5,
-  /** `restore --skip-damaged` has finished, but left out damaged partitions. */
+  /** `restore --skip-damaged` or `query --partial` has finished, but left out partitions. */
   incomplete: 6
 })
 

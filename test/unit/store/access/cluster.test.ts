@@ -314,6 +314,7 @@ describe('HTTP', () => {
     ],
     '/increment/': [['POST /increment/a%2Fcount', WRITERS]],
     '/run/': [['POST /run/other', ['elsewhere', 'admin'], '{"tag":"a/"}']],
+    '/query/': [['POST /query/other', ['elsewhere', 'admin'], '{}']],
     '/enqueue/': [
       ['POST /enqueue/a/jobs', WRITERS, '{"value":1}'],
       ['POST /enqueue/z', ['admin'], '{"value":1}']
