@@ -10,6 +10,7 @@ const EXAMPLES: Readonly<Record<string, () => Promise<unknown>>> = {
   'membership-only': () => import('./membership-only.ts'),
   nginx: () => import('./nginx/main.ts'),
   'observe-rebalance': () => import('./observe-rebalance.ts'),
+  search: () => import('./search/main.ts'),
   shop: () => import('./shop/main.ts'),
   'storage-engines': () => import('./storage-engines.ts')
 }

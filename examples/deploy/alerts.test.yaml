@@ -465,3 +465,51 @@ tests:
         expr: *firing
         exp_samples:
           - { value: 1, labels: '{alertname="CoterieQueueBehind", severity="warning"}' }
+
+  - name: an index fails
+    interval: 1m
+    input_series:
+      - series: coterie_index_failed{job="coterie", instance="a:7000", index="search"}
+        values: 0x9 1x40
+    promql_expr_test:
+      - { eval_time: 11m, expr: *firing }
+      - eval_time: 12m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieIndexFailed", severity="warning", instance="a:7000"}' }
+
+  - name: the process of an index keeps crashing
+    interval: 1m
+    input_series:
+      - series: coterie_index_restarts_total{job="coterie", instance="a:7000", index="search"}
+        values: 0x9 7+7x40
+    promql_expr_test:
+      - { eval_time: 11m, expr: *firing }
+      - eval_time: 12m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieIndexFailed", severity="warning", instance="a:7000"}' }
+
+  - name: an index falls behind
+    interval: 1m
+    input_series:
+      - series: coterie_index_lag_seconds{job="coterie", instance="a:7000", index="search"}
+        values: 0x9 8x40
+    promql_expr_test:
+      - { eval_time: 14m, expr: *firing }
+      - eval_time: 15m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieIndexBehind", severity="warning", instance="a:7000"}' }
+
+  - name: an index leaves out a key
+    interval: 1m
+    input_series:
+      - series: coterie_index_rejected_keys_total{job="coterie", instance="a:7000", index="search"}
+        values: 0x9 1x40
+    promql_expr_test:
+      - { eval_time: 9m, expr: *firing }
+      - eval_time: 10m
+        expr: *firing
+        exp_samples:
+          - { value: 1, labels: '{alertname="CoterieIndexRejectsKeys", severity="warning", instance="a:7000"}' }

@@ -200,6 +200,29 @@ groups:
           summary: '{{ $labels.instance }} has found damaged data in the last 6 hours.'
           description: Its log names the damaged node. Check the disk and memory there.
 
+  - name: coterie-indexes
+    rules:
+      - alert: CoterieIndexFailed
+        expr: coterie_index_failed == 1 or increase(coterie_index_restarts_total[5m]) > 3
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The index {{ $labels.index }} fails on {{ $labels.instance }}.'
+          description: The log of that node has the error, and names the key if one is at fault.
+      - alert: CoterieIndexBehind
+        expr: coterie_index_lag_seconds > 5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The index {{ $labels.index }} on {{ $labels.instance }} is behind the writes, so queries wait.'
+          description: Write more slowly, make apply or the queries faster, or add nodes.
+      - alert: CoterieIndexRejectsKeys
+        expr: increase(coterie_index_rejected_keys_total[30m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: 'The index {{ $labels.index }} on {{ $labels.instance }} has left out keys that it cannot parse.'
+          description: The log of that node names them. Correct or delete them, or change parse and raise the version.
+
   - name: coterie-operations
     rules:
       - alert: CoterieNodeUnprotected

@@ -57,6 +57,7 @@ import { findQuorumLoss, forceCommandLine, isRunning, quorumLossAdvice } from '.
 import { heldRepairs } from './repair-hold.ts'
 import { scrubFindings } from './scrub-status.ts'
 import { serviceFindings } from './service-findings.ts'
+import { indexFindings, type IndexHealth, summarizeIndexes } from './index-health.ts'
 import { type ServiceHealth, summarizeServices } from './service-health.ts'
 import { RESTORE_ADVICE } from '../protocol/restore-state.ts'
 
@@ -95,6 +96,8 @@ export interface Health {
   readonly aside?: readonly StoreAside[]
   /** The services that run on the nodes, sorted by name. Present if there are any. They do not affect `state`. */
   readonly services?: readonly ServiceHealth[]
+  /** The indexes of the nodes, sorted by name. Present if there are any. They do not affect `state`. */
+  readonly indexes?: readonly IndexHealth[]
 }
 
 /** The facts about a cluster that has a placement. */
@@ -133,11 +136,13 @@ export function assessHealth(
   const isTemporary =
     health.findings.some(({ kind }) => kind === 'missing') || health.absent?.some(({ waiting }) => waiting > 0) === true
   const notes = isTemporary ? [] : failureDomains(layout)
-  const services = summarizeServices([...states.working.values()])
+  const working = [...states.working.values()]
+  const [services, indexes] = [summarizeServices(working), summarizeIndexes(working)]
   return {
     ...health,
-    findings: [...health.findings, ...notes, ...serviceFindings(services)],
+    findings: [...health.findings, ...notes, ...indexFindings(working), ...serviceFindings(services)],
     ...(services.length > 0 && { services }),
+    ...(indexes.length > 0 && { indexes }),
     faultTolerance: faultTolerance(layout, partitions, store => counts(store, states))
   }
 }

@@ -111,6 +111,14 @@ export interface Finding {
     | 'few-partitions'
     /** A TLS certificate that nodes depend on expires soon, or has expired. Always a note. */
     | 'certificate'
+    /** An index cannot be opened or updated on some nodes. This and the other kinds for indexes are always notes. */
+    | 'index-failed'
+    /** Some nodes were started without an index that others have. */
+    | 'index-missing'
+    /** An index is seconds behind the writes. */
+    | 'index-behind'
+    /** An index is being built on some nodes. */
+    | 'index-building'
     /** A service's `acquire` throws or times out. Always a note. */
     | 'service-failing'
     /** No process serves some partitions of a service. Always a note. */

@@ -6,6 +6,7 @@ import { count, duration } from '../../membership/base/index.ts'
 import { type Clock, delay } from '../../membership/environment/index.ts'
 import { StoreError } from '../base/errors.ts'
 import type { Finding, Health, NodeReport } from './cluster-health.ts'
+import { startingIndex } from './index-health.ts'
 import { statusesIn } from './member-states.ts'
 import { countUnsettled } from './status.ts'
 
@@ -83,7 +84,8 @@ export function obstacleTo(goal: WaitGoal, { named, all, epoch, health }: Inspec
   const epochs = statusesIn([...named, ...all]).flatMap(status => (status.hungDisk === undefined ? status.epoch : []))
   if (epochs.some(own => own > epoch || (own < epoch && goal === 'balanced')))
     return 'The latest view change has not reached every node yet'
-  if (goal === 'healthy') return undefined
+  const index = startingIndex(statusesIn(all))
+  if (goal === 'healthy' || index !== undefined) return index
   const moves = describeMoves(health)
   if (moves !== undefined) return moves
   // A partition that is between two leaders is in no node's list of handovers.

@@ -12,6 +12,7 @@ import type { FaultTolerance } from '../admin/fault-tolerance.ts'
 import { OPERATION_KINDS } from '../admin/operation-meter.ts'
 import type { NodeStatus } from '../admin/status.ts'
 import type { QueueCounts } from '../client/queue/job-info.ts'
+import type { IndexStatus } from '../protocol/index-status.ts'
 import type { QueueReport } from '../protocol/queue-count.ts'
 import { SLOW_CAUSES } from '../protocol/slow-status.ts'
 import type { ViewChangeLog } from './view-change-log.ts'
@@ -73,6 +74,14 @@ const byService = <Service extends { readonly name: string }>(
   (services ?? []).flatMap(service =>
     read(service).map(({ labels, value }) => ({ labels: { service: service.name, ...labels }, value }))
   )
+
+/** The samples of each index on this node, with its name as a label. */
+const byIndex =
+  (read: (index: IndexStatus) => MetricSample[]): Family['read'] =>
+  ({ indexes = [] }) =>
+    indexes.flatMap(index =>
+      read(index).map(({ labels, value }) => ({ labels: { index: index.name, ...labels }, value }))
+    )
 
 function histogram(own: Readonly<Record<string, string>>, { buckets, totalMs, count }: DurationTotals): MetricSample[] {
   let below = 0
@@ -322,6 +331,54 @@ const FAMILIES: readonly Family[] = [
     type: 'gauge',
     help: 'Time for which the oldest waiting job of a queue has been due, or 0.',
     read: byQueue(({ oldestAgeMs }) => one(oldestAgeMs / 1000))
+  },
+  {
+    name: 'coterie_index_failed',
+    type: 'gauge',
+    help: '1 if an index cannot be opened, or cannot be updated in some partition, otherwise 0.',
+    read: byIndex(({ state }) => one(Number(state === 'failed')))
+  },
+  {
+    name: 'coterie_index_partitions',
+    type: 'gauge',
+    help: 'Replicas on this node, by the state of their part of an index.',
+    read: byIndex(({ partitions }) => by('state', partitions))
+  },
+  {
+    name: 'coterie_index_lag_seconds',
+    type: 'gauge',
+    help: 'How long the oldest committed change has been waiting for an index, in the partitions that are current.',
+    read: byIndex(({ lagMs }) => one(lagMs / 1000))
+  },
+  {
+    name: 'coterie_index_changes_total',
+    type: 'counter',
+    help: 'Changes that an index has applied, including those of builds.',
+    read: byIndex(({ changes }) => one(changes))
+  },
+  {
+    name: 'coterie_index_rejected_keys_total',
+    type: 'counter',
+    help: 'Times that an index has left out a key that it cannot parse.',
+    read: byIndex(({ rejected }) => one(rejected))
+  },
+  {
+    name: 'coterie_index_builds_total',
+    type: 'counter',
+    help: 'Partitions that an index has begun to build from nothing.',
+    read: byIndex(({ builds }) => one(builds))
+  },
+  {
+    name: 'coterie_index_queries_total',
+    type: 'counter',
+    help: 'Queries that an index has run on this node.',
+    read: byIndex(({ queries }) => one(queries))
+  },
+  {
+    name: 'coterie_index_restarts_total',
+    type: 'counter',
+    help: 'Times that an index was opened again after a crash or a failure to open.',
+    read: byIndex(({ restarts }) => one(restarts))
   },
   {
     name: 'coterie_service_partitions',

@@ -101,8 +101,8 @@ function spawn(module: string, root: string): ChildProcess {
   return fork(fileURLToPath(script), [module, root], {
     execArgv: inheritedFlags(process.execArgv),
     serialization: 'advanced',
-    // The node's standard output may be a stream of JSON, so the child writes to standard error.
-    stdio: ['ignore', 2, 2, 'ipc', 'pipe']
+    // The node's standard output may be a stream of JSON. A preloaded module may exit at the end of its input.
+    stdio: ['pipe', 2, 2, 'ipc', 'pipe']
   })
 }
 

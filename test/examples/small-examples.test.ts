@@ -49,6 +49,9 @@ const EXAMPLES: Readonly<Record<string, readonly (string | RegExp)[]>> = {
     'd and e have joined',
     /[1-9]\d* orders are paid and indexed; the accounts total 12000, as they did in all [1-9]/
   ],
+  'search/main': [
+    /([1-9]\d*) of \d+ paragraphs match[^]*lost its disk: all [1-9]\d* searches found \1 [^]*joined: all [1-9]\d* searches found \1 /
+  ],
   'jobs/main': [
     /killed (\w) while it was working on order \d+\n[^]*online\/\1 has vanished/,
     /60 orders have 60 invoices; [1-9]\d* jobs were delivered again/,

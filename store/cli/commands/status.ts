@@ -23,6 +23,7 @@ import { accessLines } from '../access-summary.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError, withAdvice } from '../command.ts'
 import { statusesIn } from '../../admin/member-states.ts'
 import { type ClusterTarget, fetchOwnStatuses, findWitness, parseTarget, viewAt } from '../connection.ts'
+import { indexTable } from '../index-table.ts'
 import { serviceTable } from '../service-table.ts'
 import { progressText } from '../cluster-feed.ts'
 import { fitLine, ProgressBar } from '../progress-bar.ts'
@@ -44,6 +45,8 @@ const NEVER_OBSTACLES: readonly Finding['kind'][] = [
   'absent',
   'aside',
   'certificate',
+  'index-missing',
+  'index-behind',
   'service-failing',
   'service-unserved'
 ]
@@ -293,10 +296,12 @@ function printText({ named, all, health }: Inspection, terminal: Terminal, listA
   for (const line of table(verbose ? [...HEAD, ...VERBOSE_HEAD] : HEAD, rows, terminal.columns)) terminal.out(line)
   if (listed.length < all.length)
     terminal.out(`${count(all.length - listed.length, 'ready node')} not shown; use --all to list every node`)
-  const services = serviceTable(health.services ?? [], terminal.columns)
-  if (services.length > 0) for (const line of ['', ...services]) terminal.out(line)
-  const totals = [levelLine(statuses), transactionsLine(statuses)].filter(line => line !== undefined)
-  if (totals.length > 0) for (const line of ['', ...totals]) terminal.out(line)
+  const sections = [
+    indexTable(health.indexes ?? [], terminal.columns),
+    serviceTable(health.services ?? [], terminal.columns),
+    [levelLine(statuses), transactionsLine(statuses)].filter(line => line !== undefined)
+  ]
+  for (const lines of sections) if (lines.length > 0) for (const line of ['', ...lines]) terminal.out(line)
   const access = accessLines(statuses.flatMap(status => status.access ?? []))
   if (access.length > 0) for (const line of ['', ...access]) terminal.out(line)
   if (verbose) for (const line of ['', ...definitionList(LEGEND, terminal.columns)]) terminal.out(line)

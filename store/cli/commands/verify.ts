@@ -114,6 +114,12 @@ export const verifyCommand: CliCommand = {
             `${plainCount(refused, 'stale write was', 'stale writes were')} refused`
         )
       }
+      if (report.index !== undefined) {
+        const { queries, failed, writes } = report.index
+        terminal.out(
+          `checked ${plainCount(queries, 'query', 'queries')} of an index against ${plainCount(writes, 'write')}; ${failed} timed out`
+        )
+      }
       if (report.upgrade !== undefined) {
         const { from, to, restarts } = report.upgrade
         terminal.out(

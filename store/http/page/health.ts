@@ -45,7 +45,15 @@ function exposureWarning(addresses: readonly string[]): TemplateResult | typeof 
 }
 
 const isWarning = ({ kind }: Finding): boolean =>
-  ['broken-link', 'failure-domain', 'certificate', 'hot-partition'].includes(kind) || kind.startsWith('service-')
+  [
+    'broken-link',
+    'failure-domain',
+    'certificate',
+    'hot-partition',
+    'index-failed',
+    'index-missing',
+    'index-behind'
+  ].includes(kind) || kind.startsWith('service-')
 
 const warning = (finding: Finding): TemplateResult =>
   html`<div class="health exposed"><span class="sign" aria-hidden="true">!</span><p>${findingText(finding)}</p></div>`

@@ -12,6 +12,7 @@ import { KeyBrowser } from './key-browser.ts'
 import { measured } from './measured.ts'
 import { MemberTable } from './members.ts'
 import { PlacementPanel } from './placement.ts'
+import { indexesPanel } from './indexes.ts'
 import { queuesPanel } from './queues.ts'
 import { rebalancePanel } from './rebalance.ts'
 import { servicesPanel } from './services.ts'
@@ -63,7 +64,9 @@ function show(next: Overview): void {
   render(rebalancePanel(next), element('rebalance'))
   render(hotPartitionsPanel(next, placement.select), element('hot-partitions'))
   render(changesPanel(next), element('changes'))
-  const { services } = next.health
+  const { indexes, services } = next.health
+  element('indexes').hidden = indexes === undefined
+  render(indexes && indexesPanel(indexes), element('indexes'))
   element('services').hidden = services === undefined
   render(services && servicesPanel(services), element('services'))
   element('queues').hidden = (next.queues?.queues.length ?? 0) === 0

@@ -8,6 +8,7 @@ import { plainCount } from '../../../membership/base/index.ts'
 import type { NodeStatus } from '../../admin/status.ts'
 import type { ChurnEvent } from './churn.ts'
 import type { HistoryOperation } from './history.ts'
+import type { IndexReport } from './index-workload.ts'
 import type { ReplicaComparison } from './replica-comparison.ts'
 import type { CoordinationWorkload } from './coordination-workload.ts'
 import type { UpgradeReport } from './rolling-upgrade.ts'
@@ -54,6 +55,8 @@ export interface VerifyReport {
   readonly values: number
   /** Present with `--churn`. */
   readonly workers?: WorkersReport
+  /** Present with `--churn`. */
+  readonly index?: IndexReport
   /** Present with `--upgrade-from`. */
   readonly upgrade?: UpgradeReport
 }

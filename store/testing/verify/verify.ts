@@ -8,6 +8,7 @@
  * - Locks, elections, counter values and job periods each go to exactly one client.
  * - No acknowledged write is lost. Values expire after their TTL, and never before.
  * - With churn, queues, fenced writes and ephemeral keys withstand paused and killed clients (worker-history.ts).
+ * - With churn, each query of an index sees every acknowledged write, and each partition once (index-workload.ts).
  * - No data is transferred twice.
  * - At the end, all nodes agree on the configuration and placement, every replica is where it belongs, and the replicas
  *   of each partition are byte-identical.
@@ -20,6 +21,7 @@
  *
  * Owns: the processes, their directories, the clients and the history file. It releases them all before it returns.
  */
+import { join } from 'node:path'
 import { count, list, plainCount } from '../../../membership/base/index.ts'
 import { createSystemClock, SeededRandom, type StorageFactory } from '../../../membership/environment/index.ts'
 import { connect } from '../../client/connect.ts'
@@ -29,10 +31,12 @@ import { Churn } from './churn.ts'
 import { checkDisks } from './disk-check.ts'
 import type { HistoryOperation } from './history.ts'
 import { HistoryFile } from './history-file.ts'
+import { INDEX_NAME, IndexWorkload } from './index-workload.ts'
 import { type InstalledRelease, loadUpgradable } from './installed-release.ts'
 import { checkListAppend } from './list-append.ts'
 import { ListAppendWorkload } from './list-append-workload.ts'
 import { readLast } from './last-reads.ts'
+import { CLI } from './node-process.ts'
 import { checkPages } from './pages.ts'
 import { ProcessCluster } from './process-cluster.ts'
 import { reportOf, type VerifyReport } from './report.ts'
@@ -56,7 +60,7 @@ interface VerifyOptions {
   readonly durationMs?: number
   /**
    * Whether to kill, pause, add, remove and permanently lose nodes during the run. It also adds worker processes, which
-   * use a queue, a lock and ephemeral keys, and are paused and killed.
+   * use a queue, a lock and ephemeral keys, and are paused and killed, and an index.
    * @default false
    */
   readonly churn?: boolean
@@ -80,6 +84,7 @@ interface VerifyOptions {
   readonly progress?: (line: string) => void
 }
 
+const INDEX_PROGRAM = join(CLI, '../../testing/verify/index-program.js')
 const CLIENTS = 3
 const WORKERS = 12
 /** Keys per round. */
@@ -119,6 +124,7 @@ class VerifyRun {
   readonly #coordination: CoordinationWorkload
   /** Undefined without churn, and during an upgrade, which has none. */
   readonly #workers: WorkerWorkload | undefined
+  readonly #queries: IndexWorkload | undefined
 
   constructor(
     options: ResolvedVerifyOptions,
@@ -147,6 +153,11 @@ class VerifyRun {
       }
       const components = { client: clients[0]!, addresses: cluster.addresses, progress: options.progress, problem }
       this.#workers = new WorkerWorkload(components, options.seed)
+      this.#queries = new IndexWorkload({
+        clock: this.#clock,
+        random: new SeededRandom(options.seed).fork('index'),
+        problem: sentence => this.#problems.push(`index: ${sentence}`)
+      })
     }
   }
 
@@ -182,6 +193,7 @@ class VerifyRun {
         this.#coordination.stop()
       }),
       this.#workers?.run(() => stopped || isDone()),
+      this.#queries?.run(this.#clients[1]!, () => stopped || isDone()),
       ...this.#clients.map(client => this.#coordinate(client))
     ]
     // A task may fail during a step of the churn. As an unhandled rejection, that would skip the cleanup.
@@ -290,6 +302,8 @@ class VerifyRun {
     progress('waiting for the cluster to settle, then reading every key again')
     await this.#cluster.settled(this.#clients[0]!, this.#churn.alive)
     const workers = await this.#workers?.check()
+    if ((await this.#queries?.query(this.#clients[0]!)) === false)
+      this.#problems.push('index: the settled cluster did not answer a query')
     await this.#coordination.check(this.#clients[0]!).catch((error: unknown) => {
       this.#problems.push(`coordination: ${(error as Error).message}`)
     })
@@ -331,7 +345,7 @@ class VerifyRun {
       coordination: this.#coordination,
       problems: this.#problems
     })
-    return workers === undefined ? report : { ...report, workers }
+    return workers === undefined ? report : { ...report, workers, index: this.#queries!.report }
   }
 }
 
@@ -358,6 +372,7 @@ async function runOnNewCluster(options: VerifyOptions): Promise<VerifyReport> {
   try {
     resolved.progress(`starting a cluster of ${plainCount(resolved.nodes, 'process', 'processes')}`)
     const args = options.storage === undefined ? [] : ['--storage', options.storage.option]
+    if (resolved.churn && oldRelease === undefined) args.push('--index', `${INDEX_NAME}=${INDEX_PROGRAM}`)
     const upgrading = oldRelease === undefined ? {} : { cli: oldRelease.cli, waitsForMissingNodes: true }
     const cluster = await ProcessCluster.form({ nodes: resolved.nodes, args, signal, ...upgrading })
     const clients: Client[] = []
