@@ -24,7 +24,6 @@ import {
   CLUSTER_NAME,
   COMMANDS,
   CONTENTS,
-  type Put,
   PUTS,
   RUNS,
   unpackLayout2,
