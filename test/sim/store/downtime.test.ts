@@ -224,6 +224,22 @@ test('downtime counts toward the TTLs of a transaction that was committed, but n
   await scene.check()
 })
 
+test('a prepared transaction is unlocked although the next leader has to wait for clocks', async () => {
+  const scene = await Scene.start({ network: { latencyMs: 40, jitterMs: 0 } })
+  const { simulation, nodes } = scene.cluster
+  const keys = Array.from({ length: 12 }, (_, index) => `prepared ${index}`)
+  const leaders = () => [...nodes.values()].flatMap(node => [...node.replicas.values()].flatMap(r => r.leader ?? []))
+  await scene.write(TTLS_MS)
+  const db = await scene.cluster.connect(MINUTE_MS)
+  const batch = db.batch(keys.map(key => ({ type: 'put', key, value: '', ttlMs: HOUR_MS })))
+  await simulation.run({ until: () => leaders().some(leader => leader.transactions.preparedParts().length > 0) })
+  await scene.outage(1000)
+  await scene.settle(batch)
+  await scene.sleep(5000)
+  expect(leaders().flatMap(({ locks }) => [...locks.held])).toHaveLength(0)
+  expect(await scene.settle(db.getMany(keys))).toEqual(keys.map(() => ''))
+})
+
 test('the keys that expired in an outage are deleted without being read', async () => {
   const scene = await Scene.start()
   await scene.write([2 * MINUTE_MS])

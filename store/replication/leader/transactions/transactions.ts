@@ -89,6 +89,8 @@ export class Transactions implements LeaderModule {
   /** Rebuilds the locks and decisions from the history that the leader has just adopted (rule X2). */
   load(): void {
     const { records, locks } = this.#context
+    // A tick may have loaded them while the clock was catching up. A lock that is taken twice is never released.
+    if (locks.isLoaded || this.#isLoading) return
     this.#isLoading = true
     records.load(loaded => {
       for (const { record, slot, seq } of loaded) {
@@ -214,7 +216,7 @@ export class Transactions implements LeaderModule {
   }
 
   tick(): void {
-    if (!this.#context.locks.isLoaded && !this.#isLoading) this.load()
+    this.load()
   }
 
   /** The disk reads of a load are dropped too, so the next tick starts it again. */
