@@ -18,6 +18,8 @@ const RETRY_MS = 500
 /** A response that takes longer says too little about the clock. */
 const ROUND_TRIP_MS_MAX = 10_000
 const REFRESH_MS = 3_600_000
+/** A request that is further behind its sender's latest one is from a new process, which starts at a random number. */
+const LATE_REQUESTS_MAX = 2 ** 20
 
 /** Bounds on what a wall clock shows, in Unix milliseconds. */
 export interface ClockReading {
@@ -52,12 +54,21 @@ interface Peer {
   askedAt: number
 }
 
+interface Asker {
+  /** The number of its latest request. */
+  readonly request: number
+  readonly askedAt: number
+  /** This node's `#offset` at that request. */
+  readonly offset: number
+  remindedAt: number
+}
+
 export class WallClocks implements ReplicaClocks {
   isEnabled = false
   readonly #components: WallClocksComponents
   readonly #peers = new Map<StoreId, Peer>()
-  /** The stores that have asked, with `#offset` at the latest response, and when each was last reminded. */
-  readonly #askers = new Map<StoreId, { readonly offset: number; remindedAt: number }>()
+  /** The stores that have asked. One that leaves the view may return with its distance, so it stays until that is old. */
+  readonly #askers = new Map<StoreId, Asker>()
   #live: ReadonlyMap<StoreId, number> = new Map()
   /** The wall clock minus the monotonic clock, as of the latest step. */
   #offset = -Infinity
@@ -105,12 +116,16 @@ export class WallClocks implements ReplicaClocks {
   }
 
   receive(from: StoreId, message: ClockMessage): void {
-    const { send, onReading } = this.#components
+    const { clock, send, onReading } = this.#components
     const wall = this.#wallNow()
     const peer = this.#peers.get(from)
     if (message.kind === 'ask') {
-      this.#askers.set(from, { offset: this.#offset, remindedAt: -Infinity })
-      send(from, { kind: 'clock', request: message.request, wall: Math.floor(wall) })
+      const { request } = message
+      const behind = (this.#askers.get(from)?.request ?? -1) - request
+      // The asker may ignore the response to a late or duplicate request, so that must not end the reminders.
+      if (behind < 0 || behind > LATE_REQUESTS_MAX)
+        this.#askers.set(from, { request, askedAt: clock.now(), offset: this.#offset, remindedAt: -Infinity })
+      send(from, { kind: 'clock', request, wall: Math.floor(wall) })
     } else if (message.kind === 'stepped') {
       if (this.#live.has(from)) this.#askAfresh(from)
     } else {
@@ -131,7 +146,9 @@ export class WallClocks implements ReplicaClocks {
       if (now - askedAt >= waitMs) this.#ask(store)
     }
     for (const [store, asker] of this.#askers) {
-      if (asker.offset === this.#offset || now - asker.remindedAt < RETRY_MS) continue
+      const isLive = this.#live.has(store)
+      if (!isLive && now - asker.askedAt > REFRESH_MS) this.#askers.delete(store)
+      if (!isLive || asker.offset === this.#offset || now - asker.remindedAt < RETRY_MS) continue
       asker.remindedAt = now
       this.#components.send(store, { kind: 'stepped' })
     }
@@ -141,7 +158,6 @@ export class WallClocks implements ReplicaClocks {
   changeView(live: ReadonlyMap<StoreId, number>): void {
     const before = this.#live
     this.#live = live
-    for (const store of this.#askers.keys()) if (!live.has(store)) this.#askers.delete(store)
     for (const store of [...this.#peers.keys()]) {
       if (!live.has(store)) this.#peers.delete(store)
       else if (live.get(store) !== before.get(store)) this.#askAfresh(store)

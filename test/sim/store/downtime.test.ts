@@ -195,6 +195,32 @@ test('clocks that are set one after the other while the cluster runs do not coun
   await scene.check()
 })
 
+test('a node that was cut off still notices the clocks that are set after its return', async () => {
+  const scene = await Scene.start({ driftPercent: 0, partitions: 1 })
+  const { cluster } = scene
+  const { faults } = cluster.simulation.network
+  await scene.write([YEAR_MS])
+  const leader = scene.all.find(index => cluster.nodes.get(index)!.replicas.get(0)!.isLeading)!
+  const others = scene.all.filter(index => index !== leader)
+  faults.partition(
+    [cluster.addressOf(leader)],
+    others.map(index => cluster.addressOf(index))
+  )
+  await cluster.simulation.run({ until: () => cluster.nodes.get(others[0]!)!.status().members === 2, everyMs: 100 })
+  faults.heal()
+  await cluster.rest()
+  await scene.sleep(10_000)
+  expect(cluster.nodes.get(leader)!.replicas.get(0)!.isLeading).toBe(true)
+  await scene.write(TTLS_MS)
+  for (const index of others) {
+    scene.stepClock(index, YEAR_MS)
+    await scene.sleep(3000)
+  }
+  await scene.outage(1000)
+  scene.allowGain(2 * GAIN_MS)
+  await scene.check()
+})
+
 test('time that two clocks disagreed about is not taken from later TTLs', async () => {
   const scene = await Scene.start({ driftPercent: 0 })
   await scene.write([YEAR_MS])
