@@ -12,6 +12,9 @@ import { isInternalKey, listedPrefix } from './internal-keys.ts'
 
 export const CLOCK_KEY: Uint8Array = Buffer.from(listedPrefix('clock', 'clock'))
 
+export const isClockKey = (key: Uint8Array): boolean =>
+  key.length === CLOCK_KEY.length && Buffer.compare(key, CLOCK_KEY) === 0
+
 /** The entry `seq` advanced the partition time by `ms`, to account for time without a leader. */
 export interface Skip {
   readonly seq: number

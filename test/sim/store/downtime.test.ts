@@ -1,10 +1,13 @@
 /** Rule S40: downtime counts toward TTLs, whatever one wall clock says, and never toward leases. */
 import { describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../membership/environment/index.ts'
+import { RECORDS } from '../../../store/client/calls/call.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { INTERNALS } from '../../../store/client/internals.ts'
+import { writeOne } from '../../../store/client/requests.ts'
 import { takeClusterSnapshot } from '../../../store/client/snapshot/backup-snapshot.ts'
 import { decodeRecords } from '../../../store/protocol/backup-page.ts'
+import { CLOCK_KEY } from '../../../store/protocol/clock-record.ts'
 import { isInternalKey } from '../../../store/protocol/internal-keys.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
@@ -321,6 +324,14 @@ test('leases outlast a jump of all clocks, and then end on time', async () => {
   await scene.sleep(15_000)
   expect(await scene.settle(other.get('presence'))).toBeUndefined()
   await scene.settle(other.lock('lock', { waitMs: MINUTE_MS }))
+})
+
+test('a node refuses a write of the clock record, which its next leader could not read', async () => {
+  const scene = await Scene.start({ partitions: 1 })
+  const writing = scene.withClient(db =>
+    writeOne(db[INTERNALS]().runner, { kind: 'put', key: CLOCK_KEY, value: Buffer.from('nonsense') }, RECORDS)
+  )
+  await expect(writing).rejects.toMatchObject({ code: 'STORE_INVALID_KEY' })
 })
 
 test('a backup has the clock of a queue without the downtime, also if it is incremental', async () => {
