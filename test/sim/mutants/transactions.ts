@@ -617,6 +617,22 @@ const MUTANTS: readonly Mutant[] = [
     test: STAGED_READS
   },
   {
+    name: 'atomic reads: a read lock overlooks a change of its keys',
+    rule: 'X15',
+    file: LOCKS,
+    find: '|| changed.conflictsWith(lock.access)',
+    replace: '',
+    test: STAGED_READS
+  },
+  {
+    name: 'atomic reads: a read lock vouches for keys that it does not cover',
+    rule: 'X15',
+    file: LOCKS,
+    find: '&& access.covers(step)',
+    replace: '',
+    test: STAGED_READS
+  },
+  {
     name: 'atomic reads: a reader stays younger than a clock that is behind',
     rule: 'X15',
     file: 'store/client/transactions/read-locker.ts',

@@ -255,6 +255,19 @@ describe('a transaction that only reads finishes beside writers', () => {
     expect([isConsistent, runs]).toEqual([true, runsMax])
   })
 
+  test('of other keys, which push the entry of its read out of the log', async () => {
+    const { reader, writer, settle, sleep, beside } = await formed({ replication: { logMemoryBytesMax: 0 } })
+    await settle(writer.put('{tag}list/1', 'item'))
+    const values = await beside(hammer(writer, tagged(1)), () =>
+      reader.transaction(async tx => {
+        const found = await tx.values({ prefix: '{tag}list/' }).all()
+        await sleep(300)
+        return found
+      })
+    )
+    expect(values).toEqual(['item'])
+  })
+
   test('whose clocks are behind', async () => {
     const { cluster, reader, beside } = await formed()
     const { transport, clock, random, log } = cluster.simulation.client('late')

@@ -89,7 +89,7 @@ export class TransactionGate {
       if (overdue.length > 0 && !proceeds({ ...request, access: Access.of(overdue) }, false)) return
       this.#expiry.tryRemove(overdue)
       const steps = this.#renewals.size === 0 ? request.steps : request.steps.map(step => this.#renewed(step))
-      const failed = this.#conditions.failed(steps) ?? changedSinceRead(this.#term.data.log, steps)
+      const failed = this.#conditions.failed(steps) ?? changedSinceRead(this.#term.data.log, this.#withinLog(steps))
       then(failed === undefined ? { kind: 'granted' } : { kind: 'failed', failed })
     }
     attempt()
@@ -97,6 +97,17 @@ export class TransactionGate {
       isCancelled = true
       cancelWait?.()
     }
+  }
+
+  /** Moves the checks whose reads have left the log in memory ahead, as far as read locks have seen no change. */
+  #withinLog(steps: readonly TransactionStep[]): readonly TransactionStep[] {
+    if (this.#locks.isFree) return steps
+    const { archivedIndex } = this.#term.data.log
+    return steps.map(step =>
+      'since' in step && step.since! < archivedIndex
+        ? { ...step, since: this.#locks.unchangedUpTo(step, step.since!) }
+        : step
+    )
   }
 
   /** Without this, a write would starve if its upload or its commit took longer than the interval of renewals. */

@@ -9,10 +9,12 @@
  * other partitions waits only for younger ones, and otherwise backs off. A request that holds no locks may always wait.
  *
  * The table also has the read locks that are in force (read-locks.ts). They hold back every write, except that of an
- * older transaction.
+ * older transaction. Each also notes when its keys last changed, which the log may be too short to tell (rule X8).
  *
  * Pure.
  */
+import type { KeyVisitor } from '../../../log/entry-list.ts'
+import type { ReplicaData } from '../../../log/replica-data.ts'
 import type { TransactionStep } from '../../../protocol/client-messages.ts'
 import { isBelow, isWithin, type KeyRange, keyText } from '../../../protocol/key-range.ts'
 import type { ReplicaErrorResponse } from '../../protocol/effects.ts'
@@ -46,9 +48,13 @@ export class Access {
     for (const step of steps) {
       if (step.kind === 'checkRange') access.readRange({ from: step.key, to: step.to })
       else if (step.kind === 'check') access.read([step.key])
-      else access.#writes.set(keyText(step.key), step.key)
+      else access.write(step.key)
     }
     return access
+  }
+
+  write(key: Uint8Array): void {
+    this.#writes.set(keyText(key), key)
   }
 
   read(keys: readonly Uint8Array[]): this {
@@ -59,6 +65,14 @@ export class Access {
   readRange(range: KeyRange): this {
     if (isBelow(range.from, range.to)) this.#ranges.push(range)
     return this
+  }
+
+  /** True if it reads the key or the whole range of a check. */
+  covers(step: TransactionStep): boolean {
+    if (step.kind !== 'checkRange') return this.#reads.has(keyText(step.key))
+    return this.#ranges.some(
+      range => isWithin(step.key, range) && (range.to === null || (step.to !== null && !isBelow(range.to, step.to)))
+    )
   }
 
   conflictsWith(other: Access): boolean {
@@ -102,6 +116,8 @@ export const removalClaim = (access: Access): LockClaim => ({ ...plainClaim(acce
 export interface ReadLock {
   readonly access: Access
   readonly age: number
+  /** While it is in force: no entry after this index, up to the table's `#noted`, has changed its keys or ranges. */
+  unchangedAfter: number
 }
 
 const holdsBack = (lock: ReadLock, { access, age, passesReaders }: LockClaim): boolean =>
@@ -143,6 +159,8 @@ export class LockTable implements LeaderModule {
   /** True if a fence was removed since the last tick. */
   #mustResume = false
   #isLoaded = false
+  /** The entries up to this index have been compared with the read locks. */
+  #noted = 0
 
   constructor(state: ReplicaState) {
     this.#state = state
@@ -183,6 +201,25 @@ export class LockTable implements LeaderModule {
   releaseReads(locks: readonly ReadLock[]): void {
     for (const lock of locks) this.#readLocks.delete(lock)
     this.#resumeWaiters()
+  }
+
+  /** Called when the commit index has advanced, while the new entries are still in memory. */
+  committed({ log, commit }: ReplicaData): void {
+    let seq = this.#noted + 1
+    this.#noted = commit
+    if (this.#readLocks.size === 0) return
+    const changed = new Access()
+    const note: KeyVisitor = (bytes, start, end) => changed.write(bytes.subarray(start, end))
+    while (seq <= commit && log.forEachKey(seq, note)) seq++
+    for (const lock of this.#readLocks)
+      if (seq <= commit || changed.conflictsWith(lock.access)) lock.unchangedAfter = commit
+  }
+
+  /** Returns a log index up to which a read lock has seen no change to what was read at `since`, or else `since`. */
+  unchangedUpTo(step: TransactionStep, since: number): number {
+    for (const { access, unchangedAfter } of this.#readLocks)
+      if (unchangedAfter <= since && access.covers(step)) return Math.max(since, this.#noted)
+    return since
   }
 
   /** The requests that read locks hold back, each with the age of the youngest such lock. */

@@ -50,7 +50,7 @@ export class ReadLocks implements LeaderModule {
     if (steps.length === 0 || this.#all.size >= state.options.waitingMax) return out.respond(ticket, this.#done())
     // No reader may hold back other reads, or the renewal of a lease.
     const access = Access.of(steps.filter(step => !isWrite(step) && !isInternalKey(step.key)))
-    const lock = { access, age, holdMs, request, dueAt: state.now + RESERVE_WAIT_MS_MAX }
+    const lock = { access, age, holdMs, request, dueAt: state.now + RESERVE_WAIT_MS_MAX, unchangedAfter: Infinity }
     this.#all.add(lock)
     this.#queued.add(lock)
     this.#admit([lock])
@@ -65,6 +65,7 @@ export class ReadLocks implements LeaderModule {
       if (writes.some(({ access, youngest }) => youngest < lock.age && access.conflictsWith(lock.access))) continue
       this.#queued.delete(lock)
       lock.dueAt = state.now + lock.holdMs
+      lock.unchangedAfter = term.data.commit
       locks.acquireRead(lock)
       // An entry that commits after the read would fail its validation.
       commits.after(term.data.log.last, () => this.#respond(lock, this.#done()))

@@ -173,6 +173,60 @@ describe('X15: a read lock', () => {
     expect(world.get(home, 'a1')).toBe('none')
   })
 
+  describe.each<[string, (since: number) => TransactionStep]>([
+    ['an absent key', since => check('a6', 0, since)],
+    ['a range', since => checkRange('a5', 'a7', since)]
+  ])('validates %s after the log has moved on', (_, stepOf) => {
+    const commitOf = ({ home }: Partitions): number => home.replica('A').data!.commit
+
+    function createAndDelete(world: Partitions): void {
+      for (const step of [put('a6', 'brief'), { kind: 'del', key: bytes('a6') } as const]) {
+        const ticket = world.commit([step], { startedAt: 1 })
+        world.settle()
+        expect(world.home.answer(ticket)).toBe('committed')
+      }
+    }
+
+    function validateLater(world: Partitions, since: number): string {
+      for (let entry = 0; entry < 3 * OPTIONS.logEntriesMax; entry++) write(world, 'a')
+      world.pass(200)
+      expect(world.home.replica('A').data!.log.archivedIndex).toBeGreaterThan(since + 2)
+      const ticket = world.request(world.home, { kind: 'validate', steps: [stepOf(since)] })
+      world.settle()
+      return world.home.answer(ticket)
+    }
+
+    test('if only other keys were written', () => {
+      const world = formed()
+      lock(world, world.home, 2, [stepOf(0)])
+      expect(validateLater(world, commitOf(world))).toBe('done')
+    })
+
+    test('unless an older transaction has passed it', () => {
+      const world = formed()
+      lock(world, world.home, 2, [stepOf(0)])
+      const since = commitOf(world)
+      createAndDelete(world)
+      expect(validateLater(world, since)).toBe('CONDITION_FAILED')
+    })
+
+    test('unless it was taken after the read', () => {
+      const world = formed()
+      const since = commitOf(world)
+      createAndDelete(world)
+      lock(world, world.home, 2, [stepOf(0)])
+      expect(validateLater(world, since)).toBe('CONDITION_FAILED')
+    })
+
+    test('unless it covers less than the read', () => {
+      const world = formed()
+      lock(world, world.home, 2, [check('a5', 0), checkRange('a5', 'a6', 0), checkRange('a61', 'a8', 0)])
+      const since = commitOf(world)
+      createAndDelete(world)
+      expect(validateLater(world, since)).toBe('CONDITION_FAILED')
+    })
+  })
+
   test('can be validated and released while the waiting writes fill the partition', () => {
     const world = formed()
     const { home } = world
