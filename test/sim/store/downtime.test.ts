@@ -1,10 +1,13 @@
 /** Rule S40: downtime counts toward TTLs, whatever one wall clock says, and never toward leases. */
 import { describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../membership/environment/index.ts'
+import { RECORDS } from '../../../store/client/calls/call.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { INTERNALS } from '../../../store/client/internals.ts'
+import { writeOne } from '../../../store/client/requests.ts'
 import { takeClusterSnapshot } from '../../../store/client/snapshot/backup-snapshot.ts'
 import { decodeRecords } from '../../../store/protocol/backup-page.ts'
+import { CLOCK_KEY } from '../../../store/protocol/clock-record.ts'
 import { isInternalKey } from '../../../store/protocol/internal-keys.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
@@ -195,6 +198,32 @@ test('clocks that are set one after the other while the cluster runs do not coun
   await scene.check()
 })
 
+test('a node that was cut off still notices the clocks that are set after its return', async () => {
+  const scene = await Scene.start({ driftPercent: 0, partitions: 1 })
+  const { cluster } = scene
+  const { faults } = cluster.simulation.network
+  await scene.write([YEAR_MS])
+  const leader = scene.all.find(index => cluster.nodes.get(index)!.replicas.get(0)!.isLeading)!
+  const others = scene.all.filter(index => index !== leader)
+  faults.partition(
+    [cluster.addressOf(leader)],
+    others.map(index => cluster.addressOf(index))
+  )
+  await cluster.simulation.run({ until: () => cluster.nodes.get(others[0]!)!.status().members === 2, everyMs: 100 })
+  faults.heal()
+  await cluster.rest()
+  await scene.sleep(10_000)
+  expect(cluster.nodes.get(leader)!.replicas.get(0)!.isLeading).toBe(true)
+  await scene.write(TTLS_MS)
+  for (const index of others) {
+    scene.stepClock(index, YEAR_MS)
+    await scene.sleep(3000)
+  }
+  await scene.outage(1000)
+  scene.allowGain(2 * GAIN_MS)
+  await scene.check()
+})
+
 test('time that two clocks disagreed about is not taken from later TTLs', async () => {
   const scene = await Scene.start({ driftPercent: 0 })
   await scene.write([YEAR_MS])
@@ -222,6 +251,22 @@ test('downtime counts toward the TTLs of a transaction that was committed, but n
   await scene.outage(HOUR_MS)
   scene.allowGain(GAIN_MS)
   await scene.check()
+})
+
+test('a prepared transaction is unlocked although the next leader has to wait for clocks', async () => {
+  const scene = await Scene.start({ network: { latencyMs: 40, jitterMs: 0 } })
+  const { simulation, nodes } = scene.cluster
+  const keys = Array.from({ length: 12 }, (_, index) => `prepared ${index}`)
+  const leaders = () => [...nodes.values()].flatMap(node => [...node.replicas.values()].flatMap(r => r.leader ?? []))
+  await scene.write(TTLS_MS)
+  const db = await scene.cluster.connect(MINUTE_MS)
+  const batch = db.batch(keys.map(key => ({ type: 'put', key, value: '', ttlMs: HOUR_MS })))
+  await simulation.run({ until: () => leaders().some(leader => leader.transactions.preparedParts().length > 0) })
+  await scene.outage(1000)
+  await scene.settle(batch)
+  await scene.sleep(5000)
+  expect(leaders().flatMap(({ locks }) => [...locks.held])).toHaveLength(0)
+  expect(await scene.settle(db.getMany(keys))).toEqual(keys.map(() => ''))
 })
 
 test('the keys that expired in an outage are deleted without being read', async () => {
@@ -279,6 +324,14 @@ test('leases outlast a jump of all clocks, and then end on time', async () => {
   await scene.sleep(15_000)
   expect(await scene.settle(other.get('presence'))).toBeUndefined()
   await scene.settle(other.lock('lock', { waitMs: MINUTE_MS }))
+})
+
+test('a node refuses a write of the clock record, which its next leader could not read', async () => {
+  const scene = await Scene.start({ partitions: 1 })
+  const writing = scene.withClient(db =>
+    writeOne(db[INTERNALS]().runner, { kind: 'put', key: CLOCK_KEY, value: Buffer.from('nonsense') }, RECORDS)
+  )
+  await expect(writing).rejects.toMatchObject({ code: 'STORE_INVALID_KEY' })
 })
 
 test('a backup has the clock of a queue without the downtime, also if it is incremental', async () => {
