@@ -35,7 +35,8 @@ export interface TokenOptions {
    */
   readonly write?: readonly (string | Uint8Array)[] | undefined
   /**
-   * The names of the commands that the holder may run, or `'*'` for all. A command may use any key of its partition.
+   * The names of the commands that the holder may run and of the indexes that it may query, or `'*'` for all. A command
+   * may use any key of its partition, and an index may return anything that it has.
    * @default []
    */
   readonly run?: readonly string[] | undefined

@@ -109,7 +109,7 @@ export class IndexRunner {
     this.#wakeWithin(COLLECT_MS)
   }
 
-  /** Rule I5: true while the partition cannot answer yet, and the index is on its way there. */
+  /** Rule I4: true while the partition cannot answer yet, and the index is on its way there. */
   isWarming(partition: number): boolean {
     if (this.#problem !== undefined || this.#isStopped) return false
     if (this.#feed === undefined) return this.#busyMs < OPENING_MS

@@ -25,7 +25,7 @@ export interface NodeIndexesComponents extends Pick<IndexRunnerComponents, 'envi
 export class NodeIndexes {
   readonly #components: NodeIndexesComponents
   readonly #runners = new Map<string, IndexRunner>()
-  /** The indexes that have yet to catch up for the first time (rule I8). */
+  /** The indexes that have yet to catch up for the first time (rule I6). */
   readonly #starting = new Set<IndexRunner>()
   /** What they have to reach: the commit indexes at the time when the node first had its data. */
   #startFloors: ReadonlyMap<number, number> | undefined

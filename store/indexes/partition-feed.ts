@@ -104,7 +104,7 @@ export class PartitionFeed {
     return data === undefined || (this.state === 'unchecked' && this.#judge(data) === 'undecided')
   }
 
-  /** Rule I4: true if the store has every key of the partition, at this log index or later. */
+  /** Rule I3: true if the store has every key of the partition, at this log index or later. */
   reaches(floor: number): boolean {
     const { seq, next } = this.#position
     return seq >= floor && next === null && this.failure === undefined && this.#reader !== undefined

@@ -1,6 +1,6 @@
 /**
  * How far a partition's index has come, and whether that is still a point in the replica's history. This one test is
- * all of an index's recovery (rule I3 in ../docs/internals/indexes.md).
+ * all of an index's recovery (rule I1 in ../docs/internals/indexes.md).
  *
  * Pure.
  */

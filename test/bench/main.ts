@@ -43,6 +43,7 @@ import { handoverBench } from './store/handover.ts'
 import { accessCostBench } from './store/access-cost.ts'
 import { httpCostBench } from './store/http-cost.ts'
 import { idleBench } from './store/idle.ts'
+import { indexesBench } from './store/indexes.ts'
 import { kvBench } from './store/kv.ts'
 import { largeValuesBench } from './store/large-values.ts'
 import { memoryBench } from './store/memory.ts'
@@ -56,6 +57,7 @@ const OPTIONS = {
   help: { type: 'boolean', short: 'h', default: false },
   json: { type: 'boolean', default: false },
   n: { type: 'string' },
+  file: { type: 'string' },
   seeds: { type: 'string' },
   runs: { type: 'string' },
   seconds: { type: 'string' },
@@ -349,6 +351,11 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     partitions: PARTITIONS,
     summary: 'puts and gets with and without access control (--runs TURNS)',
     run: values => accessCostBench(integerOption(values, 'runs', undefined))
+  },
+  indexes: {
+    partitions: PARTITIONS,
+    summary: 'an FTS5 index beside the same store in one process (--n DOCUMENTS, or --file with a document on each line)',
+    run: values => indexesBench(values.file, integerOption(values, 'n', undefined))
   },
   engines: {
     partitions: PARTITIONS,

@@ -36,6 +36,11 @@ const FACTS: Readonly<Record<string, readonly Fact[]>> = {
     ['records or # MiB', 'bulk/importer.ts', 'BATCH_BYTES_MAX', MIB],
     ['`--deadline` (# s)', 'cli/commands/import.ts', 'BATCH_DEADLINE_MS', 1000]
   ],
+  indexes: [
+    ['takes # s is killed', 'indexes/runtime.ts', 'CALL_MS_MAX', 1000],
+    ['may have # MiB', 'protocol/wire-limits.ts', 'queryInputBytesMax', MIB],
+    ['each part # MiB', 'protocol/wire-limits.ts', 'queryResultBytesMax', MIB]
+  ],
   locks: [['`ttlMs`, # seconds by default', 'client/locks/lock.ts', 'TTL_MS', 1000]],
   plugins: [['stalled for # seconds', 'testing/plugins/supervisor.ts', 'STALL_MS', 1000]],
   queues: [

@@ -14,6 +14,7 @@ const SERIES: Readonly<Record<string, string>> = {
   F: 'Fences',
   E: 'Ephemeral keys',
   Q: 'Queues',
+  I: 'Indexes',
   T: 'Services',
   A: 'Access control',
   C: 'Cluster changes',

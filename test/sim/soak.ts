@@ -1,5 +1,5 @@
 /**
- * Runs many seeds of the seven scenarios, on all cores, and prints what happened:
+ * Runs many seeds of the scenarios, on all cores, and prints what happened:
  * `npm run soak -- --seeds 1000`.
  *
  *     --seeds N       how many seeds (100)
@@ -8,7 +8,7 @@
  *     --duration MS   virtual time under faults, per seed (20000)
  *     --workers W     processes (one per core)
  *     --durability D  sync, or os: acknowledges before it syncs, and loses power (sync)
- *     --scenario S    store, transactions, both of those, queues, links, restarts, liveness, or all (all)
+ *     --scenario S    store, transactions, both of those, queues, links, restarts, liveness, indexes, or all (all)
  *     --json          the result as one JSON line
  *
  * For `--scenario liveness`:
@@ -26,6 +26,7 @@ import { parseArgs } from 'node:util'
 import { createSystemClock } from '../../membership/environment/system.ts'
 import type { Durability } from '../../store/replication/protocol/effects.ts'
 import { positiveInteger, runProgram, UsageError } from '../program.ts'
+import { runIndexScenario } from './indexes/scenario.ts'
 import { GROUP_CUTS, LASTING_FAULTS } from './store/lasting-faults.ts'
 import { type LinkScenarioResult, runLinkScenario } from './store/link-scenario.ts'
 import { type LivenessOptions, runLivenessScenario } from './store/liveness-scenario.ts'
@@ -69,6 +70,7 @@ const SCENARIOS = {
   queues: runQueueScenario,
   links: (seed: number, _durationMs: number, durability?: Durability) => runLinkScenario(seed, durability),
   restarts: runRestartScenario,
+  indexes: runIndexScenario,
   liveness: (seed: number, durationMs: number, durability: Durability = 'sync', options?: LivenessOptions) =>
     runLivenessScenario(seed, { durationMs, durability, ...options })
 }

@@ -39,7 +39,7 @@ export const tokenCommand: CliCommand = {
       'prefix',
       'allow writing and reading keys with this prefix, and the locks, elections, jobs and queues whose names have it'
     ),
-    run: repeatable('command', "allow running this server-side command; '*' for all"),
+    run: repeatable('name', "allow running this server-side command, or querying this index; '*' for all"),
     monitor: { type: 'boolean', help: 'allow status reports, metrics and the dashboard' },
     backup: { type: 'boolean', help: 'allow backups, which includes reading all keys and --monitor' },
     admin: { type: 'boolean', help: 'allow everything, including drain, force, restore and revoke' },

@@ -1,6 +1,6 @@
 /**
  * Writes keys and queries an index of them, whose `query` returns all rows. Each result must have every partition once,
- * and every key with a value that is no older than the last write acknowledged before the query began (rules I2, I4).
+ * and every key with a value that is no older than the last write acknowledged before the query began (rules I2, I3).
  *
  * Each key has one write in flight at a time. A key whose write has an unknown outcome is never written again.
  */

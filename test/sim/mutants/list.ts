@@ -10,6 +10,7 @@ import { DISTANCE_MUTANTS } from './distance.ts'
 import { DOWNTIME_MUTANTS } from './downtime.ts'
 import { FITNESS_MUTANTS } from './fitness.ts'
 import { GROUP_CUT_MUTANTS } from './group-cuts.ts'
+import { INDEX_MUTANTS } from './indexes.ts'
 import { JOIN_MUTANTS } from './join.ts'
 import { LINK_MUTANTS } from './links.ts'
 import { MARGIN_MUTANTS } from './margin.ts'
@@ -66,6 +67,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...PARTITION_COUNT_MUTANTS,
   ...PAST_WRITER_MUTANTS,
   ...DOWNTIME_MUTANTS,
+  ...INDEX_MUTANTS,
   ...HOLD_MUTANTS,
   ...IDLE_MUTANTS,
   ...PAUSE_MUTANTS,

@@ -8,6 +8,7 @@ import type { StoreId } from '../../../membership/model/configuration.ts'
 import type { Environment } from '../../../membership/environment/environment.ts'
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import { Client } from '../../../store/client/client.ts'
+import type { Indexes } from '../../../store/indexes/definition.ts'
 import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
 import { StoreNode } from '../../../store/node/node.ts'
 import type { NodeOptions } from '../../../store/node/options.ts'
@@ -64,6 +65,8 @@ export interface StoreClusterOptions extends SimulationOptions {
   readonly firstHost?: number
   /** Measures the disk of a node. @default disks are not measured */
   readonly gauge?: (index: number) => DiskGauge
+  /** Returns the indexes for each start of a node. @default none */
+  readonly indexes?: (index: number, environment: Environment) => Indexes
 }
 
 /** Hears of every node's view changes, and of every replica message before it is sent. */
@@ -196,6 +199,7 @@ export class StoreCluster {
       environment: this.#wiretap.tap(environment, this.addressOf(index), heard),
       bootId: host.bootId,
       commands: BANK_COMMANDS,
+      indexes: this.options.indexes?.(index, environment),
       levels: this.levels.get(index) ?? this.options.levels ?? LEVELS,
       diskGauge,
       ...(this.options.fold && { fold: this.options.fold })

@@ -1,0 +1,107 @@
+/** Mutants of the rules of indexes. */
+import { type Mutant, mutantsOf } from './mutant.ts'
+
+const [RANDOM, EVENTS, FAILURES] = ['random', 'events', 'failures'].map(name => `test/sim/indexes/${name}.test.ts`)
+const at = (rule: string, file: string, test: string | undefined) => ({ rule, file: `store/${file}.ts`, test: test! })
+
+const mutant = mutantsOf('indexes')
+
+export const INDEX_MUTANTS: readonly Mutant[] = [
+  mutant(
+    'a query ignores its floor',
+    at('I3', 'indexes/partition-feed', RANDOM),
+    'seq >= floor && next === null',
+    'floor >= 0 && seq >= 0 && next === null'
+  ),
+  mutant(
+    'an unfinished build answers',
+    at('I3', 'indexes/partition-feed', RANDOM),
+    'floor && next === null &&',
+    'floor && next !== undefined &&'
+  ),
+  mutant('a follower gets no floor', at('I3', 'client/query', RANDOM), 'Math.min(known.floor ?? floor, floor)', '0'),
+  mutant(
+    'floors rise with every round',
+    at('I3', 'client/query', FAILURES),
+    'Math.min(known.floor ?? floor, floor)',
+    'floor'
+  ),
+  mutant(
+    'an answered partition is offered again',
+    at('I2', 'client/query', RANDOM),
+    'this.#unanswered.has(partition) ? addresses.shift() : undefined',
+    'addresses.shift()'
+  ),
+  mutant(
+    'any position belongs to the replica',
+    at('I1', 'indexes/position', FAILURES),
+    'source !== expectedSource ||',
+    "source === '' || expectedSource === '' ||"
+  ),
+  mutant(
+    'a position ahead of the replica is valid',
+    at('I1', 'indexes/position', FAILURES),
+    "return logged === ballot || !isComplete ? 'undecided' : 'invalid'",
+    "return 'valid'"
+  ),
+  mutant(
+    'a position ahead of the replica is invalid',
+    at('I1', 'indexes/position', EVENTS),
+    "return logged === ballot || !isComplete ? 'undecided' : 'invalid'",
+    "return 'invalid'"
+  ),
+  mutant(
+    'compacted changes are skipped',
+    at('I1', 'indexes/change-reader', RANDOM),
+    'if (log.hasCompactedChangesAfter(after)) return undefined',
+    ''
+  ),
+  mutant(
+    'a build keeps the old rows',
+    at('I1', 'indexes/feed', RANDOM),
+    'await this.#components.runtime.calls.drop(feed.partition)',
+    ''
+  ),
+  mutant(
+    'unapplied changes are not read',
+    at('I3', 'indexes/change-reader', RANDOM),
+    'this.data.unappliedChange(key)',
+    'key && undefined'
+  ),
+  mutant(
+    'a quiet position is never stored',
+    at('I1', 'indexes/partition-feed', EVENTS),
+    'return seq - this.#storedSeq < QUIET.entries && log.bytesBetween(this.#storedSeq, seq) < QUIET.bytes',
+    'return true'
+  ),
+  mutant(
+    'a handover ignores the index',
+    at('I4', 'replication/transfer/sender', FAILURES),
+    'this.isWarming = ack.warming === true',
+    ''
+  ),
+  mutant(
+    'a handover waits for a stuck index',
+    at('I4', 'indexes/index-runner', FAILURES),
+    'if (this.#busyMs >= STUCK_MS || feed?.failure',
+    'if (feed?.failure'
+  ),
+  mutant(
+    'a change that throws is skipped',
+    at('I5', 'indexes/feed', FAILURES),
+    'return this.#fail(steps[0]!.feed, error, keys[0])',
+    'return this.#advance(steps[0]!, true)'
+  ),
+  mutant(
+    'a node is ready before its index',
+    at('I6', 'indexes/node-indexes', EVENTS),
+    'if (floors.every(hasReached))',
+    ''
+  ),
+  mutant(
+    'an index fills the disk',
+    at('space', 'indexes/feed', FAILURES),
+    'bytes === 0 || host.space.admitsDerived(bytes)',
+    'true'
+  )
+]

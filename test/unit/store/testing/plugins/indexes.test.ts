@@ -1,0 +1,126 @@
+/** `checkIndex` accepts correct indexes, and names the rule that each common mistake breaks. */
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { expect, test } from 'vitest'
+import * as search from '../../../../../examples/search/search.ts'
+import type { IndexDefinition, IndexStore } from '../../../../../store/index.ts'
+import { checkIndex, type ConformanceError } from '../../../../../store/testing/index.ts'
+
+const SAMPLES = {
+  entries: {
+    'docs/gcc': { text: 'C compiler' },
+    'docs/ghc': { text: 'Haskell compiler' },
+    'docs/vim': { text: 'editor' },
+    'docs/ed': { text: 'line editor' }
+  },
+  inputs: ['compiler', 'editor']
+}
+
+interface Row {
+  readonly partition: number
+  readonly key: string
+  readonly value: string
+}
+
+const MISTAKES = {
+  'does not await its work': 'A query finds',
+  'shares its rows between stores': 'Each store keeps',
+  'ignores the partitions': 'query uses exactly',
+  'limits before it filters': 'query uses exactly',
+  'looks for a partition in their text': 'query uses exactly',
+  'only inserts': 'A change that is repeated',
+  'keeps the first value': 'A change replaces',
+  'ignores deletions': 'A change whose value is undefined',
+  'drops everything': 'drop deletes',
+  'drops nothing': 'drop deletes',
+  'compares keys without case': 'Keys are kept',
+  'returns keys up to NUL': 'Keys are kept',
+  'keeps its rows in memory, but its positions on disk': 'After a restart',
+  'stores no position without changes': 'After a restart',
+  'keeps the position of a dropped partition': 'After a restart',
+  'stores the position first': 'If a change fails',
+  'swallows errors': 'If a change fails'
+} as const
+
+/** A list of rows in a JSON file, with at most one mistake. */
+function listIndex(mistake?: keyof typeof MISTAKES): IndexDefinition<string> {
+  const shared = { rows: [] as Row[], positions: {} as Record<number, string> }
+  function open({ directory }: { directory: string }): IndexStore<string> {
+    const file = `${directory}/rows.json`
+    const stored = existsSync(file)
+      ? (JSON.parse(readFileSync(file, 'utf8')) as typeof shared)
+      : { rows: [], positions: {} }
+    const state = mistake === 'shares its rows between stores' ? shared : stored
+    if (mistake === 'keeps its rows in memory, but its positions on disk') state.rows = []
+    const fold = (key: string): string => (mistake === 'compares keys without case' ? key.toLowerCase() : key)
+    const apply: IndexStore<string>['apply'] = updates => {
+      for (const { partition, changes, position } of updates) {
+        if (mistake === 'stores the position first') state.positions[partition] = position
+        for (const { key, value } of changes) {
+          const others = state.rows.filter(row => fold(row.key) !== fold(key))
+          if (value === undefined) state.rows = mistake === 'ignores deletions' ? state.rows : others
+          else if (mistake !== 'keeps the first value' || others.length === state.rows.length)
+            state.rows = [...(mistake === 'only inserts' ? state.rows : others), { partition, key, value }]
+        }
+        if (changes.length > 0 || mistake !== 'stores no position without changes')
+          state.positions[partition] = position
+      }
+    }
+    return {
+      positions: () => Object.entries(state.positions).map(([partition, position]) => [Number(partition), position]),
+      apply(updates) {
+        if (mistake === 'does not await its work') return void setTimeout(apply, 60_000, updates).unref()
+        const applying = (async () => await apply(updates))()
+        return mistake === 'swallows errors' ? Promise.allSettled([applying]) : applying
+      },
+      drop(partition) {
+        if (mistake !== 'keeps the position of a dropped partition') Reflect.deleteProperty(state.positions, partition)
+        if (mistake !== 'drops nothing')
+          state.rows = state.rows.filter(row => row.partition !== partition && mistake !== 'drops everything')
+      },
+      query(word: string, partitions) {
+        const isOwn = ({ partition }: Row): boolean =>
+          mistake === 'looks for a partition in their text'
+            ? partitions.join().includes(String(partition))
+            : mistake === 'ignores the partitions' || partitions.includes(partition)
+        return state.rows
+          .filter(({ value }) => value.includes(word))
+          .slice(0, mistake === 'limits before it filters' ? 30 : Infinity)
+          .filter(isOwn)
+          .map(({ key }) => ({
+            key: mistake === 'returns keys up to NUL' ? key.split('\0')[0] : key,
+            score: 1 / (state.rows.length + 1)
+          }))
+      },
+      close: () => writeFileSync(file, JSON.stringify(state))
+    }
+  }
+  return { prefix: 'docs/', open }
+}
+
+test('accepts the example with SQLite, and a list whose scores depend on its other rows', async () => {
+  await expect(checkIndex(search, SAMPLES)).resolves.toBeUndefined()
+  await expect(checkIndex(listIndex(), SAMPLES)).resolves.toBeUndefined()
+})
+
+test.each(Object.entries(MISTAKES))('catches an index that %s', async (mistake, rule) => {
+  const error = (await checkIndex(listIndex(mistake as keyof typeof MISTAKES), SAMPLES).catch(
+    (thrown: unknown) => thrown
+  )) as ConformanceError
+  expect(error.problems.map(problem => problem.rule)).toContainEqual(expect.stringContaining(rule))
+})
+
+test('refuses samples that could show nothing', async () => {
+  const { entries, inputs } = SAMPLES
+  for (const samples of [
+    undefined,
+    { entries },
+    { entries, inputs: [] },
+    { entries: { 'docs/a': 1 }, inputs },
+    { entries: { ...entries, other: 1 }, inputs }
+  ])
+    await expect(checkIndex(search, samples as never)).rejects.toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
+  await expect(checkIndex(search, { entries, inputs: ['absent'] })).rejects.toThrow('the entries changed no result')
+  await expect(checkIndex(search, { entries: { ...entries, 'docs/bad': '{' }, inputs })).rejects.toThrow(
+    '"docs/bad" was rejected'
+  )
+})
