@@ -4,11 +4,10 @@
  * A TTL may expire late, so it only reclaims space. Each record also holds its expiry time, which every read checks.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { silentLog } from '../../membership/environment/index.ts'
 import { optionChecks } from '../base/validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import type { VersionedEntry } from '../client/versions.ts'
-import { createWarnOnce } from '../base/warnings.ts'
+import { StoreError } from '../base/errors.ts'
 import { WIRE_LIMITS } from '../protocol/wire-limits.ts'
 import { CallOrder } from './call-order.ts'
 import { prefixOf, type PrefixOptions, succeeds, toTtlMs } from './keyspace.ts'
@@ -64,8 +63,8 @@ type Callback<Result> = (error: unknown, result?: Result) => void
 const RECORD = Object.freeze({ keyEncoding: 'utf8', valueEncoding: 'json' } as const)
 const DAY_MS = 86_400_000
 
-const TOUCH_IGNORED =
-  'touch left a session unchanged, because the object that it was given has other data and seems to be an outdated copy: pass only { cookie }, or the result of get'
+const OUTDATED_COPY =
+  'touch did not change the session, because the object that it was given has other data and seems to be an outdated copy: pass only { cookie }, or the result of get'
 
 const isLive = (record: SessionRecord): boolean => record.expiresAt > Date.now()
 
@@ -98,7 +97,6 @@ class Sessions {
   readonly #prefix: string
   readonly #ttlMs: number
   readonly #order = new CallOrder()
-  readonly #warnOnce = createWarnOnce(silentLog)
   readonly #origins = new WeakMap<Session, Origin>()
 
   constructor(db: AnyClient, options: SessionStoreOptions) {
@@ -133,7 +131,10 @@ class Sessions {
     await this.#order.write(key, () => this.#put(key, record))
   }
 
-  /** Changes only the cookie. A request that merely renews it gives way to any change since it loaded the session. */
+  /**
+   * Changes only the cookie. A request that merely renews it gives way to any change since it loaded the session.
+   * @throws {StoreError} CONDITION_FAILED if the caller's own copy, whose intent is unknown, would have to give way
+   */
   async touch(id: string, session: Session): Promise<void> {
     const key = this.#prefix + id
     const [given, known] = [copyOf(session), this.#origins.get(session)]
@@ -153,7 +154,7 @@ class Sessions {
       const isOutdated =
         !areSame(current, origin?.stored ?? settings) || (wasRenewed && record.expiresAt < stored.expiresAt)
       if (mayGiveWay && isOutdated && !isExplicit) {
-        if (origin === undefined && isPlain) this.#warnOnce('touch', TOUCH_IGNORED)
+        if (origin === undefined && isPlain) throw new StoreError('CONDITION_FAILED', OUTDATED_COPY)
         return
       }
       if (await succeeds(this.#put(key, record, { ifVersion: entry.version }))) {

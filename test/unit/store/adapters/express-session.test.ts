@@ -52,13 +52,12 @@ describe.each([
   })
 
   test('even if it passes a copy of the session', async () => {
-    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
-    const store = createSessionStore({ Store }, db)
     await store.set('a', { cookie: lasting(after), user: 'ada' })
     await store.touch('a', Object.assign(new (class Request {})(), { cookie: lasting(before) }))
-    expect(warn).not.toHaveBeenCalled()
-    await store.touch('a', { cookie: lasting(before), user: 'guest' })
-    expect(warn).toHaveBeenCalledExactlyOnceWith(expect.stringContaining('outdated copy'), 'StoreWarning')
+    await expect(store.touch('a', { cookie: lasting(before), user: 'guest' })).rejects.toMatchObject({
+      code: 'CONDITION_FAILED',
+      definite: true
+    })
     expect((await load()).cookie!.originalMaxAge).toBe(after)
   })
 
