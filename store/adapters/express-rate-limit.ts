@@ -4,6 +4,7 @@
  * Each client has one counter, whose TTL is its window. The window starts with the client's first request and is timed
  * by the cluster, so it does not depend on the clocks of the web servers.
  */
+import { optionChecks } from '../base/validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { CallOrder } from './call-order.ts'
 import { isOverdue, prefixOf, type PrefixOptions, succeeds, TEXT, toTtlMs } from './keyspace.ts'
@@ -45,6 +46,7 @@ export class CoterieRateLimitStore {
   readonly #order = new CallOrder()
   readonly #refunds = new Map<string, Refund>()
   #windowMs = 60_000
+  #hasLimiter = false
 
   /** @throws {StoreError} STORE_INVALID_OPTIONS */
   constructor(db: AnyClient, options: PrefixOptions = {}) {
@@ -56,8 +58,16 @@ export class CoterieRateLimitStore {
     nameCallers(this.prototype, ['get', 'increment', 'decrement', 'resetKey', 'resetAll'])
   }
 
-  /** Called by express-rate-limit with the options of the limiter. */
+  /**
+   * Called by express-rate-limit with the options of the limiter.
+   * @throws {StoreError} STORE_INVALID_OPTIONS if a limiter with another window already uses this store
+   */
   init({ windowMs }: { readonly windowMs: number }): void {
+    if (this.#hasLimiter && toTtlMs(windowMs) !== this.#windowMs)
+      optionChecks.fail(
+        'limiters with different windows cannot share one CoterieRateLimitStore: give each its own store and prefix'
+      )
+    this.#hasLimiter = true
     this.#windowMs = toTtlMs(windowMs)
   }
 

@@ -20,6 +20,13 @@ test('a window keeps its end when its count returns to zero', async () => {
   expect(resetTime.getTime()).toBeLessThanOrEqual(Date.now() + HOUR_MS)
 })
 
+test('a second limiter cannot change the window of a store', async () => {
+  const store = open()
+  store.init({ windowMs: HOUR_MS })
+  expect(() => store.init({ windowMs: 1000 })).toThrow(expect.objectContaining({ code: 'STORE_INVALID_OPTIONS' }))
+  expect((await store.increment('a')).resetTime.getTime()).toBeGreaterThan(Date.now() + HOUR_MS / 2)
+})
+
 test('decrement does not start a window', async () => {
   await open().decrement('a')
   expect(await db.count()).toBe(0)
