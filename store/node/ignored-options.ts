@@ -3,7 +3,6 @@
  *
  * Pure.
  */
-import type { MembershipOptions } from '../../membership/index.ts'
 import type { StoreSettings } from '../protocol/agreed-state.ts'
 import { type ResolvedNodeOptions, startsAlone } from './options.ts'
 
@@ -41,17 +40,4 @@ export function outgrownDev(options: ResolvedNodeOptions, members: number): Igno
   if (!options.dev || !startsAlone(options) || members === 1) return []
   const message = `the cluster has grown to ${members} nodes, so replace the option dev with seeds: without them, this node would create a second cluster if it lost its directory`
   return [{ option: 'dev', message }]
-}
-
-/** Entries of the option `membership` that the node has overridden. */
-export function ignoredMembershipOptions(
-  given: ResolvedNodeOptions['membership'],
-  used: MembershipOptions
-): IgnoredOption[] {
-  return Object.entries(given)
-    .filter(([name, value]) => value !== undefined && used[name as keyof MembershipOptions] !== value)
-    .map(([name]) => ({
-      option: `membership.${name}`,
-      message: `the option membership.${name} is ignored: the node derives it from its own options and its directory`
-    }))
 }

@@ -322,7 +322,31 @@ const NAMES = Object.freeze([
   'replication'
 ])
 
+/** The options of the membership that a node derives from its own options and its directory. */
+const DERIVED_MEMBERSHIP_OPTIONS: readonly (keyof MembershipOptions)[] = Object.freeze([
+  'clusterName',
+  'seeds',
+  'peers',
+  'found',
+  'expect',
+  'settings',
+  'foundingSettings',
+  'storeId',
+  'incarnation',
+  'metadata',
+  'clusterId',
+  'role'
+])
+
 const { fail: invalid, integer } = optionChecks
+
+/** @throws {StoreError} STORE_INVALID_OPTIONS */
+function refuseDerivedOptions(membership: Partial<MembershipOptions>): void {
+  const name = DERIVED_MEMBERSHIP_OPTIONS.find(derived => membership[derived] !== undefined)
+  if (name === undefined) return
+  const own = name === 'metadata' ? 'zone, weight or tags' : NAMES.find(known => known === name)
+  invalid(`the node sets membership.${name} itself: ${own === undefined ? 'remove it' : `use the node's option ${own}`}`)
+}
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS if a tag starts with the reserved prefix `coterie.` */
 export function refuseReservedTags(tags: Readonly<Record<string, string>> = {}): void {
@@ -400,6 +424,7 @@ export function resolveNodeOptions(options: Partial<NodeOptions> = {}): Resolved
   if (options.replicas !== undefined) integer(options.replicas, 'replicas', 1, 16)
   integer(resolved.weight, 'weight', 0, 1000)
   refuseReservedTags(resolved.tags)
+  refuseDerivedOptions(options.membership ?? {})
   if (!['voter', 'agent'].includes(resolved.role))
     invalid(`role must be 'voter' or 'agent', not ${JSON.stringify(resolved.role)}`)
   const found = (optionChecks.boolean(resolved.dev, 'dev') && startsAlone(resolved)) || resolved.found

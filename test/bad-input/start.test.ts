@@ -40,6 +40,9 @@ describe('options', () => {
       { replication: { toString: 3 } as never },
       /unknown option 'replication.toString'/
     ],
+    ['a cluster name for the membership', { membership: { clusterName: 'a' } }, /use the node's option clusterName/],
+    ['a zone for the membership', { membership: { metadata: { zone: 'a' } } }, /zone, weight or tags/],
+    ['a store ID for the membership', { membership: { storeId: 'a' } }, /membership.storeId itself: remove it/],
     ['no directory', { directory: '' }, /directory/],
     ['a directory that is not a path', { directory: 7 }, /directory/],
     ['listen without a port', { listen: 'localhost' }, /listen must be 'host:port'/],

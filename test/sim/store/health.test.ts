@@ -191,6 +191,6 @@ test('warns about options that have no effect', async () => {
   await cluster.form()
   await restart({ replicas: 1, partitions: 4, expect: 1 })
   expect(warnings()).toEqual([])
-  await restart({ replicas: 3, partitions: 8, expect: 3, membership: { clusterName: 'other' } })
-  expect(warnings()).toEqual(['membership.clusterName', 'replicas', 'partitions', 'expect'])
+  await restart({ replicas: 3, partitions: 8, expect: 3 })
+  expect(warnings()).toEqual(['replicas', 'partitions', 'expect'])
 })
