@@ -77,7 +77,7 @@ export async function configureCluster(
     const { revision } = state.controls
     if (isDeepStrictEqual(wanted, state.controls)) {
       // This node may not have heard of a change that this one is meant to undo.
-      if (proposals === 0) await confirmBriefly(membership, change)
+      if (proposals === 0) await confirmBriefly(membership)
       if (membership.state.controls.revision === revision) return
       continue
     }
@@ -92,22 +92,20 @@ export async function configureCluster(
 }
 
 /**
- * Brings this node's configuration up to date. Without a majority it only warns, because a repeated change succeeds
- * even while the cluster has no quorum.
- * @throws {StoreError} NOT_READY if this node is not a member
+ * Brings this node's configuration up to date.
+ * @throws {StoreError} STORE_DEADLINE_EXCEEDED without a majority; NOT_READY if this node is not a member
  */
-async function confirmBriefly(membership: ConfiguredMembership, { kind }: ClusterChange): Promise<void> {
-  const { clock, log } = membership.environment
+async function confirmBriefly(membership: ConfiguredMembership): Promise<void> {
+  const { clock } = membership.environment
   const timeout = new AbortController()
   const cancel = setIoTimeout(clock, CONFIRM_MS, () => timeout.abort())
   try {
     await membership.confirm({ signal: timeout.signal })
   } catch (cause) {
     if (timeout.signal.aborted) {
-      const next = 'repeat the change when this node reaches a majority of the voters'
-      log.warn(
-        { change: kind, next },
-        'the change is already in effect on this node, but no majority has confirmed that'
+      throw new StoreError(
+        'STORE_DEADLINE_EXCEEDED',
+        'the change is already in effect on this node, but no majority has confirmed that: repeat it when this node reaches a majority of the voters'
       )
     } else if (cause instanceof MembershipError && cause.code !== 'MEMBERSHIP_CLOSED') {
       throw new StoreError('NOT_READY', 'this node is not a member: repeat the change when it has rejoined', { cause })

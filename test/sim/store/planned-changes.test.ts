@@ -271,11 +271,15 @@ describe('a change that undoes another', () => {
     expect(statuses().map(isPaused)).toEqual([false, false, false])
   })
 
-  test('succeeds without a quorum if there is nothing to undo', async () => {
-    const { cluster, configure, last } = await formed(3)
-    for (const index of [0, 1]) cluster.crash(index)
-    await configure({ kind: 'resumeRebalance' })
-    expect(isPaused(last.status())).toBe(false)
+  test('fails through a node that has not heard of the other and has no quorum', async () => {
+    const { simulation, settle, nodes, last } = await formed(3)
+    simulation.network.faults.partition([last.address], [nodes.get(0)!.address, nodes.get(1)!.address])
+    await settle(nodes.get(0)!.configure({ kind: 'pauseRebalance' }))
+    await expect(settle(last.configure({ kind: 'resumeRebalance' }))).rejects.toMatchObject({
+      code: 'STORE_DEADLINE_EXCEEDED',
+      definite: true
+    })
+    expect(isPaused(nodes.get(0)!.status())).toBe(true)
   })
 })
 
