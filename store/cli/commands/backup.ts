@@ -65,7 +65,7 @@ export const backupCommand: CliCommand = {
   async run(given, terminal) {
     const [directory = ''] = given.positionals
     if (given.flag('check')) return await check(directory, given, terminal)
-    const options = { ...sharedOptions(given, terminal), from: given.text('from') }
+    const options = { ...sharedOptions(given), from: given.text('from') }
     const target = parseTarget(given, terminal)
     const { result, elapsedMs } = await withBytesClient(target, db =>
       withProgress(terminal, progress =>
@@ -183,7 +183,7 @@ export const restoreCommand: CliCommand = {
     if (prefix !== undefined) refuseOptions(given, '--prefix', ['versions-above'])
     else if (overwrite) throw new UsageError('--overwrite needs --prefix', "use --prefix '' to select all keys")
     const options = {
-      ...sharedOptions(given, terminal),
+      ...sharedOptions(given),
       prefix,
       overwrite,
       keepTtl: given.flag('keep-ttl'),
@@ -268,7 +268,7 @@ function listDamage(error: unknown, terminal: Terminal, next: string | undefined
 async function abort(given: Arguments, terminal: Terminal): Promise<number> {
   refuseOptions(given, '--abort', ['prefix', 'overwrite', 'keep-ttl', 'skip-damaged', 'versions-above', 'rate'])
   if (given.positionals.length > 0) throw new UsageError('--abort takes no directory', 'run coterie restore --abort')
-  const { deadlineMs } = sharedOptions(given, terminal)
+  const { deadlineMs } = sharedOptions(given)
   const aborted = await withBytesClient(parseTarget(given, terminal), db => abortRestore(db, { deadlineMs }))
   const text = aborted
     ? 'aborted the restore: its data is discarded, and the cluster serves applications again'
@@ -302,18 +302,15 @@ function refuseOptions(given: Arguments, mode: string, names: readonly string[])
   if (other !== undefined) throw new UsageError(`--${other.name} cannot be combined with ${mode}`)
 }
 
-const sharedOptions = (
-  given: Arguments,
-  terminal: Terminal
-): { deadlineMs: number | undefined; bytesPerSecond: number | undefined } => ({
+const sharedOptions = (given: Arguments): { deadlineMs: number | undefined; bytesPerSecond: number | undefined } => ({
   deadlineMs: given.time('deadline'),
-  bytesPerSecond: parseRate(given.text('rate'), terminal)
+  bytesPerSecond: parseRate(given.text('rate'))
 })
 
 /** @throws {UsageError} */
-function parseRate(text: string | undefined, terminal: Terminal): number | undefined {
+function parseRate(text: string | undefined): number | undefined {
   if (text === undefined || text === 'default') return undefined
-  const rate = parseBytesPerSecond(text, message => terminal.error(`warning: ${message}`))
+  const rate = parseBytesPerSecond(text)
   if (rate >= 1000 && Number.isSafeInteger(rate)) return rate
   throw new UsageError(
     `--rate must be a size of at least 1kB, not '${text}'`,

@@ -12,12 +12,11 @@ import { configure, fetchState, oneNodeOf } from '../cluster-controls.ts'
 import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
 import { type ClusterTarget, fetchView, parseTarget } from '../connection.ts'
 import { parseBytesPerSecond } from '../options/rate.ts'
-import type { Warn } from '../options/values.ts'
 import { jsonLine } from '../text.ts'
 
 /** @returns bytes per second @throws {UsageError} */
-export function parseRate(text: string, warn?: Warn): number {
-  const bytes = parseBytesPerSecond(text, warn)
+export function parseRate(text: string): number {
+  const bytes = parseBytesPerSecond(text)
   const { min, max } = TRANSFER_RATE_LIMITS
   if (bytes >= min && bytes <= max) return bytes
   throw new UsageError(
@@ -40,7 +39,7 @@ function holdOf(given: Arguments): ClusterChange {
 }
 
 /** The changes that the arguments ask for, other than `forget`. @throws {UsageError} */
-function changesOf(given: Arguments, warn: Warn): ClusterChange[] {
+function changesOf(given: Arguments): ClusterChange[] {
   const [action, ...names] = given.positionals
   if (action !== undefined && !ACTIONS.includes(action)) {
     const next = 'a rebalance starts by itself after a change'
@@ -60,7 +59,7 @@ function changesOf(given: Arguments, warn: Warn): ClusterChange[] {
   const rate = given.text('rate')
   const changes: ClusterChange[] = []
   if (rate === 'default') changes.push({ kind: 'transferRate' })
-  else if (rate !== undefined) changes.push({ kind: 'transferRate', bytesPerSecond: parseRate(rate, warn) })
+  else if (rate !== undefined) changes.push({ kind: 'transferRate', bytesPerSecond: parseRate(rate) })
   if (action === 'pause') changes.push({ kind: 'pauseRebalance' })
   if (action === 'resume') changes.push({ kind: 'resumeRebalance' })
   if (action === 'hold') changes.push(holdOf(given))
@@ -118,7 +117,7 @@ export const rebalanceCommand: CliCommand = {
     'coterie rebalance forget 10.0.0.3:7000'
   ],
   async run(given, terminal) {
-    const changes = changesOf(given, message => terminal.error(`warning: ${message}`))
+    const changes = changesOf(given)
     const [action, ...names] = given.positionals
     const node = await oneNodeOf(parseTarget(given, terminal))
     const forgotten = action === 'forget' ? await forget(node, names) : undefined

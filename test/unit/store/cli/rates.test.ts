@@ -14,7 +14,6 @@ const SPELLINGS = Object.entries({
   '512Ki': 2 ** 19,
   '20M': 2e7,
   '20mb': 2e7,
-  '20Mb': 2e7,
   '20MB/S': 2e7,
   '1.5mib': 1.5 * 2 ** 20,
   '1.5 MiB/s': 1.5 * 2 ** 20,
@@ -23,9 +22,7 @@ const SPELLINGS = Object.entries({
 })
 
 test.each(SPELLINGS)('%s is %i bytes per second', (text, bytes) => {
-  const warnings: string[] = []
-  expect(parseBytesPerSecond(text, message => warnings.push(message))).toBe(bytes)
-  expect(warnings).toEqual(text === '20Mb' ? ['--rate 20Mb counts bytes, not bits'] : [])
+  expect(parseBytesPerSecond(text)).toBe(bytes)
 })
 
 test.each(COMMANDS.filter(({ options }) => 'rate' in options).map(({ name }) => name))(
@@ -38,6 +35,6 @@ test.each(COMMANDS.filter(({ options }) => 'rate' in options).map(({ name }) => 
       return errors.join().includes('--rate must be')
     }
     for (const rate of [...SPELLINGS.map(([text]) => text), 'default']) expect(await isRefused(rate), rate).toBe(false)
-    for (const rate of ['fast', '20Mbit', '-1M', '20i', 'MB', '0']) expect(await isRefused(rate), rate).toBe(true)
+    for (const rate of ['fast', '20Mb', '1Gib/s', '20Mbit', '-1M', '20i', 'MB', '0']) expect(await isRefused(rate), rate).toBe(true)
   }
 )
