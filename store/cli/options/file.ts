@@ -102,7 +102,7 @@ export function fileSettings(specs: OptionSpecs, path: string, read: (path: stri
   const content = parse(path, json)
   for (const key of repeatedKeys(json))
     if (!COMMENT_KEY.test(key))
-      warn(`the configuration file ${path} has '${key}' more than once; only the last one is used`)
+      fail(`has '${key}' more than once`, 'keep one of them, and write several values as a list')
   const names = Object.keys(specs).filter(name => name !== 'config')
   return Object.entries(content).flatMap(([name, value]: [string, unknown]): Setting[] => {
     if (COMMENT_KEY.test(name)) return []

@@ -64,8 +64,13 @@ function pathOf(text: string, origin: string, { home, exists, warn }: ValueConte
       'in JSON, write each backslash twice, or use forward slashes'
     )
   }
-  if (/\s#/.test(path)) warn(`${origin} is '${path}': what follows the # is part of the path, not a comment`)
+  refuseComment(path, origin, 'move the comment to a line of its own, or create the path first')
   return path
+}
+
+/** Environment files and systemd units pass on what looks like a comment after a value. @throws {UsageError} */
+function refuseComment(text: string, origin: string, next: string): void {
+  if (/\s#/.test(text)) throw new UsageError(`${origin} is '${text}', which seems to end in a comment`, next)
 }
 
 /** Warns about free text that is probably a mistake. */
@@ -116,8 +121,11 @@ function cleanValue(
       .filter(part => part !== '')
     return parts.length === 0 ? [plain] : parts
   }
-  if (name === 'zone') return [checkedText(plain, origin, warn)]
   if (PLACEHOLDER.test(plain)) throw new UsageError(unexpanded(origin, plain), EXPAND)
+  if (name === 'zone') {
+    refuseComment(plain, origin, 'move the comment to a line of its own')
+    return [plain]
+  }
   const on = parseBoolean(plain)
   if (on !== undefined && (name === 'http' || name === 'log')) return [on ? 'on' : 'off']
   if (KEYWORDS.includes(name)) return [plain.toLowerCase().replace(/^warning$/, 'warn')]

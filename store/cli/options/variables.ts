@@ -110,7 +110,7 @@ const LENIENT_OPTION = 'dev'
 
 /**
  * Reads a node's options. Most empty variables count as unset. An unknown variable that `refuseNearMisses` has let
- * pass only causes a warning, because it may belong to a wrapper script.
+ * pass only causes a warning, because it may belong to a wrapper script, unless it seems meant to turn a protection on.
  * @throws {UsageError}
  */
 export function nodeVariables(specs: OptionSpecs, environment: NodeJS.ProcessEnv, warn: Warn): Setting[] {
@@ -129,8 +129,11 @@ export function nodeVariables(specs: OptionSpecs, environment: NodeJS.ProcessEnv
     // Client commands in the node's container read these.
     if (CLIENT_VARIABLES.some(client => variableOf(client) === variable)) return []
     const meant = suggestOption(variable.replace(LOOSE_PREFIX, ''), names)
-    if (meant === 'secret-file' && environment[variableOf('secret-file')] === undefined) {
-      throw new UsageError(`unknown variable ${variable}; did you mean ${variableOf('secret-file')}?`, SECRET_ADVICE)
+    if (meant !== undefined && isProtection(meant) && environment[variableOf(meant)] === undefined) {
+      throw new UsageError(
+        `unknown variable ${variable}; did you mean ${variableOf(meant)}?`,
+        meant === 'secret-file' ? SECRET_ADVICE : `rename it to ${variableOf(meant)}, or unset it`
+      )
     }
     warn(
       `the variable ${variable} is not an option and was ignored${meant === undefined ? '' : `; did you mean ${variableOf(meant)}?`}`

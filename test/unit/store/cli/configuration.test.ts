@@ -165,7 +165,6 @@ describe('values as people and templates write them', () => {
 
 describe('warnings', () => {
   test.each([
-    ['COTERIE_TLS_VERIFY_CLIENT', 'TLS_VERIFY'],
     ['COTERIE_PORT', 'LISTEN'],
     ['COTERIE_DATA_DIR', 'DIRECTORY'],
     ['COTERIE_PEERS', 'SEED'],
@@ -180,9 +179,8 @@ describe('warnings', () => {
   test.each<[Sources, string]>([
     [{ env: { COTERIE_BACKUP_BUCKET: 'x' } }, 'COTERIE_BACKUP_BUCKET is not an option'],
     [{ file: { replicas: '' } }, 'is empty and was ignored'],
-    [{ file: '{ "seed": "a:1", "tag": { "seed": 1 }, "seed": "b:2" }' }, "has 'seed' more than once"],
-    [{ env: { COTERIE_ZONE: '$(NODE_ZONE)' } }, 'looks like an unexpanded placeholder'],
-    [{ env: { COTERIE_ZONE: 'a # the rack' } }, 'not a comment'],
+    [{ env: { COTERIE_CLUSTER: '$(NAME)' } }, 'looks like an unexpanded placeholder'],
+    [{ env: { COTERIE_CLUSTER: 'a # the name' } }, 'not a comment'],
     [{ file: { advertise: '0.0.0.0:7000' } }, 'cannot connect to the advertised address'],
     [{ file: { seed: '192.0.2.1:7000' } }, 'listens on 127.0.0.1:7000, which other machines cannot reach'],
     [{ file: { 'tls-verify': true } }, 'would fail on this machine: --tls-verify needs'],
@@ -245,6 +243,12 @@ describe('warnings', () => {
 
 test.each<[Sources, string]>([
   [{ env: { COTERIE_SEEDS: 'a:1' } }, 'unknown variable COTERIE_SEEDS; did you mean COTERIE_SEED?'],
+  [{ env: { COTERIE_TLS_VERIFY_CLIENT: 'true' } }, 'did you mean COTERIE_TLS_VERIFY?'],
+  [{ env: { COTERIE_TLS: 'true' } }, 'did you mean COTERIE_TLS_CERT?'],
+  [{ file: '{ "seed": "a:1", "tag": { "seed": 1 }, "seed": "b:2" }' }, "has 'seed' more than once"],
+  [{ env: { COTERIE_ZONE: '$(NODE_ZONE)' } }, 'looks like an unexpanded placeholder'],
+  [{ env: { COTERIE_ZONE: 'a # the rack' } }, 'seems to end in a comment'],
+  [{ file: { directory: join(folder, 'data # the volume') } }, 'seems to end in a comment'],
   [{ env: { COTERIE_FOUND: 'maybe' } }, "COTERIE_FOUND must be true or false, not 'maybe'"],
   [{ file: { expect: 'three' } }, "--expect must be an integer, not 'three' (set by 'expect' in node.json)"],
   [{ env: { COTERIE_PARTITIONS: '1000' } }, 'must be a power of two, not 1000 (set by COTERIE_PARTITIONS)'],
