@@ -345,7 +345,9 @@ function refuseDerivedOptions(membership: Partial<MembershipOptions>): void {
   const name = DERIVED_MEMBERSHIP_OPTIONS.find(derived => membership[derived] !== undefined)
   if (name === undefined) return
   const own = name === 'metadata' ? 'zone, weight or tags' : NAMES.find(known => known === name)
-  invalid(`the node sets membership.${name} itself: ${own === undefined ? 'remove it' : `use the node's option ${own}`}`)
+  invalid(
+    `the node sets membership.${name} itself: ${own === undefined ? 'remove it' : `use the node's option ${own}`}`
+  )
 }
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS if a tag starts with the reserved prefix `coterie.` */

@@ -35,6 +35,7 @@ test.each(COMMANDS.filter(({ options }) => 'rate' in options).map(({ name }) => 
       return errors.join().includes('--rate must be')
     }
     for (const rate of [...SPELLINGS.map(([text]) => text), 'default']) expect(await isRefused(rate), rate).toBe(false)
-    for (const rate of ['fast', '20Mb', '1Gib/s', '20Mbit', '-1M', '20i', 'MB', '0']) expect(await isRefused(rate), rate).toBe(true)
+    for (const rate of ['fast', '20Mb', '1Gib/s', '20Mbit', '-1M', '20i', 'MB', '0'])
+      expect(await isRefused(rate), rate).toBe(true)
   }
 )
