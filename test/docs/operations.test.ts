@@ -188,7 +188,7 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
     `deadline, ${seconds(CLIENT_DEFAULTS.deadlineMs)} seconds by default`,
     `at most ${seconds(REPLICATION_DEFAULTS.takeoverMs)} s (\`takeoverMs\`)`,
     `to within ${REPLICATION_DEFAULTS.leaseDriftPercent}%`,
-    `adds up to ${seconds(REPLICATION_DEFAULTS.expiryStampMs)} seconds`
+    `a crash of the leader by up to ${seconds(REPLICATION_DEFAULTS.expiryStampMs)} seconds`
   ],
   'operations/scale': () => [
     `${store('cli/commands/announce', 'TIMEOUT_MS') / 60_000} minutes by default`,
