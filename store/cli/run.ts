@@ -61,7 +61,17 @@ export const COMMAND_GROUPS: readonly CommandGroup[] = [
   },
   {
     title: 'Read and write data',
-    commands: [getCommand, putCommand, delCommand, scanCommand, countCommand, watchCommand, runCommand, queryCommand, queueCommand]
+    commands: [
+      getCommand,
+      putCommand,
+      delCommand,
+      scanCommand,
+      countCommand,
+      watchCommand,
+      runCommand,
+      queryCommand,
+      queueCommand
+    ]
   },
   {
     title: 'Change the cluster',

@@ -78,7 +78,8 @@ function query(encoded: string): HttpCall {
     names: ['input', 'tag', 'tagEncoding', 'partial'],
     example: '{"input":"compiler"}',
     async perform(client, { input, tag, tagEncoding, ...options }, signal) {
-      const scope = tag === undefined && tagEncoding === undefined ? {} : { tag: decodeField(tag, tagEncoding, 'The body', 'tag') }
+      const scope =
+        tag === undefined && tagEncoding === undefined ? {} : { tag: decodeField(tag, tagEncoding, 'The body', 'tag') }
       return jsonQueryResult(await client.query(index, input, { ...options, ...scope, signal }))
     }
   }

@@ -354,7 +354,8 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   },
   indexes: {
     partitions: PARTITIONS,
-    summary: 'an FTS5 index beside the same store in one process (--n DOCUMENTS, or --file with a document on each line)',
+    summary:
+      'an FTS5 index beside the same store in one process (--n DOCUMENTS, or --file with a document on each line)',
     run: values => indexesBench(values.file, integerOption(values, 'n', undefined))
   },
   engines: {

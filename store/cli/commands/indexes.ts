@@ -57,7 +57,9 @@ export const reindexCommand: CliCommand = {
     const statuses = await requireStatuses(parseTarget(given, terminal), { kind: 'reindex', reindex: index })
     const nodes = statuses.map(({ address, storeId }) => ({ node: address, storeId }))
     if (given.flag('json')) terminal.out(jsonLine({ ok: true, index, nodes }))
-    else for (const { node } of nodes) terminal.out(`${node}: building the index '${index}' again; coterie status shows the progress`)
+    else
+      for (const { node } of nodes)
+        terminal.out(`${node}: building the index '${index}' again; coterie status shows the progress`)
     return EXIT.ok
   }
 }

@@ -134,7 +134,11 @@ async function start(given: Arguments, terminal: Terminal): Promise<number> {
   const commands = file === undefined ? {} : await notices.during(`the module ${file} to load`, loadCommands(file))
   const engine = given.text('storage')
   const storage = loadStorage(engine ?? 'level', options.directory)
-  const loaded = { commands, indexes, storage: await notices.during(`the storage ${engine ?? 'level'} to load`, storage) }
+  const loaded = {
+    commands,
+    indexes,
+    storage: await notices.during(`the storage ${engine ?? 'level'} to load`, storage)
+  }
   const rejoin = new RejoinFile(options.directory)
   // The recorded addresses may be outdated by now, so `--seed` applies too.
   let seeds = rejoin.read()?.concat(given.texts('seed')).slice(-SEEDS_MAX)

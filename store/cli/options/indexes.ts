@@ -14,7 +14,8 @@ export function parseIndexes(given: Arguments): Indexes {
     checkFile(file, { option: 'index' })
     const name = explicit ?? parse(file).name
     const next = `name it yourself, as in --index search=${path}`
-    if (!isIndexName(name)) throw new UsageError(`the name of an index must be ${INDEX_NAME_RULE}, not '${String(name)}'`, next)
+    if (!isIndexName(name))
+      throw new UsageError(`the name of an index must be ${INDEX_NAME_RULE}, not '${String(name)}'`, next)
     if (indexes.has(name)) throw new UsageError(`two indexes have the name '${name}'`, next)
     indexes.set(name, file)
   }

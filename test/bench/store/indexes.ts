@@ -72,7 +72,9 @@ async function putAll(
   await cluster.idle(db)
   await eventually(WAIT_TIMEOUT_MS, async () => {
     const indexes = (await cluster.statuses(db)).flatMap(status => status.indexes ?? [])
-    return indexes.every(({ state, lagEntries }) => state === 'current' && lagEntries === 0) ? undefined : 'an index is behind'
+    return indexes.every(({ state, lagEntries }) => state === 'current' && lagEntries === 0)
+      ? undefined
+      : 'an index is behind'
   })
   return { nodeMs: used(nodes) - before[0], childMs: used(children) - before[1] }
 }

@@ -88,7 +88,7 @@ test('an index has the keys of transactions, loses expired and ephemeral ones, a
     expect(rowsOf(await db.query('search'))).toEqual({ ...lasting, online: 'yes', brief: 'yes' })
     cluster.behaviour = () => ({ prefix: '', version: 2 })
     await other.close()
-    await world.sleep(5000); { const t=world.now; await cluster.until(async()=>!('brief' in rowsOf(await db.query('search')))); console.log('LAG',world.now-t) }
+    await world.sleep(8000)
     expect(rowsOf(await db.query('search'))).toEqual(lasting)
     await cluster.rollingRestart()
     const built = await db.query('search')
@@ -166,7 +166,6 @@ test('a query that is slower than any timeout is answered by a follower while th
     const [partition] = cluster.nodes.get('c')!.replicas.values()
     if (partition!.isLeading) throw new Error('choose another node for the index')
     expect(totalOf(await cluster.db.query('search'))).toBe(1)
-    console.log(cluster.world.trace.filter(l=>/client-1/.test(l)).slice(-60).join('\n'))
     expect(cluster.status('c').queries).toBe(1)
     expect((await cluster.db.waitFor('healthy')).findings).toContainEqual(
       expect.objectContaining({ kind: 'index-missing', nodes: expect.not.arrayContaining(['c:7000']) as string[] })
@@ -327,7 +326,7 @@ test("with durability 'os', an index forgets the writes that a power failure of 
     expect(rowsOf(await db.query('search'))).toEqual(keys)
     // New entries take the log indexes of the lost ones.
     for (let key = 0; key < 200; key++) await db.put(`other/${key}`, 'value')
-    console.log([...nodes.keys()].map(n=>JSON.stringify(cluster.status(n))));await world.sleep(3000)
+    await world.sleep(3000)
     for (const name of nodes.keys())
       expect(Object.fromEntries([...cluster.files.get(`${name} 1`)!.rows.values()].flatMap(rows => [...rows]))).toEqual(
         keys
