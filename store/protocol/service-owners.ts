@@ -1,5 +1,5 @@
 /**
- * The part of the agreed state that names the owners of services in memory (rule T1). It remembers the
+ * The part of the agreed state that names the owners of services (rule T1). It remembers the
  * previous owners, so that a view change moves the fewest partitions that keep the shares even.
  *
  * The instances of a service without an entry hash its partitions. An entry starts from that hash, so gaining one moves
