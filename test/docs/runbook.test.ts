@@ -82,9 +82,7 @@ async function expectData(): Promise<void> {
 
 beforeAll(async () => {
   const [first, ...rest] = (
-    await withFreePorts(
-      `10.0.0.1:7000 10.0.0.2:7000 10.0.0.3:7000\n## ${read('store/docs/operations/recover.md')}`
-    )
+    await withFreePorts(`10.0.0.1:7000 10.0.0.2:7000 10.0.0.3:7000\n## ${read('store/docs/operations/recover.md')}`)
   ).split('\n## ')
   const [a, b, c] = first!.split(' ') as [string, string, string]
   addresses = { a, b, c }
