@@ -175,7 +175,7 @@ export class OwnershipDriver implements Ownership {
     this.#checkOthers()
   }
 
-  /** @throws {StoreError} STORE_INVALID_OPTIONS if another member runs the service with other partitions or with data */
+  /** @throws {StoreError} STORE_INVALID_OPTIONS if another member runs the service with other partitions or data */
   #checkOthers(): void {
     const { name } = this.#options
     const { partitions } = this.#announcement
