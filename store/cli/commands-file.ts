@@ -7,7 +7,7 @@
 import { resolve } from 'node:path'
 import { checkCommands, type Commands } from '../commands/command.ts'
 import { messageOf, UsageError } from './command.ts'
-import { isObject } from '../node/module-exports.ts'
+import { isObject } from '../base/module-exports.ts'
 import { loadUserModule } from './user-module.ts'
 
 const EXPECTED_EXPORTS =

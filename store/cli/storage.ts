@@ -9,7 +9,7 @@ import type { StorageFactory } from '../../membership/environment/index.ts'
 import { StoreError } from '../base/errors.ts'
 import { messageOf, UsageError } from './command.ts'
 import { nearest } from './text.ts'
-import { isObject } from '../node/module-exports.ts'
+import { isObject } from '../base/module-exports.ts'
 import { loadUserModule } from './user-module.ts'
 
 interface BuiltInEngine {

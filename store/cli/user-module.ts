@@ -8,7 +8,7 @@ import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { basename, dirname, relative } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { createSystemClock, unlessAborted } from '../../membership/environment/index.ts'
-import { exportsOf } from '../node/module-exports.ts'
+import { exportsOf } from '../base/module-exports.ts'
 import { UsageError } from './command.ts'
 import { nearest } from './text.ts'
 

@@ -1,8 +1,8 @@
 /** Imports the user's module with the plugins, inside the node's thread. */
 import { messageOf, misspelledNameProblem } from '../../membership/base/index.ts'
 import { codeOf } from '../base/files.ts'
-import { importUserModule } from '../node/import-module.ts'
-import { exportsOf } from '../node/module-exports.ts'
+import { importUserModule } from '../base/import-module.ts'
+import { exportsOf } from '../base/module-exports.ts'
 import type { NodeOptions } from '../node/options.ts'
 import { type NodePlugins, PLUGIN_NAMES } from '../node/plugins.ts'
 import { optionChecks } from '../base/validation.ts'

@@ -115,6 +115,7 @@ const HEALTH_CHECKS = [
   'cluster-report',
   'fault-tolerance',
   'findings',
+  'index-health',
   'member-states',
   'movement',
   'partition-states',
@@ -237,8 +238,10 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
     'store/admin'
   ],
   'store/commands': ['store/protocol', 'store/log', 'store/replication/protocol', 'store/replication/state'],
+  'store/indexes': ['store/protocol', 'store/log', 'store/storage', 'store/partitions', 'store/admin'],
   'store/node': [
     'store/scrub',
+    'store/indexes',
     'store/access',
     'store/commands',
     'store/protocol',
@@ -363,7 +366,9 @@ describe('a running node or client needs no file of the package', () => {
     'store/storage/leveldb/level-storage.ts': ['node:module', 'import.meta'],
     // A node's thread loads the package and the user's plugins when it starts.
     'store/thread/node-thread.ts': ['import.meta'],
-    'store/thread/plugin-module.ts': ['import()'],
+    'store/base/import-module.ts': ['import()'],
+    // So does the process of an index, with the user's module.
+    'store/indexes/runtime.ts': ['import.meta'],
     // The CLI loads what a command needs when that command begins.
     'store/cli/main.ts': ['import()'],
     'store/cli/program.ts': ['import()'],

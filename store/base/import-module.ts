@@ -1,5 +1,5 @@
 /** Imports a user's module outside the main thread of the user's program. */
-import { codeOf } from '../base/files.ts'
+import { codeOf } from './files.ts'
 
 /** Returns the namespace of a JavaScript or TypeScript module. */
 export async function importUserModule(url: string): Promise<Readonly<Record<string, unknown>>> {
