@@ -149,7 +149,7 @@ export class TransactionWorkload {
   #putOptions(): PutOptions {
     const random = this.#random
     const ttlMs = random.chance(0.2) ? 1 + random.below(600) : undefined
-    return random.chance(0.1) ? { keepTtl: true, ttlMs: ttlMs ?? 30 * 86_400_000 } : { ttlMs }
+    return random.chance(0.1) ? { keepTtl: true, ttlMs: ttlMs ?? 2000 } : { ttlMs }
   }
 
   /** The first write is a put, so that the run has a value that marks its moment. */
