@@ -269,7 +269,7 @@ describe('a transaction that only reads finishes beside writers', () => {
   })
 
   test('whose clocks are behind', async () => {
-    const { cluster, reader, beside } = await formed()
+    const { cluster, reader, sleep, beside } = await formed()
     const { transport, clock, random, log } = cluster.simulation.client('late')
     const late = { ...clock, wallNow: () => clock.wallNow() - 3_600_000 }
     const writer = new Client({ transport, clock: late, random, log }, { seeds: [cluster.addressOf(0)] })
@@ -282,6 +282,16 @@ describe('a transaction that only reads finishes beside writers', () => {
       })
     )
     expect(new Set(values).size).toBe(1)
+    // A slow function cannot slip between two commits. The writer passes its first two locks, and not the third.
+    let runs = 0
+    await beside([round => writer.transaction(tx => tx.put('{tag}0', `${round}`))], () =>
+      reader.transaction(async tx => {
+        runs++
+        await tx.values({ prefix: '{tag}' }).all()
+        await sleep(100)
+      })
+    )
+    expect(runs).toBe(4)
   })
 })
 

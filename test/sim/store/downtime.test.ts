@@ -9,6 +9,7 @@ import { takeClusterSnapshot } from '../../../store/client/snapshot/backup-snaps
 import { decodeRecords } from '../../../store/protocol/backup-page.ts'
 import { CLOCK_KEY } from '../../../store/protocol/clock-record.ts'
 import { isInternalKey } from '../../../store/protocol/internal-keys.ts'
+import type { Leader } from '../../../store/replication/leader/leader.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 import { NEW, OLD } from './upgrading.ts'
@@ -45,6 +46,10 @@ class Scene {
 
   get now(): number {
     return this.cluster.simulation.nowMs
+  }
+
+  get leaders(): Leader[] {
+    return [...this.cluster.nodes.values()].flatMap(node => [...node.replicas.values()].flatMap(r => r.leader ?? []))
   }
 
   sleep(ms: number): Promise<unknown> {
@@ -121,6 +126,9 @@ class Scene {
 }
 
 const TTLS_MS = [20_000, 2 * MINUTE_MS, 2 * HOUR_MS]
+const KEYS = Array.from({ length: 12 }, (_, index) => `in a batch ${index}`)
+/** A test can stop a transaction between two steps, and a leader ticks while it asks for clocks. */
+const DISTANT = { network: { latencyMs: 40, jitterMs: 0 } }
 
 test.each(seedsToRun(6))('TTLs follow real time while one clock at a time goes wrong, seed %i', async seed => {
   const random = new SeededRandom(seed)
@@ -246,27 +254,31 @@ test('short outages add up', async () => {
 })
 
 test('downtime counts toward the TTLs of a transaction that was committed, but not finished', async () => {
-  const scene = await Scene.start()
-  await scene.write(TTLS_MS, true)
-  await scene.outage(HOUR_MS)
-  scene.allowGain(GAIN_MS)
-  await scene.check()
+  const scene = await Scene.start(DISTANT)
+  const { simulation } = scene.cluster
+  await scene.write(TTLS_MS)
+  const db = await scene.cluster.connect(MINUTE_MS)
+  const ttlOf = (at: number): number => (at % 2 === 0 ? 2 * HOUR_MS : MINUTE_MS)
+  db.batch(KEYS.map((key, at) => ({ type: 'put', key, value: '', ttlMs: ttlOf(at) }))).catch(() => {})
+  await simulation.run({ until: () => scene.leaders.some(leader => leader.transactions.decidedParts().length > 0) })
+  await scene.outage(HOUR_MS, () => simulation.host(scene.cluster.clientHosts.at(-1)!).crash())
+  const entries = await scene.withClient(other => other.getEntries(KEYS))
+  const hoursLeft = entries.map(entry => entry && Math.round(entry.ttlMs! / HOUR_MS))
+  expect(hoursLeft).toEqual(KEYS.map((_, at) => (ttlOf(at) > HOUR_MS ? 1 : undefined)))
 })
 
 test('a prepared transaction is unlocked although the next leader has to wait for clocks', async () => {
-  const scene = await Scene.start({ network: { latencyMs: 40, jitterMs: 0 } })
-  const { simulation, nodes } = scene.cluster
-  const keys = Array.from({ length: 12 }, (_, index) => `prepared ${index}`)
-  const leaders = () => [...nodes.values()].flatMap(node => [...node.replicas.values()].flatMap(r => r.leader ?? []))
+  const scene = await Scene.start(DISTANT)
+  const { simulation } = scene.cluster
   await scene.write(TTLS_MS)
   const db = await scene.cluster.connect(MINUTE_MS)
-  const batch = db.batch(keys.map(key => ({ type: 'put', key, value: '', ttlMs: HOUR_MS })))
-  await simulation.run({ until: () => leaders().some(leader => leader.transactions.preparedParts().length > 0) })
+  const batch = db.batch(KEYS.map(key => ({ type: 'put', key, value: '', ttlMs: HOUR_MS })))
+  await simulation.run({ until: () => scene.leaders.some(leader => leader.transactions.preparedParts().length > 0) })
   await scene.outage(1000)
   await scene.settle(batch)
   await scene.sleep(5000)
-  expect(leaders().flatMap(({ locks }) => [...locks.held])).toHaveLength(0)
-  expect(await scene.settle(db.getMany(keys))).toEqual(keys.map(() => ''))
+  expect(scene.leaders.flatMap(({ locks }) => [...locks.held])).toHaveLength(0)
+  expect(await scene.settle(db.getMany(KEYS))).toEqual(KEYS.map(() => ''))
 })
 
 test('the keys that expired in an outage are deleted without being read', async () => {
