@@ -47,5 +47,4 @@ test.skipIf(CHROMIUM === undefined)('shows the progress of a build, rejected key
   await shows('#indexes tbody').toMatch(/failed 15 of 16/)
   await shows('#health').toContain('<img src=x>')
   expect(await page.locator('#indexes .bar').isVisible()).toBe(true)
-  if (process.env['SHOT']) await page.screenshot({ path: process.env['SHOT'], fullPage: true })
 })

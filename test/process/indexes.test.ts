@@ -63,7 +63,7 @@ const rowCount = async (db: Client): Promise<number> =>
   (await db.query<number>('fragile', null, PATIENT)).parts.reduce((sum, { value }) => sum + value, 0)
 
 test('SQLite resumes after a kill, is built again by reindex and after a restore, and serves every interface', async () => {
-  const args = ['--http', '--index', SEARCH]
+  const args = ['--index', SEARCH]
   const cluster = await formCluster({ nodes: 3, args, waitsForMissingNodes: true })
   const db = await connected(cluster.addresses)
   const address = cluster.address(0)
@@ -230,6 +230,6 @@ test('coterie start refuses a missing module, and a name that it cannot use', as
     return `${code} ${stderr}`
   }
   expect(await start('search=none.mjs')).toMatch(/^2 .*the index module does not exist/)
-  expect(await start(`a b=${SEARCH}`)).toMatch(/^2 .*the name of an index/)
+  expect(await start(`a.b=${SEARCH}`)).toMatch(/^2 .*the name of an index/)
   expect(await start(SEARCH, `search=${FRAGILE}`)).toMatch(/^2 .*two indexes have the name 'search'/)
 })
