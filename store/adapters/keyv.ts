@@ -13,6 +13,9 @@ export type { PrefixOptions } from './keyspace.ts'
 /** The number of keys that a bulk method handles at a time, so that none waits past its deadline for the others. */
 const PAGE_KEYS = 1000
 
+const SHARED =
+  'a CoterieKeyv cannot tell which of its Keyvs with different namespaces has made this call: create one adapter for each Keyv'
+
 async function inPages<Item, Result>(items: Item[], handle: (page: Item[]) => Promise<Result[]>): Promise<Result[]> {
   const results: Result[] = []
   for (let start = 0; start < items.length; start += PAGE_KEYS)
@@ -29,6 +32,8 @@ export class CoterieKeyv extends EventEmitter {
   readonly #prefix: string
   readonly #order = new CallOrder()
   #namespace: string | undefined
+  /** The namespaces of the Keyvs that share this adapter, if they differ. */
+  readonly #shared = new Set<string>()
   #opts = { dialect: 'etcd' }
   #isKeyv5 = false
   /** The number of error listeners once the first Keyv has adopted this adapter. Every further Keyv adds one. */
@@ -70,36 +75,45 @@ export class CoterieKeyv extends EventEmitter {
     return undefined
   }
 
-  /** Set by Keyv. A second Keyv with another namespace fails with STORE_INVALID_OPTIONS. */
+  /**
+   * Set by Keyv. Keyv 5 starts each key with its namespace, so several can share an adapter, except for `clear`. Otherwise
+   * a second Keyv with another namespace fails with STORE_INVALID_OPTIONS.
+   */
   get namespace(): string | undefined {
     return this.#namespace
   }
 
   set namespace(namespace: string | undefined) {
     const hasSeveralKeyvs = this.listenerCount('error') > (this.#listenersOfOneKeyv ?? Infinity)
-    if (hasSeveralKeyvs && namespace !== this.#namespace)
-      optionChecks.fail(
-        'Keyvs with different namespaces cannot share one CoterieKeyv, because it cannot tell their calls apart: create one adapter for each Keyv'
-      )
+    if (hasSeveralKeyvs && namespace !== this.#namespace) {
+      if (!this.#isKeyv5 || !namespace || !this.#namespace) optionChecks.fail(SHARED)
+      this.#shared.add(this.#namespace!).add(namespace!)
+    }
     this.#namespace = namespace
   }
 
-  /** The prefix of the namespace. Escaping keeps the namespace `a` from containing the namespace `a/b`. */
-  get #scope(): string {
-    return `${this.#prefix}${encodeURIComponent(this.#namespace ?? '')}/`
+  /** The prefix of a namespace. Escaping keeps the namespace `a` from containing the namespace `a/b`. */
+  #scopeOf(namespace: string | undefined): string {
+    return `${this.#prefix}${encodeURIComponent(namespace ?? '')}/`
+  }
+
+  /** @throws {StoreError} STORE_INVALID_OPTIONS if the key does not show which of several Keyvs it is from */
+  #stored(key: string): string {
+    if (this.#shared.size === 0) return this.#scopeOf(this.#namespace) + key
+    const owners = [...this.#shared].filter(namespace => key.startsWith(`${namespace}:`))
+    return owners.length === 1 ? this.#scopeOf(owners[0]) + key : optionChecks.fail(SHARED)
   }
 
   /** Returns a serialized value, unless it has expired. */
   async get(key: string): Promise<string | undefined> {
-    const stored = this.#scope + key
+    const stored = this.#stored(key)
     const entry = await this.#order.read([stored], () => this.#db.getEntry<string, string>(stored, TEXT))
     return entry !== undefined && isLive(entry) ? entry.value : undefined
   }
 
   /** Like `get`, for several keys. */
   async getMany(keys: string[]): Promise<(string | undefined)[]> {
-    const scope = this.#scope
-    return await this.#read(keys.map(key => scope + key))
+    return await this.#read(keys.map(key => this.#stored(key)))
   }
 
   /** Whether a key exists and has not expired. */
@@ -117,7 +131,7 @@ export class CoterieKeyv extends EventEmitter {
    * @throws {StoreError} STORE_INVALID_VALUE unless the value is text
    */
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
-    const [stored, text] = [this.#scope + key, textOf(value)]
+    const [stored, text] = [this.#stored(key), textOf(value)]
     await this.#order.write(stored, () => this.#put(stored, text, ttl ? toTtlMs(ttl) : undefined))
     return true
   }
@@ -125,13 +139,13 @@ export class CoterieKeyv extends EventEmitter {
   /** Like `set`, for several entries. It is not atomic, but stores nothing if an entry is invalid. */
   async setMany(entries: { key: string; value: unknown; ttl?: number }[]): Promise<boolean[]> {
     for (const { key, value } of entries)
-      checkStep({ kind: 'put', key: Buffer.from(this.#scope + key), value: Buffer.from(textOf(value)) }, undefined)
+      checkStep({ kind: 'put', key: Buffer.from(this.#stored(key)), value: Buffer.from(textOf(value)) }, undefined)
     return await inPages(entries, page => Promise.all(page.map(({ key, value, ttl }) => this.set(key, value, ttl))))
   }
 
   /** Deletes a key. Of several concurrent calls, only one returns true, so a one-time token is used once. */
   async delete(key: string): Promise<boolean> {
-    const stored = this.#scope + key
+    const stored = this.#stored(key)
     return await this.#order.update(stored, async () => {
       // A further round means that another client has changed the key, so some client always makes progress.
       for (;;) {
@@ -152,14 +166,15 @@ export class CoterieKeyv extends EventEmitter {
 
   /** Deletes the keys of the namespace. */
   async clear(): Promise<void> {
-    const prefix = this.#scope
+    if (this.#shared.size > 0) optionChecks.fail(SHARED)
+    const prefix = this.#scopeOf(this.#namespace)
     await this.#order.settled()
     await this.#db.clear({ keyEncoding: 'utf8', prefix })
   }
 
   /** Yields the keys and serialized values of the namespace that have not expired, in key order. */
-  async *iterator(): AsyncGenerator<[key: string, value: string], void> {
-    const prefix = this.#scope
+  async *iterator(namespace = this.#namespace): AsyncGenerator<[key: string, value: string], void> {
+    const prefix = this.#scopeOf(namespace)
     await this.#order.settled()
     const entries = this.#db.iterator<string, string>({ ...TEXT, prefix })
     try {

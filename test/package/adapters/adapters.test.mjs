@@ -97,11 +97,19 @@ describe.each([
     expect(results).toEqual(Keyv === Keyv6 ? [[true, false], [true]] : [false, true])
   })
 
-  test.each(['first', undefined])('an adapter with the namespace %s refuses another one', async namespace => {
+  test.each(['first', undefined])('a second Keyv neither hides nor clears the namespace %s', async namespace => {
     const store = new CoterieKeyv(db, { prefix: name })
     const first = new Keyv({ store, namespace, throwOnErrors: true })
     await first.set('plan', 'free')
-    expect(() => new Keyv({ store, namespace: 'second' })).toThrow('one adapter for each Keyv')
+    const share = () => new Keyv({ store, namespace: 'second', throwOnErrors: true })
+    if (Keyv === Keyv6 || namespace === undefined) expect(share).toThrow('one adapter for each Keyv')
+    else {
+      const second = share()
+      await second.set('plan', 'paid')
+      await expect(store.clear()).rejects.toThrow('one adapter for each Keyv')
+      await expect(store.get('no namespace')).rejects.toThrow('one adapter for each Keyv')
+      expect(await second.get('plan')).toBe('paid')
+    }
     expect(await first.get('plan')).toBe('free')
   })
 

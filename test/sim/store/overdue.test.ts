@@ -77,7 +77,7 @@ const WRITES: Readonly<Record<string, Observer>> = {
         ...[...'abcd'].map(other => ({ type: 'put' as const, key: `other/${other}`, value: key }))
       ])
     ),
-  increment: async (client, { key }) => (await client.increment(key, 1)) === 2,
+  increment: async (client, { key }) => (await client.increment(key, 1, { keepTtl: false })) === 2,
   touch: (client, { key }) => client.touch(key, { ttlMs: Infinity })
 }
 

@@ -212,7 +212,8 @@ describe('a check', () => {
     await scene.cluster.simulation.runFor(3500)
     for (const key of many) scene.corrupt(0, scene.dataKey(0, key), () => undefined)
     const { ok, keys, damage } = await scene.check()
-    expect([ok, keys]).toEqual([true, many.length + KEYS.length])
+    // The partition also has its clock record.
+    expect([ok, keys]).toEqual([true, many.length + KEYS.length + 1])
     expect(damage.at(-1)!.message).toContain('2,200 missing keys')
   })
 

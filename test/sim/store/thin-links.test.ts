@@ -203,7 +203,8 @@ const CLIENT_OPERATIONS: [name: string, megabytes: number, Operation][] = [
     1.6,
     onEntries(bulkValues(), db => countFound(db.getMany(keysOf(bulkValues()), { ...PATIENT, snapshot: db.snapshot() })))
   ],
-  ['a hasMany', 1.6, onEntries(bulkKeys(), db => countFound(db.hasMany(keysOf(bulkKeys()), PATIENT)))],
+  // Across partitions, the keys travel again to be validated (rule X14).
+  ['a hasMany', 3.2, onEntries(bulkKeys(), db => countFound(db.hasMany(keysOf(bulkKeys()), PATIENT)))],
   [
     'a scan in a transaction',
     1.6,
