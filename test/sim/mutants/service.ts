@@ -191,8 +191,8 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
     name: 'a drain does not wait for services',
     rule: 'T8',
     file: 'store/admin/drain.ts',
-    find: 'if (services.length === 0) return store',
-    replace: 'if (services.length >= 0) return store',
+    find: 'return services.length === 0 ? store :',
+    replace: 'return services.length >= 0 ? store :',
     test: 'test/sim/service/drain.test.ts'
   },
   {
