@@ -95,7 +95,7 @@ export function testLevelFloor(load: () => Promise<Release>, seeds: number, firs
     const [upgraded, others] = [cluster.indexes.slice(0, count), cluster.indexes.slice(count)]
     const starts = others.map(index => cluster.start(index, older))
     expect(await cluster.tryStart(...upgraded.map(index => [index, THIS_RELEASE] as const))).toEqual(
-      upgraded.map(() => refusal('STORE_UPGRADE_REQUIRED', /older release is on .*n2:7000: stop all nodes/))
+      upgraded.map(() => refusal('STORE_UPGRADE_REQUIRED', /older release is on .*n2:7000.*: stop all nodes/))
     )
     await cluster.startAll(upgraded, older)
     expect(await cluster.simulation.settle(Promise.all(starts))).toEqual(others.map(() => undefined))
