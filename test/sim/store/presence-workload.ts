@@ -115,9 +115,10 @@ export class PresenceWorkload {
     ]
   }
 
-  /** Once all processes have ended, exactly the keys whose last put was plain must be left. */
+  /** Once all processes have ended, only the keys that are tied to no session may be left. */
   async checkAtEnd(db: Client): Promise<void> {
-    const left = (await db.iterator({ prefix: PREFIX }).all()).filter(([, value]) => value !== PLAIN)
+    const entries = await db.iterator({ prefix: PREFIX }).all()
+    const left = entries.filter(([key, value]) => (value === KEPT ? this.#ties.has(key) : value !== PLAIN))
     if (left.length > 0) this.#fail(`ephemeral keys have outlived the close of their clients: ${left.join(' ')}`)
   }
 }
