@@ -7,9 +7,16 @@
  *
  * Owns: the simulation, and the nodes and clients that it creates.
  */
-import { type Environment, guardedLog, isAddress, type Log } from '../../membership/environment/index.ts'
+import {
+  type Environment,
+  guardedLog,
+  isAddress,
+  type Log,
+  type Transport
+} from '../../membership/environment/index.ts'
 import { describeValue } from '../../membership/base/index.ts'
 import { callSignal, optionChecks } from '../base/validation.ts'
+import { StoreError } from '../base/errors.ts'
 import { foreignOptions, refuseUnknownOptions } from '../client/options.ts'
 import { Client } from '../client/client.ts'
 import type { AnyCommands } from '../client/commands.ts'
@@ -51,7 +58,7 @@ export interface CrashKind {
   readonly power?: boolean | undefined
 }
 
-/** A machine of a test world: its name, or the client that `TestWorld.connect` has created on it. */
+/** A machine of a test world: its name, or a client that runs on it. */
 export type Machine = string | Pick<Client, 'view' | 'close'>
 
 /** The options of `connect` that abstract-level handles. */
@@ -60,6 +67,17 @@ const LEVEL_OPTIONS = ['keyEncoding', 'valueEncoding', 'createIfMissing', 'error
 const PORT = 7000
 const DIRECTORY = 'data'
 const LIMIT_MS = 600_000
+
+/** The process in which a client runs. */
+interface ClientProcess extends Pick<Environment, 'clock' | 'random'> {
+  readonly machine: string
+  readonly seeds: readonly string[]
+  readonly transport: Transport | (() => Transport)
+  /** Writes to the world's trace. */
+  readonly trace: Log
+  /** The user's log, unless the client has its own. */
+  readonly log?: Log | undefined
+}
 
 const addressOf = (name: string): string => `${name}:${PORT}`
 
@@ -194,6 +212,9 @@ export class TestWorld {
    * Starts a node on the machine `name`, or restarts it there with its existing disk. If no node is running, the node
    * bootstraps a cluster. Otherwise it joins the running nodes. A restart follows a crash, a `close()` or a failed
    * start, and is always a new process, so your own code in the machine's `environment` stops.
+   *
+   * The clients from the node's `connect` run in its process. They share its network faults, except on the way to the
+   * node itself, and pause and crash with it.
    * @param options the same as for `startNode` from `coterie`. The options of the real network, such as `http`, have
    * nothing to act on here, and cause a warning.
    * @param plugins the same as for `startNode`. `tls` only causes a warning. A `storage` or `transport` replaces the
@@ -225,12 +246,20 @@ export class TestWorld {
     this.#warnUnused([...unused, ...(tls === undefined ? [] : ['tls'])], log)
     const { directory = DIRECTORY } = options
     const writeScratch = storage === undefined ? host.writeScratch.bind(host) : undefined
+    const { clock, random, log: trace } = simulated
+    const ownTransport = host.clientTransports()
+    const connect = async <K, V, C>(given: ConnectOptions<K, V> = {}): Promise<Client<K, V, C>> => {
+      if (isClosed(node)) throw new StoreError('STORE_CLOSED', 'the node is closed')
+      this.#checkClientOptions(given)
+      const seeds = [addressOf(name)]
+      return await this.#openClient({ machine: name, seeds, clock, random, transport: ownTransport, trace, log }, given)
+    }
     const probe = new ReadinessProbe(
       async () => {
         const client = new OwnClient({
           clock: environment.clock,
           status: () => node.status(),
-          connect: () => this.connect()
+          connect: () => connect()
         })
         return (await client.report().finally(() => client.close())).partitionStates
       },
@@ -248,7 +277,7 @@ export class TestWorld {
         }
       ),
       {
-        connect: this.connect.bind(this),
+        connect,
         readiness: () => probe.check(node.status()),
         waitFor: (...args: Parameters<CoterieNode['waitFor']>) => waitOnNode(node, environment.clock, ...args),
         kill: async () => {
@@ -306,24 +335,36 @@ export class TestWorld {
    * a warning.
    */
   async connect<K = string, V = string, C = AnyCommands>(options: ConnectOptions<K, V> = {}): Promise<Client<K, V, C>> {
+    this.#checkClientOptions(options)
+    const machine = `client-${this.#clientHosts.size + 1}`
+    const host = this.#simulation.host(machine, { listen: false })
+    this.#clientHosts.set(machine, host)
+    const { clock, random, transport, log: trace } = host.environment
+    const seeds = [...this.#nodes.keys()].map(addressOf)
+    return await this.#openClient({ machine, seeds, clock, random, transport, trace }, options)
+  }
+
+  #checkClientOptions<K, V>(options: ConnectOptions<K, V>): void {
     refuseUnknownOptions(options)
-    const { transport, log, signal: _, ...rest } = options
-    const signal = callSignal(options)
+    callSignal(options)
+    const { transport: _transport, log, signal: _signal, ...rest } = options
     this.#warnUnused(
       Object.keys(foreignOptions(rest)).filter(
         option => !LEVEL_OPTIONS.includes(option) && Reflect.get(rest, option) !== undefined
       ),
       log
     )
-    const name = `client-${this.#clientHosts.size + 1}`
-    const host = this.#simulation.host(name, { listen: false })
-    this.#clientHosts.set(name, host)
-    const { clock, random, ...simulated } = host.environment
+  }
+
+  async #openClient<K, V, C>(where: ClientProcess, options: ConnectOptions<K, V>): Promise<Client<K, V, C>> {
+    const { machine, seeds, clock, random, trace } = where
+    const { transport = where.transport, log = where.log, signal: _, ...rest } = options
+    const signal = callSignal(options)
     const client = new Client<K, V, C>(
-      { transport: transport ?? simulated.transport, clock, random, log: bothLogs(simulated.log, log), signal },
-      { ...rest, seeds: [...this.#nodes.keys()].map(addressOf) }
+      { transport, clock, random, log: bothLogs(trace, log), signal },
+      { ...rest, seeds }
     )
-    this.#clientNames.set(client, name)
+    this.#clientNames.set(client, machine)
     await client.open()
     return client
   }

@@ -109,8 +109,9 @@ export class FaultTable {
     this.#everywhere = { ...NO_FAULTS, ...everywhere }
   }
 
-  /** Returns the faults that apply to messages from one host to another. */
+  /** Returns the faults that apply to messages from one host to another. Those within a host have none. */
   between(from: Address, to: Address): LinkFaults {
+    if (from === to) return NO_FAULTS
     let faults = this.#everywhere
     const shared = this.#shared.find(({ link }) => link.queueFor(from, to) !== undefined)?.shape
     const rules = [shared, this.#egress.get(from), this.#ingress.get(to), this.#links.get(from)?.get(to)]

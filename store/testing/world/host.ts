@@ -9,7 +9,8 @@ import type {
   Database,
   Environment,
   Log,
-  SeededRandom
+  SeededRandom,
+  Transport
 } from '../../../membership/environment/index.ts'
 import type { Disk } from './disk.ts'
 import { SimulatedLevel } from './database.ts'
@@ -69,15 +70,19 @@ class SimulatedProcess implements EventOwner {
   /** The total time spent suspended. */
   suspendedMs = 0
   readonly held: SimulatedEvent[] = []
-  readonly transport: SimulatedTransport
+  /** That of the environment, and those of the clients in this process. */
+  readonly transports: SimulatedTransport[]
   readonly environment: Environment
 
   constructor(host: SimulatedHost, { scheduler, network, random }: HostComponents) {
-    this.transport = new SimulatedTransport(host.name, host.listens, this, network, scheduler)
+    const { name, listens } = host
+    const address = listens ? name : undefined
+    const transport = new SimulatedTransport({ name, host: name, address }, this, network, scheduler)
+    this.transports = [transport]
     this.environment = {
       clock: this.#clock(host, scheduler, random.below(CLOCK_ORIGIN_MAX_MS)),
       random,
-      transport: this.transport,
+      transport,
       // The cast is needed because abstract-level's types are invariant in the database's own class.
       storage: directory => new SimulatedLevel(host.disk(directory), this) as unknown as Database,
       log: this.#log(host.name, scheduler)
@@ -157,6 +162,7 @@ export class SimulatedHost {
   #process: SimulatedProcess | undefined
   #runs = 0
   #boots = 1
+  #clients = 0
 
   constructor(name: string, components: HostComponents, options: HostOptions) {
     this.name = name
@@ -206,6 +212,21 @@ export class SimulatedHost {
     return this.#startProcess().environment
   }
 
+  /**
+   * Returns a function that creates transports for clients in the running process. They share the host's network
+   * faults, and pause and die with that process.
+   */
+  clientTransports(): () => Transport {
+    const { scheduler, network } = this.#components
+    const process = this.#process ?? this.#startProcess()
+    return () => {
+      const identity = { name: `${this.name} client ${++this.#clients}`, host: this.name, address: undefined }
+      const transport = new SimulatedTransport(identity, process, network, scheduler)
+      process.transports.push(transport)
+      return transport
+    }
+  }
+
   /** Kills the process immediately. Its timers, messages and storage operations never complete. */
   crash(options: CrashOptions = {}): void {
     const process = this.#process
@@ -217,7 +238,7 @@ export class SimulatedHost {
     process.alive = false
     process.held.length = 0
     this.#process = undefined
-    process.transport.die(silent)
+    for (const transport of process.transports) transport.die(silent)
     const losesUnsynced = options.losesUnsynced ?? true
     if (losesUnsynced) this.#boots++
     for (const disk of this.#disks.values()) disk.crash(losesUnsynced)
@@ -307,7 +328,7 @@ export class SimulatedHost {
   /** Resets the connections to one host, or to all hosts. */
   breakLinks(to?: string): void {
     const { network } = this.#components
-    for (const end of this.#process?.transport.connections() ?? [])
-      if (to === undefined || end.peerName === to) network.reset(end)
+    for (const end of this.#process?.transports.flatMap(transport => transport.connections()) ?? [])
+      if (to === undefined || end.peerHost === to) network.reset(end)
   }
 }

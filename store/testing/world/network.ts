@@ -58,6 +58,8 @@ export interface SimulatedPacket {
 /** What the network needs from the transport of a process. */
 export interface Endpoint {
   readonly name: string
+  /** The name of the host, whose faults apply. */
+  readonly host: string
   readonly address: Address | undefined
   readonly owner: EventOwner
   readonly listening: boolean
@@ -73,8 +75,9 @@ export interface Endpoint {
 export interface LinkEnd {
   readonly connectionId: number
   readonly transport: Endpoint
-  /** The peer's address, or its host name if it does not listen. */
+  /** The peer's address, or the name of its transport if it does not listen. */
   readonly peerName: string
+  readonly peerHost: string
   /** Undefined if the peer does not listen. */
   readonly peerAddress: Address | undefined
   peer: LinkEnd | undefined
@@ -188,14 +191,15 @@ export class SimulatedNetwork {
     else this.#poweredOff.delete(host)
   }
 
-  #newEnd(transport: Endpoint, peerName: string, peerAddress: Address | undefined, state: LinkEnd['state']): LinkEnd {
+  #newEnd(transport: Endpoint, peer: Pick<Endpoint, 'name' | 'host' | 'address'>): LinkEnd {
     return {
       connectionId: ++this.#connections,
       transport,
-      peerName,
-      peerAddress,
+      peerName: peer.name,
+      peerHost: peer.host,
+      peerAddress: peer.address,
       peer: undefined,
-      state,
+      state: 'dialling',
       queue: [],
       queuedBytes: 0,
       openMs: 0,
@@ -203,8 +207,8 @@ export class SimulatedNetwork {
       arrivalsMs: new Map(),
       largeFreeAtMs: 0,
       buffer: undefined,
-      shared: this.faults.queueBetween(transport.name, peerName),
-      faults: this.faults.between(transport.name, peerName),
+      shared: this.faults.queueBetween(transport.host, peer.host),
+      faults: this.faults.between(transport.host, peer.host),
       faultsVersion: this.faults.version,
       stall: undefined
     }
@@ -212,8 +216,8 @@ export class SimulatedNetwork {
 
   #faultsOf(from: LinkEnd): LinkFaults {
     if (from.faultsVersion !== this.faults.version) {
-      from.faults = this.faults.between(from.transport.name, from.peerName)
-      from.shared = this.faults.queueBetween(from.transport.name, from.peerName)
+      from.faults = this.faults.between(from.transport.host, from.peerHost)
+      from.shared = this.faults.queueBetween(from.transport.host, from.peerHost)
       from.faultsVersion = this.faults.version
     }
     return from.faults
@@ -225,8 +229,8 @@ export class SimulatedNetwork {
 
   /** Starts connecting to an address. */
   dial(transport: Endpoint, to: Address): LinkEnd {
-    const end = this.#newEnd(transport, to, to, 'dialling')
-    const back = this.faults.between(to, transport.name)
+    const end = this.#newEnd(transport, { name: to, host: to, address: to })
+    const back = this.faults.between(to, transport.host)
     const there = end.faults
     this.#scheduler.trace(transport.name, `dial ${to}`)
     this.#scheduler.schedule(this.#connectTimeoutMs, transport.owner, () => this.#fail(end, 'unreachable'))
@@ -262,8 +266,7 @@ export class SimulatedNetwork {
     // If the target is also dialling, merge its attempt into this connection. Look it up again, because a listener may
     // have started dialling in response to the close above.
     const attempt = towardsDialler()
-    const end =
-      attempt?.state === 'dialling' ? attempt : this.#newEnd(target, dialler.name, dialler.address, 'dialling')
+    const end = attempt?.state === 'dialling' ? attempt : this.#newEnd(target, dialler)
     end.peer = dialled
     dialled.peer = end
     this.#open(end)
@@ -496,7 +499,7 @@ export class SimulatedNetwork {
   /** The kernel retransmits, so this runs even if the process is paused or dead. */
   #retransmit(end: LinkEnd, stall: Stall): void {
     if (end.stall !== stall) return
-    if (this.#poweredOff.has(end.transport.name) || (end.state === 'closed' && !stall.closes)) end.stall = undefined
+    if (this.#poweredOff.has(end.transport.host) || (end.state === 'closed' && !stall.closes)) end.stall = undefined
     else if (!this.#faultsOf(end).cut) this.#endStall(end)
     else {
       stall.backoffMs = Math.min(stall.backoffMs * 2, RETRANSMIT_MAX_MS)
@@ -588,8 +591,8 @@ export class SimulatedNetwork {
     if (
       sender === undefined ||
       isLingering(end) ||
-      this.#poweredOff.has(end.transport.name) ||
-      !passes(this.faults.between(end.transport.name, sender.transport.name))
+      this.#poweredOff.has(end.transport.host) ||
+      !passes(this.faults.between(end.transport.host, sender.transport.host))
     )
       return
     // The reset of a crashed process may overtake its last messages.

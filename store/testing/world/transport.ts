@@ -1,7 +1,7 @@
 /**
- * The `Transport` of one simulated process.
+ * A `Transport` of a simulated process.
  *
- * Owns: the process's connections, which close when the process dies.
+ * Owns: its connections, which close when the process dies.
  */
 import type { Address, Channel, LinkEvent, Remote, Transport } from '../../../membership/environment/index.ts'
 import { TransportError } from '../../../membership/base/index.ts'
@@ -11,8 +11,10 @@ import type { Endpoint, LinkEnd, SimulatedPacket, Scheduler, SimulatedNetwork } 
 type Receiver = (message: unknown, from: Remote) => void
 
 export class SimulatedTransport implements Transport, Endpoint {
-  /** The host's name, which is also its address if it listens. */
+  /** Unique among the running transports. */
   readonly name: string
+  /** The host's name, which is also the address if the transport listens. */
+  readonly host: string
   readonly address: Address | undefined
   readonly owner: EventOwner
   readonly #network: SimulatedNetwork
@@ -26,9 +28,15 @@ export class SimulatedTransport implements Transport, Endpoint {
   #state: 'new' | 'started' | 'closed' = 'new'
   #lingers = false
 
-  constructor(name: string, listens: boolean, owner: EventOwner, network: SimulatedNetwork, scheduler: Scheduler) {
+  constructor(
+    { name, host, address }: Pick<Endpoint, 'name' | 'host' | 'address'>,
+    owner: EventOwner,
+    network: SimulatedNetwork,
+    scheduler: Scheduler
+  ) {
     this.name = name
-    this.address = listens ? name : undefined
+    this.host = host
+    this.address = address
     this.owner = owner
     this.#network = network
     this.#scheduler = scheduler
