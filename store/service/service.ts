@@ -15,6 +15,7 @@ import type { AnyClient } from '../client/client.ts'
 import { type CallOptions, callDeadlineMs } from '../client/options.ts'
 import { forCaller } from '../base/caller-stack.ts'
 import { StoreError } from '../base/errors.ts'
+import { textForm } from '../base/stored-form.ts'
 import type { ServicePort, ServiceReceiver } from '../node/service-router.ts'
 import { describeThrown } from '../protocol/command-outcome.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
@@ -249,7 +250,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
    * the next owner.
    * @returns the result of the `call` function
    * @throws {StoreError} SERVICE_CALL_FAILED if the function threw, or if the owner was lost before it responded;
-   * STORE_DEADLINE_EXCEEDED; STORE_ABORTED; STORE_INVALID_VALUE; STORE_CLOSED. The error's
+   * STORE_DEADLINE_EXCEEDED; STORE_ABORTED; STORE_INVALID_KEY; STORE_INVALID_VALUE; STORE_CLOSED. The error's
    * `definite` is true if the call certainly had no effect. If the deadline passes because `acquire` keeps failing, that
    * error is the `cause`.
    */
@@ -258,7 +259,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
       const limits = this.#limitsOf(options)
       if (typeof key !== 'string') return optionChecks.fail('the key of a call must be a string')
       return decodeUserValue(
-        await this.#calls.call(this.partitionOf(key), key, this.#encode(message), limits)
+        await this.#calls.call(this.partitionOf(key), textForm(key, 'key'), this.#encode(message), limits)
       ) as Answer
     } catch (error) {
       throw forCaller(error)

@@ -86,6 +86,15 @@ describe('a call', () => {
     })
   })
 
+  test('refuses a key with an unpaired surrogate, wherever its owner is', async () => {
+    const hosts = await ServiceHosts.form(2, 2)
+    const call = (_message: unknown, { key }: { readonly key: string }): string => key
+    for (const service of await hosts.openAll(2, { name: 'keys', partitions: 2, acquire: () => {}, call })) {
+      await expect(service.call('a\ud83d', null)).rejects.toMatchObject({ code: 'STORE_INVALID_KEY', definite: true })
+      expect(await hosts.simulation.settle(service.call('a\ud83d\ude00', null))).toBe('a\ud83d\ude00')
+    }
+  })
+
   test('ignores a late response to a call of an earlier instance', async () => {
     const hosts = await ServiceHosts.form(3, 2)
     const { simulation } = hosts
