@@ -9,7 +9,7 @@ export const LONG_FILES = [
   'test/docs/{reference,runbook,samples}',
   'test/sim/membership/{bootstrap,centralized,confirm,ensemble,foreign-cluster,joins,loss,membership,metrics,outage}',
   'test/sim/membership/{partial-partitions,random-histories,relayed-joins,restart*,scarce-cpu,search,tree,two-of-three,update}',
-  'test/sim/service/{handover,member-service,ownership,service}',
+  'test/sim/service/{cuts,flow-control,handover,idle,member-service,ownership,service}',
   'test/sim/store/{batches,blackout,blocks,close-warning,deletions,deposed,determinism,disks,drain,few-partitions}',
   'test/sim/store/{broken-workers,failover,fitness,hot-partition,local-pauses}',
   'test/sim/store/{file-snapshots,force,gap,grace,growth,health,join-cost,large-values,leave-check,leave-on-stop}',

@@ -7,6 +7,8 @@
  *
  * A voter that has voted does not respond, and the request is repeated in the next configuration.
  *
+ * A round first asks only the majority that confirmed the previous round. Retransmissions go to all other voters too.
+ *
  * Pure: time is an argument.
  */
 import { backoff } from '../base/backoff.ts'
@@ -35,6 +37,8 @@ export class Confirmation {
   #round = 0
   #repeats = 0
   readonly #confirmed = new Set<MemberId>()
+  /** The voters that confirmed the last successful round of this configuration. */
+  #quorum: ReadonlySet<MemberId> | undefined
   #nextAtMs = Infinity
 
   constructor(out: Pick<MembershipEffectQueue<unknown>, 'sendToAll' | 'push'>, isOpen: () => boolean) {
@@ -51,6 +55,7 @@ export class Confirmation {
   /** Enters a new configuration. */
   enter(now: number, view: View): void {
     this.#view = view
+    this.#quorum = undefined
     if (this.#asked.length > 0 || this.#waiting.length > 0) this.#begin(now)
   }
 
@@ -63,6 +68,7 @@ export class Confirmation {
     while (this.#asked.length > 0 && this.#isConfirmed) {
       this.#out.push({ kind: 'confirmed', tokens: this.#asked })
       this.#asked = []
+      this.#quorum = new Set(this.#confirmed)
       this.#nextAtMs = Infinity
       if (this.#waiting.length > 0) this.#begin(now)
     }
@@ -90,7 +96,10 @@ export class Confirmation {
 
   #ask(now: number): void {
     const { electorate, position, self, sender } = this.#view
-    const missing = electorate.voters.filter(({ id }) => id !== self.id && !this.#confirmed.has(id))
+    const quorum = this.#repeats === 0 ? this.#quorum : undefined
+    const missing = electorate.voters.filter(
+      ({ id }) => id !== self.id && !this.#confirmed.has(id) && quorum?.has(id) !== false
+    )
     this.#nextAtMs = now + backoff(this.#repeats++, REPEAT_FIRST_MS, REPEAT_MAX_MS)
     if (missing.length > 0)
       this.#out.sendToAll(

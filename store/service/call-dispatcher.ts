@@ -2,27 +2,25 @@
  * Sends each call to the owner of its partition, in this process or another, and retries during handovers.
  *
  * A process that does not own the partition redirects the call without running it. Once an owner may have started a
- * call, the call is never sent again, so a missing response leaves its outcome unknown.
+ * call, the call goes to no other owner, so a missing response leaves its outcome unknown.
  *
  * Owns the pending calls and their timers.
  */
 import type { StoreId } from '../../membership/model/index.ts'
-import type { Address, LinkEvent } from '../../membership/environment/index.ts'
+import type { Address } from '../../membership/environment/index.ts'
 import { backoff, jitter, whenAborted } from '../../membership/base/index.ts'
 import { StoreError } from '../base/errors.ts'
 import type { ServicePort } from '../node/service-router.ts'
 import type { CallResponse, CallMessage, CallObstacle, CallResult } from '../protocol/service-messages.ts'
-import { type CallFailure, failure } from './call-failure.ts'
+import type { CallFailure } from './call-failure.ts'
 import { replyMsOf } from './incoming-calls.ts'
+import type { Ownership } from './ownership.ts'
+import { RemoteCalls } from './remote-calls.ts'
 
 interface CallDispatcherComponents {
   readonly port: ServicePort
   readonly service: string
-  readonly self: StoreId
-  /** The partition's owner in the latest known assignment. */
-  readonly ownerOf: (partition: number) => StoreId | undefined
-  /** Returns undefined if the store is not a member. */
-  readonly addressOf: (storeId: StoreId) => Address | undefined
+  readonly ownership: Pick<Ownership, 'self' | 'member' | 'ownerOf' | 'addressOf' | 'instanceOn'>
   /** Runs a call in this process, if it owns the partition. */
   readonly callLocally: (partition: number, call: CallMessage) => Promise<CallResult>
   /** Cancels a call that was given to `callLocally`. */
@@ -34,26 +32,31 @@ export interface CallLimits {
   readonly signal: AbortSignal | undefined
 }
 
-interface PendingCall {
-  readonly to: Address | undefined
-  readonly settle: (outcome: CallResult | Error) => void
+/** One attempt of a call, or the pause between two. Each has its own number. */
+interface Wait {
+  readonly begin: (call: number, settle: (outcome: CallResult | Error) => void) => void
+  /** Returns the error of a timeout, if that is one. */
+  readonly late: (mayHaveStarted: boolean) => Error | undefined
+  readonly mayHaveStarted: (call: number) => boolean
+  readonly cancel: (call: number) => void
 }
 
 const BACKOFF_FIRST_MS = 2
 const BACKOFF_MAX_MS = 100
 const ROUND_TRIP_MS_MIN = 5
 
+const BUSY: CallObstacle = { reason: 'its owner is still sending earlier answers to this process', error: null }
+
 export class CallDispatcher {
   readonly #components: CallDispatcherComponents
-  readonly #pending = new Map<number, PendingCall>()
-  readonly #unlisten: () => void
+  readonly #remote: RemoteCalls
+  /** Ends each pending wait. */
+  readonly #onClose = new Set<() => void>()
   #closed = false
 
   constructor(components: CallDispatcherComponents) {
     this.#components = components
-    this.#unlisten = components.port.onLink(event => {
-      this.#onLink(event)
-    })
+    this.#remote = new RemoteCalls(components.port)
   }
 
   /**
@@ -68,7 +71,7 @@ export class CallDispatcher {
   ): Promise<Uint8Array> {
     const {
       port: { clock, random },
-      ownerOf
+      ownership
     } = this.#components
     const deadline = clock.now() + deadlineMs
     let hint: StoreId | null = null
@@ -79,7 +82,7 @@ export class CallDispatcher {
           'STORE_DEADLINE_EXCEEDED',
           `no process of the service '${this.#components.service}' owned partition ${partition} in time`
         )
-      const owner: StoreId | undefined = hint ?? ownerOf(partition)
+      const owner: StoreId | undefined = hint ?? ownership.ownerOf(partition)
       const outcome: CallResult | undefined =
         owner === undefined ? undefined : await this.#sendTo(owner, partition, key, message, leftMs, signal)
       if (outcome?.kind === 'done') return outcome.answer
@@ -92,6 +95,10 @@ export class CallDispatcher {
         await this.#backOff(Math.max(0, deadline - clock.now()), signal)
         throw notServed(this.#components.service, partition, outcome.obstacle)
       }
+      if (outcome?.isBusy === true && deadline - clock.now() <= replyMsOf(deadlineMs) + BACKOFF_MAX_MS) {
+        await this.#backOff(Math.max(0, deadline - clock.now()), signal)
+        throw notServed(this.#components.service, partition, BUSY)
+      }
       // Follow the first redirect immediately. A second redirect means that a handover is in progress, so back off.
       const next: StoreId | null = outcome?.owner ?? null
       hint = next === owner ? null : next
@@ -102,14 +109,12 @@ export class CallDispatcher {
   }
 
   async #backOff(ms: number, signal: AbortSignal | undefined): Promise<void> {
-    await this.#wait(
-      undefined,
-      ms,
-      signal,
-      () => 'over' as const,
-      () => {},
-      true
-    )
+    await this.#wait(ms, signal, {
+      begin: () => {},
+      late: () => undefined,
+      mayHaveStarted: () => false,
+      cancel: () => {}
+    })
   }
 
   /** Sends the call to one process. Returns undefined if that process is not a member. */
@@ -121,131 +126,92 @@ export class CallDispatcher {
     leftMs: number,
     signal: AbortSignal | undefined
   ): Promise<CallResult | undefined> {
-    const { port, service, self, addressOf, callLocally } = this.#components
-    const to = owner === self ? undefined : addressOf(owner)
-    if (to === undefined && owner !== self) return undefined
-    const late = (): Error =>
+    const { port, service, ownership, callLocally, cancelLocally } = this.#components
+    const remote = this.#remote
+    const to = ownership.addressOf(owner)
+    const request = (call: number): CallMessage => ({
+      service,
+      kind: 'call',
+      call,
+      key,
+      waitMs: Math.ceil(leftMs),
+      message
+    })
+    const late = (mayHaveStarted: boolean): Error =>
       new StoreError(
         'STORE_DEADLINE_EXCEEDED',
-        `the owner of partition ${partition} of the service '${service}' did not respond in time`,
-        { definite: false }
+        mayHaveStarted
+          ? `the owner of partition ${partition} of the service '${service}' did not respond in time`
+          : `the call to partition ${partition} of the service '${service}' could not be sent in time: the link to ${to} is congested`,
+        { definite: !mayHaveStarted }
       )
-    return await this.#wait(
-      to,
-      leftMs,
-      signal,
+    if (owner === ownership.self) {
+      return await this.#wait(leftMs, signal, {
+        begin: (call, settle) => void callLocally(partition, request(call)).then(settle, settle),
+        late,
+        mayHaveStarted: () => true,
+        cancel: cancelLocally
+      })
+    }
+    if (to === undefined) return undefined
+    const instance = port.routes === undefined ? undefined : ownership.instanceOn(owner)
+    const repeatable = (call: number, instance: string): CallMessage => ({
+      ...request(call),
+      kind: 'repeatableCall',
+      caller: ownership.member,
+      owner: instance,
+      isRepeat: false
+    })
+    return await this.#wait(leftMs, signal, {
+      begin: (call, settle) =>
+        remote.start(to, instance === undefined ? request(call) : repeatable(call, instance), settle),
       late,
-      (call, settle) => {
-        const request: CallMessage = { service, kind: 'call', call, key, waitMs: Math.ceil(leftMs), message }
-        if (to === undefined) {
-          callLocally(partition, request).then(settle, settle)
-          return
-        }
-        // Connect explicitly. While the transport backs off after a failed connection attempt, it drops messages.
-        port.connect(to)
-        port.send(to, request, call)
-      },
-      false
-    )
-  }
-
-  /**
-   * Waits for a response, a timeout, an abort or `close`.
-   * @param late returns the outcome of a timeout
-   * @param definite true if the call cannot have had an effect when the wait is interrupted
-   */
-  #wait<Late>(
-    to: Address | undefined,
-    ms: number,
-    signal: AbortSignal | undefined,
-    late: () => Late,
-    begin: (call: number, settle: (outcome: CallResult | Error) => void) => void,
-    definite: boolean
-  ): Promise<CallResult | Exclude<Late, Error>> {
-    return new Promise((resolve, reject) => {
-      const call = this.#components.port.nextCall()
-      const aborted = (isDefinite: boolean): Error =>
-        new StoreError('STORE_ABORTED', 'the call was aborted by its signal', {
-          definite: isDefinite,
-          cause: signal?.reason
-        })
-      if (this.#closed) {
-        reject(closedError(true))
-        return
-      }
-      if (signal?.aborted === true) {
-        reject(aborted(true))
-        return
-      }
-      const settle = (outcome: CallResult | Late | Error): void => {
-        if (!this.#pending.delete(call)) return
-        cancel()
-        unlisten?.()
-        if (outcome instanceof Error) reject(outcome)
-        else resolve(outcome as CallResult | Exclude<Late, Error>)
-      }
-      const cancel = this.#components.port.clock.setTimer(ms, () => {
-        settle(late())
-      })
-      const unlisten =
-        signal === undefined
-          ? undefined
-          : whenAborted(signal, () => {
-              if (!definite) this.#cancel(to, call)
-              settle(aborted(definite))
-            })
-      this.#pending.set(call, {
-        to,
-        settle: outcome => {
-          settle(outcome instanceof ClosedMarker ? closedError(definite) : outcome)
-        }
-      })
-      try {
-        begin(call, settle)
-      } catch (error) {
-        // The message could not be sent, so no part of it has left this process.
-        const isInvalid = error instanceof TypeError || error instanceof RangeError
-        settle(isInvalid ? new StoreError('STORE_INVALID_VALUE', error.message, { cause: error }) : (error as Error))
-      }
+      mayHaveStarted: call => remote.mayHaveArrived(call),
+      cancel: call => remote.cancel(call)
     })
   }
 
-  #cancel(to: Address | undefined, call: number): void {
-    const { port, service, cancelLocally } = this.#components
-    if (to === undefined) cancelLocally(call)
-    else port.send(to, { service, kind: 'cancel', call }, call)
+  /** Waits for an outcome, a timeout, an abort or `close`. */
+  #wait(ms: number, signal: AbortSignal | undefined, wait: Wait): Promise<CallResult | undefined> {
+    const { port } = this.#components
+    return new Promise((resolve, reject) => {
+      const aborted = (definite: boolean): Error =>
+        new StoreError('STORE_ABORTED', 'the call was aborted by its signal', { definite, cause: signal?.reason })
+      if (this.#closed) return reject(closedError(true))
+      if (signal?.aborted === true) return reject(aborted(true))
+      const call = port.nextCall()
+      const settle = (outcome: CallResult | Error | undefined): void => {
+        if (!this.#onClose.delete(onClose)) return
+        cancel()
+        unlisten?.()
+        this.#remote.end(call)
+        if (outcome instanceof Error) reject(outcome)
+        else resolve(outcome)
+      }
+      const onClose = (): void => settle(closedError(!wait.mayHaveStarted(call)))
+      const onAbort = (): void => {
+        wait.cancel(call)
+        settle(aborted(!wait.mayHaveStarted(call)))
+      }
+      const cancel = port.clock.setTimer(ms, () => settle(wait.late(wait.mayHaveStarted(call))))
+      const unlisten = signal === undefined ? undefined : whenAborted(signal, onAbort)
+      this.#onClose.add(onClose)
+      wait.begin(call, settle)
+    })
   }
 
-  /** Ignores a response that is late, or that comes from a process that the call was not sent to. */
-  onResponse(outcome: CallResponse, from: Address | undefined): void {
-    const pending = this.#pending.get(outcome.call)
-    if (pending !== undefined && pending.to !== undefined && pending.to === from) pending.settle(outcome)
+  onResponse(response: CallResponse, from: Address): void {
+    this.#remote.onResponse(response, from)
   }
 
-  #onLink({ kind, address }: LinkEvent): void {
-    if (kind !== 'opened') this.#connectionLost(address, kind === 'closed')
-  }
-
-  /** Fails the calls to a member that has left. It may have run them, but is unlikely to respond. */
   memberLeft(address: Address): void {
-    this.#connectionLost(address, true)
-  }
-
-  #connectionLost(address: Address, mayHaveArrived: boolean): void {
-    for (const { to, settle } of [...this.#pending.values()]) {
-      if (to !== address) continue
-      settle(
-        mayHaveArrived
-          ? failure(`the connection to ${address} closed before the owner responded`, false)
-          : { kind: 'elsewhere', owner: null }
-      )
-    }
+    this.#remote.memberLeft(address)
   }
 
   close(): void {
     this.#closed = true
-    this.#unlisten()
-    for (const { settle } of [...this.#pending.values()]) settle(new ClosedMarker())
+    for (const onClose of [...this.#onClose]) onClose()
+    this.#remote.close()
   }
 }
 
@@ -266,9 +232,6 @@ function notServed(service: string, partition: number, { reason, error }: CallOb
 
 const userError = ({ message, code }: Pick<CallFailure, 'message' | 'code'>): Error =>
   Object.assign(new Error(message), code === null ? {} : { code })
-
-/** Tells a pending wait that the dispatcher has closed. The wait converts it to an error with the right `definite`. */
-class ClosedMarker extends Error {}
 
 const closedError = (definite: boolean): StoreError =>
   new StoreError('STORE_CLOSED', 'the service was closed', { definite })

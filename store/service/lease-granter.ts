@@ -6,6 +6,8 @@
  * covers each instance for that instance's `leaseMs`. The granter hands this time out in short leases (rule T3), which
  * saves the other instances from contacting all voters themselves.
  *
+ * Instances prefer the first granter, which itself uses the second. The third confirms only while it gets requests.
+ *
  * Pure.
  */
 import { type Moment, timeLeft } from '../../membership/base/index.ts'
@@ -15,6 +17,8 @@ import { type OwnershipOutbox, RETRY_MS } from './outbox.ts'
 
 /** A confirmation is renewed after this fraction of the shortest `leaseMs`. */
 const CONFIRM_FRACTION = 1 / 4
+/** The number of granters that keep their confirmation valid even without requests. */
+const ACTIVE_GRANTERS = 2
 
 interface GrantedLease {
   readonly epoch: number
@@ -26,13 +30,16 @@ export class LeaseGranter {
   #confirmedAsOf: Moment | undefined
   #isConfirming = false
   #retryAtMs = -Infinity
+  /** One `leaseMs` after the latest request for a lease. */
+  #neededUntilMs = -Infinity
   /** The leases that may still be valid, by instance ID. */
   readonly #grants = new Map<string, readonly GrantedLease[]>()
 
   /** Rule T2: requests a confirmation if this instance is a granter and the last confirmation is getting old. */
   confirmIfDue(at: Moment, { granters, shortestLeaseMs }: Assignment, outbox: OwnershipOutbox): void {
-    if (this.#isConfirming || !granters.some(({ id }) => id === outbox.self)) return
-    const dueInMs = this.#timeLeft(at, shortestLeaseMs) - shortestLeaseMs * (1 - CONFIRM_FRACTION)
+    const rank = granters.findIndex(({ id }) => id === outbox.self)
+    if (this.#isConfirming || rank < 0 || (rank >= ACTIVE_GRANTERS && at.now >= this.#neededUntilMs)) return
+    const dueInMs = this.#timeLeft(at, shortestLeaseMs * CONFIRM_FRACTION)
     if (dueInMs > 0 || at.now < this.#retryAtMs) {
       outbox.wakeAt(Math.max(at.now + dueInMs, this.#retryAtMs))
       return
@@ -63,6 +70,7 @@ export class LeaseGranter {
    * an instance that is its own granter, no granter is left to report that they have expired.
    */
   grant(at: Moment, { id, leaseMs }: Pick<Instance, 'id' | 'leaseMs'>, epoch: number, isWhole = false): number {
+    this.#neededUntilMs = Math.max(this.#neededUntilMs, at.now + leaseMs)
     const forMs = Math.floor(Math.min(isWhole ? leaseMs : grantMsMax(leaseMs), this.#timeLeft(at, leaseMs)))
     if (forMs <= 0) return 0
     const grants = this.#grants.get(id) ?? []

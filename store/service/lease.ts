@@ -7,7 +7,7 @@
  *
  * Pure.
  */
-import { type Lease, type Moment, timeLeft } from '../../membership/base/index.ts'
+import type { Lease, Moment } from '../../membership/base/index.ts'
 
 /** The safety margin for clock drift, which both the holder of a lease and the processes that wait for it apply. */
 const DRIFT_PERCENT = 5
@@ -23,8 +23,6 @@ export const leaseFrom = (requested: Moment, leaseMs: number): Lease => ({
   until: requested.now + leaseMs * (1 - DRIFT_PERCENT / 100),
   offset: requested.wall - requested.now
 })
-
-export const isValid = (lease: Lease, at: Moment): boolean => timeLeft(lease, at) > 0
 
 /** The time by which any lease of `leaseMs` that started before `now` has expired, whichever process holds it. */
 export const expiredBy = (now: number, leaseMs: number): number => now + leaseMs * (1 + DRIFT_PERCENT / 100)

@@ -21,6 +21,13 @@ export interface ReleasedState {
  */
 export type StateLoss = 'owner-lost' | 'successor-lost'
 
+export interface Delivery {
+  /** The message must not overtake the state of this partition. */
+  readonly behind?: number
+  /** The direct path may have just broken, and there is no time to find out: send copies through relays too. */
+  readonly isUrgent?: boolean
+}
+
 export type OwnershipEffect =
   /** This instance now owns the partition: start the user's code. */
   | ({ readonly kind: 'acquire'; readonly partition: number; readonly token: number } & ReleasedState)
@@ -30,8 +37,7 @@ export type OwnershipEffect =
   | { readonly kind: 'release'; readonly partition: number; readonly to: StoreId | undefined }
   /** Ask the voters to confirm that the configuration is still the latest, then apply `confirmed` or `unconfirmed`. */
   | { readonly kind: 'confirm' }
-  /** The message must not overtake the state of the partition `behind`. */
-  | { readonly kind: 'send'; readonly to: Address; readonly message: OwnershipMessage; readonly behind?: number }
+  | ({ readonly kind: 'send'; readonly to: Address; readonly message: OwnershipMessage } & Delivery)
   /** Take the saved state out of the store, then apply `loaded`. */
   | { readonly kind: 'load'; readonly partition: number; readonly firstEpoch: number }
   /** The term starts without a state: invalidate any state that is saved in the store. */
@@ -56,10 +62,10 @@ export class OwnershipOutbox {
     this.effects.push(effect)
   }
 
-  send({ id, address }: Pick<Instance, 'id' | 'address'>, body: OwnershipMessageBody, behind?: number): void {
+  send({ id, address }: Pick<Instance, 'id' | 'address'>, body: OwnershipMessageBody, delivery?: Delivery): void {
     const message: OwnershipMessage = { ...body, sender: this.self, to: id }
     if (id === this.self) this.loopback.push(message)
-    else this.effects.push({ kind: 'send', to: address, message, ...(behind !== undefined && { behind }) })
+    else this.effects.push({ kind: 'send', to: address, message, ...delivery })
   }
 
   /** Requests a tick no later than `atMs`. */

@@ -2,16 +2,27 @@
  * The leases under which an instance acts as an owner. It renews them with the granters (rule T3), and exchanges
  * extensions with the next and the previous owner of a partition (rule T5).
  *
+ * One granter is enough while it responds. A renewal goes to all of them once the lease is shorter than it should be,
+ * and also through relays once half of it is gone.
+ *
  * Pure.
  */
 import { backoff, type Lease, type Moment, timeLeft } from '../../membership/base/index.ts'
 import { type Assignment, grantersFor, type Instance } from './assignment.ts'
-import { expiredBy, grantMsMax, isValid } from './lease.ts'
+import { expiredBy, grantMsMax } from './lease.ts'
 import type { OwnershipOutbox } from './outbox.ts'
 import type { OwnershipTerm } from './ownership-term.ts'
 
-/** The interval between requests for a lease or an extension, as a fraction of the usual grant (`grantMsMax`). */
-const RENEW_FRACTION = 1 / 6
+// These are fractions of the usual grant (`grantMsMax`).
+/** The interval between requests for a lease. An owner survives a pause of the rest of its lease. */
+const RENEW_FRACTION = 1 / 5
+/** With less than this left, the previous renewal has failed or this one is late. */
+const LOW_FRACTION = 2 / 3
+/** With less than this left, a renewal with all granters has failed too. */
+const URGENT_FRACTION = 1 / 2
+/** The interval between requests for an extension. */
+const EXTEND_FRACTION = 1 / 6
+
 /** The first backoff between lease requests while the instance has no valid lease. */
 const BACKOFF_FIRST_MS = 5
 
@@ -23,6 +34,8 @@ export class OwnerLeases {
   readonly #grantMsMax: number
   /** By epoch, the lease that expires last, from any granter. */
   readonly #leases = new Map<number, Lease>()
+  /** The granters that have granted a lease since all of them were last asked. */
+  readonly #responsive = new Set<string>()
   #renewAtMs = -Infinity
   /** The number of consecutive requests that were sent without a valid lease. */
   #requestsWithoutLease = 0
@@ -40,25 +53,32 @@ export class OwnerLeases {
   }
 
   /** Records a lease from a granter, unless the epoch already has one that lasts at least as long. */
-  granted(epoch: number, lease: Lease): void {
+  granted(granter: string, epoch: number, lease: Lease): void {
+    this.#responsive.add(granter)
     if (lease.until > (this.#leases.get(epoch)?.until ?? -Infinity)) this.#leases.set(epoch, lease)
   }
 
-  /** Makes the next renewal due immediately. */
+  /** Makes the next renewal due immediately, with all granters. */
   expediteRenewal(now: number): void {
+    this.#responsive.clear()
     this.#renewAtMs = Math.min(this.#renewAtMs, now)
   }
 
   renewIfDue(at: Moment, assignment: Assignment): void {
     if (at.now >= this.#renewAtMs) {
-      const hasLease = [...this.#leases.values()].some(lease => isValid(lease, at))
+      const leftMs = this.timeLeft(at, { lastEpoch: undefined, extension: undefined })
+      const hasLease = leftMs > 0
       this.#requestsWithoutLease = hasLease ? 0 : this.#requestsWithoutLease + 1
       const intervalMs = this.#grantMsMax * RENEW_FRACTION
       this.#renewAtMs =
         at.now + (hasLease ? intervalMs : backoff(this.#requestsWithoutLease - 1, BACKOFF_FIRST_MS, intervalMs))
-      for (const granter of grantersFor(assignment, this.#outbox.self)) {
-        this.#outbox.send(granter, { kind: 'leaseRequest', epoch: assignment.epoch, ...timestamp(at) })
-      }
+      if (leftMs < this.#grantMsMax * LOW_FRACTION) this.#responsive.clear()
+      const granters = grantersFor(assignment, this.#outbox.self)
+      const preferred = granters.find(({ id }) => this.#responsive.has(id))
+      const request = { kind: 'leaseRequest', epoch: assignment.epoch, ...timestamp(at) } as const
+      const delivery = leftMs < this.#grantMsMax * URGENT_FRACTION ? { isUrgent: true } : {}
+      for (const granter of preferred === undefined ? granters : [preferred])
+        this.#outbox.send(granter, request, delivery)
     }
     this.#outbox.wakeAt(this.#renewAtMs)
   }
@@ -75,7 +95,7 @@ export class OwnerLeases {
       this.#outbox.wakeAt(at.now + dueInMs)
       return
     }
-    const intervalMs = shortestGrantMs * RENEW_FRACTION
+    const intervalMs = shortestGrantMs * EXTEND_FRACTION
     if (at.now >= term.lastSentMs + intervalMs) {
       term.lastSentMs = at.now
       const { partition, lastEpoch } = term

@@ -2,20 +2,23 @@
  * Runs the ownership protocol (ownership-protocol.ts) on a membership. It feeds the protocol view changes, messages and
  * ticks, performs its effects, and announces the instance in the member's tags.
  *
- * Owns the protocol's timer, the pending quorum confirmation, and the state store.
+ * Owns the protocol's timer, the confirmer, and the state store.
  */
 import { ForwardClock, type Moment, plainCount } from '../../membership/base/index.ts'
-import { type Address, inMicrotask, IoTimer, type Remote, RENEWAL_STREAM } from '../../membership/environment/index.ts'
+import { type Address, inMicrotask, IoTimer, RENEWAL_STREAM } from '../../membership/environment/index.ts'
 import type { Membership, ViewChange } from '../../membership/index.ts'
-import type { ConfigurationId, StoreId } from '../../membership/model/index.ts'
+import type { ConfigurationId, MemberId, StoreId } from '../../membership/model/index.ts'
 import { optionChecks } from '../base/validation.ts'
 import { StoreError } from '../base/errors.ts'
+import type { ServiceLink } from '../node/service-link.ts'
 import type { ServicePort } from '../node/service-router.ts'
 import { MemberTags } from '../node/member-tags.ts'
 import type { OwnershipMessage } from '../protocol/ownership-messages.ts'
 import { computeAssignment, instanceId, instancesOf, type ServiceAnnouncement, tagValue } from './assignment.ts'
+import { Confirmer } from './confirmer.ts'
 import type { ResolvedServiceOptions } from './options.ts'
-import type { Ownership } from './ownership.ts'
+import type { Delivery } from './outbox.ts'
+import type { Ownership, OwnershipTraffic } from './ownership.ts'
 import type { StateStore } from './state-store.ts'
 import {
   type LoadResult,
@@ -85,9 +88,14 @@ export class OwnershipDriver implements Ownership {
   readonly #wallClock = new ForwardClock()
   #configurationId: ConfigurationId | undefined
   #addresses = new Map<StoreId, Address>()
+  #members = new Set<MemberId>()
+  #instances = new Map<StoreId, string>()
+  #instance = ''
+  /** The way back to the sender of the relayed message that is being handled. */
+  #relayedFrom: ServiceLink | undefined
   #isRunning = false
-  /** Cancels the pending quorum confirmation. */
-  readonly #stopped = new AbortController()
+  #hasEnded = false
+  readonly #confirmer: Confirmer
   /** After a pause, a lease that has been granted meanwhile is read before the tick finds the old one expired. */
   readonly #timer: IoTimer
   /** Checks of the conditions that `start` and `close` are waiting for. */
@@ -109,6 +117,11 @@ export class OwnershipDriver implements Ownership {
     this.#options = options
     this.#protocol = new OwnershipProtocol(leaseMs)
     this.#timer = new IoTimer(components.port.clock, () => this.#apply({ kind: 'tick' }))
+    const { membership, port } = components
+    this.#confirmer = new Confirmer(
+      { membership, port, moment: () => this.#moment, apply: input => this.#apply(input) },
+      options
+    )
     this.#tags = MemberTags.of(components.membership)
     this.#announcement = {
       partitions,
@@ -121,6 +134,14 @@ export class OwnershipDriver implements Ownership {
 
   get self(): StoreId {
     return this.#components.membership.self.storeId
+  }
+
+  get member(): MemberId {
+    return this.#components.membership.self.id
+  }
+
+  get instance(): string {
+    return this.#instance
   }
 
   get #moment(): Moment {
@@ -147,6 +168,12 @@ export class OwnershipDriver implements Ownership {
   addressOf(storeId: StoreId): Address | undefined {
     return this.#addresses.get(storeId)
   }
+  instanceOn(storeId: StoreId): string | undefined {
+    return this.#instances.get(storeId)
+  }
+  isMember(member: MemberId): boolean {
+    return this.#members.has(member)
+  }
 
   // Starting and stopping
 
@@ -160,7 +187,7 @@ export class OwnershipDriver implements Ownership {
     const { membership, tag, states } = this.#components
     this.#checkOthers()
     if (instancesOf(membership.configuration, tag).length === 0) await states?.checkPartitions(deadlineMs)
-    if (this.#stopped.signal.aborted) return
+    if (this.#hasEnded) return
     this.#isRunning = true
     membership.on('view-change', this.#onView)
     membership.on('status', this.#onStatus)
@@ -242,7 +269,8 @@ export class OwnershipDriver implements Ownership {
     }
     this.#isRunning = false
     this.#timer.cancel()
-    this.#stopped.abort()
+    this.#hasEnded = true
+    this.#confirmer.stop()
     states?.close()
     membership.off('view-change', this.#onView)
     membership.off('status', this.#onStatus)
@@ -279,9 +307,15 @@ export class OwnershipDriver implements Ownership {
     this.#apply({ kind: 'released', partition, state })
   }
 
-  receive(message: OwnershipMessage, { address }: Remote): void {
-    if (address === undefined) return
-    this.#apply({ kind: 'message', from: address, message })
+  receive(traffic: OwnershipTraffic, link: ServiceLink): void {
+    if (traffic.kind === 'confirmResponse') return this.#confirmer.onResponse(traffic, link.address)
+    const { message } = traffic
+    this.#relayedFrom = link.relay === undefined ? undefined : link
+    try {
+      this.#apply({ kind: 'message', from: link.address, message })
+    } finally {
+      this.#relayedFrom = undefined
+    }
     // After the process was paused, an expired lease can be renewed before any tick has noticed the expiry. Calls that
     // started to wait in between have to be woken.
     if (message.kind === 'leaseGrant') this.#components.ownershipChanged()
@@ -303,10 +337,13 @@ export class OwnershipDriver implements Ownership {
     for (const address of before.values()) if (!present.has(address)) memberLeft(address)
     const { partitions } = this.#announcement
     const assignment = computeAssignment(configuration, tag, partitions, storesAside(), agreedOwners?.())
+    this.#members = new Set(configuration.members.map(({ id }) => id))
+    this.#instances = new Map(Array.from(assignment.instances.values(), ({ storeId, id }) => [storeId, id]))
+    this.#instance = instanceId(self.id, this.#announcement.instance)
     this.#apply({
       kind: 'view',
       assignment,
-      self: { id: instanceId(self.id, this.#announcement.instance), storeId: self.storeId },
+      self: { id: this.#instance, storeId: self.storeId },
       follows,
       epochOffset: this.#components.epochOffset()
     })
@@ -332,10 +369,10 @@ export class OwnershipDriver implements Ownership {
   #runEffect(effect: OwnershipEffect): void {
     switch (effect.kind) {
       case 'confirm':
-        void this.#confirm()
+        this.#confirmer.request()
         return
       case 'send':
-        this.#send(effect.to, effect.message, effect.behind)
+        this.#send(effect.to, effect.message, effect)
         return
       case 'load':
         void this.#load(effect)
@@ -354,16 +391,18 @@ export class OwnershipDriver implements Ownership {
     }
   }
 
-  #send(to: Address, message: OwnershipMessage, behind?: number): void {
+  #send(to: Address, message: OwnershipMessage, { behind, isUrgent = false }: Delivery = {}): void {
     const { port } = this.#components
     const service = this.#options.name
     const partition = message.kind === 'handover' && message.state !== null ? message.partition : behind
     // Each partition has its own stream, so that a large state delays nothing else.
     const stream = partition === undefined ? RENEWAL_STREAM : partition + 1
-    // Probes would pile up behind a state that is still being sent.
-    if (partition !== undefined && port.isBusy(to, stream)) return
     try {
-      port.send(to, { service, kind: 'ownership', message }, stream)
+      for (const link of this.#linksFor(to, message, stream, isUrgent)) {
+        // Probes would pile up behind a state that is still being sent.
+        if (partition === undefined || !port.isBusy(link.relay ?? to, stream))
+          link.send({ service, kind: 'ownership', message }, stream)
+      }
     } catch (error) {
       if (!(error instanceof RangeError) || message.kind !== 'handover') throw error
       this.#reportLoss(message.partition, 'too-large', error)
@@ -371,17 +410,17 @@ export class OwnershipDriver implements Ownership {
     }
   }
 
-  async #confirm(): Promise<void> {
-    const requested = this.#moment
-    // Confirmation fails while this process is not a member. The protocol retries.
-    const configuration = await this.#components.membership
-      .confirm({ signal: this.#stopped.signal })
-      .catch(() => undefined)
-    this.#apply(
-      configuration === undefined
-        ? { kind: 'unconfirmed' }
-        : { kind: 'confirmed', requested, epoch: configuration.epoch }
-    )
+  /** Rule T10: the paths on which a message is sent. */
+  #linksFor(to: Address, { kind }: OwnershipMessage, stream: number, isUrgent: boolean): ServiceLink[] {
+    const { port } = this.#components
+    const { routes } = port
+    if (routes === undefined) return [port.directLink(to)]
+    // The sender has found the direct path broken, which this node may not know yet.
+    if (this.#relayedFrom?.address === to && stream === RENEWAL_STREAM) return [this.#relayedFrom]
+    if (isUrgent || (kind !== 'leaseRequest' && kind !== 'leaseGrant')) routes.doubt(to)
+    const around = isUrgent ? routes.ping(to) : []
+    const link = routes.linkTo(to) ?? port.directLink(to)
+    return link.relay === undefined ? [link, ...around] : [link]
   }
 
   // Saved states

@@ -457,7 +457,7 @@ export class OwnershipProtocol {
       term.delivery = isProbe ? 'probed' : 'sent'
       term.lastSentMs = now
       term.handoversSent++
-      if (isProbe) this.#outbox.send(next, { kind: 'handoverRequest', partition, epoch }, partition)
+      if (isProbe) this.#outbox.send(next, { kind: 'handoverRequest', partition, epoch }, { behind: partition })
       else this.#outbox.send(next, { kind: 'handover', partition, epoch, from, state })
     }
     this.#outbox.wakeAt(dueAtMs())
@@ -503,7 +503,7 @@ export class OwnershipProtocol {
         return
       }
       case 'leaseGrant':
-        this.#leases.granted(epoch, leaseFrom(message, message.forMs))
+        this.#leases.granted(sender, epoch, leaseFrom(message, message.forMs))
         return
       case 'expiryRequest': {
         const { instance } = message

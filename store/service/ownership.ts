@@ -1,10 +1,16 @@
 /** What a service needs from the component that decides which partitions its process owns. */
-import type { Address, Remote } from '../../membership/environment/index.ts'
-import type { StoreId } from '../../membership/model/index.ts'
-import type { OwnershipMessage } from '../protocol/ownership-messages.ts'
+import type { Address } from '../../membership/environment/index.ts'
+import type { MemberId, StoreId } from '../../membership/model/index.ts'
+import type { ServiceLink } from '../node/service-link.ts'
+import type { InstanceMessage } from '../protocol/service-messages.ts'
+
+export type OwnershipTraffic = InstanceMessage & { readonly kind: 'ownership' | 'confirmResponse' }
 
 export interface Ownership {
   readonly self: StoreId
+  readonly member: MemberId
+  /** The ID of this instance. It changes with `member`. */
+  readonly instance: string
   /** True if this process may act as the owner at this moment. Check immediately before acting. */
   owns(partition: number): boolean
   /** True if this process serves the partition or is about to. */
@@ -17,9 +23,12 @@ export interface Ownership {
   ownerOf(partition: number): StoreId | undefined
   /** Returns undefined if the store is not a member. */
   addressOf(storeId: StoreId): Address | undefined
+  /** The ID of the instance that a store has announced, if any. */
+  instanceOn(storeId: StoreId): string | undefined
+  isMember(member: MemberId): boolean
   /** Reports that the user's code for a partition has finished. */
   released(partition: number, state: Uint8Array | undefined): void
-  receive(message: OwnershipMessage, remote: Remote): void
+  receive(message: OwnershipTraffic, link: ServiceLink): void
   /** Resolves when the cluster knows of this instance, or when the service has stopped. If it throws, call `close`. */
   start(deadlineMs: number): Promise<void>
   /**

@@ -7,7 +7,7 @@
  *
  * Owns these components and the activations.
  */
-import { type Address, type Remote, silentLog } from '../../membership/environment/index.ts'
+import { type Address, silentLog } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { partitionOf } from '../../ring/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../base/validation.ts'
@@ -16,10 +16,11 @@ import { type CallOptions, callDeadlineMs } from '../client/options.ts'
 import { forCaller } from '../base/caller-stack.ts'
 import { StoreError } from '../base/errors.ts'
 import { textForm } from '../base/stored-form.ts'
+import type { ServiceLink } from '../node/service-link.ts'
 import type { ServicePort, ServiceReceiver } from '../node/service-router.ts'
 import { describeThrown } from '../protocol/command-outcome.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
-import type { CallObstacle, ServiceMessage } from '../protocol/service-messages.ts'
+import type { CallObstacle, InstanceMessage } from '../protocol/service-messages.ts'
 import type { ServiceStatus } from '../protocol/service-status.ts'
 import { decodeUserValue, encodeUserValue } from '../protocol/user-values.ts'
 import { createWarnOnce, type WarnOnce } from '../base/warnings.ts'
@@ -106,8 +107,8 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
     this.#components = components
     this.#options = options
     const port = (this.#port = components.open({
-      receive: (message, remote) => {
-        this.#receive(message, remote)
+      receive: (message, link) => {
+        this.#receive(message, link)
       },
       status: () => this.status(),
       closing: async isUrgent => {
@@ -159,11 +160,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
     this.#calls = new CallDispatcher({
       port,
       service: name,
-      get self() {
-        return ownership.self
-      },
-      ownerOf: partition => ownership.ownerOf(partition),
-      addressOf: storeId => ownership.addressOf(storeId),
+      ownership,
       callLocally: (partition, call) => this.#incoming.handle(partition, call, undefined),
       cancelLocally: call => this.#incoming.cancel(undefined, call)
     })
@@ -461,22 +458,21 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
     return { reason: `it is still loading, and waits for ${awaited}`, error: null }
   }
 
-  #receive(message: ServiceMessage, remote: Remote): void {
+  #receive(message: InstanceMessage, link: ServiceLink): void {
     switch (message.kind) {
       case 'call':
-        this.#incoming.receive(this.partitionOf(message.key), message, remote)
+      case 'repeatableCall':
+        this.#incoming.receive(this.partitionOf(message.key), message, link)
         return
       case 'cancel':
-        this.#incoming.cancel(remote.address, message.call)
+        this.#incoming.cancel(link.address, message.call)
         return
       case 'ownership':
-        this.#ownership.receive(message.message, remote)
-        return
-      case 'move':
-        // It was meant for the process of 0.7.0 that had this address.
+      case 'confirmResponse':
+        this.#ownership.receive(message, link)
         return
       default:
-        this.#calls.onResponse(message, remote.address)
+        this.#calls.onResponse(message, link.address)
     }
   }
 }

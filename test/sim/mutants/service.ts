@@ -202,5 +202,149 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
     find: 'if (leftMs <= 0) return escalate()',
     replace: 'if (leftMs < Infinity) return escalate()',
     test: 'test/sim/service/drain.test.ts'
+  },
+  {
+    name: 'the third granter never confirms',
+    rule: 'T2',
+    file: 'store/service/lease-granter.ts',
+    find: ' && at.now >= this.#neededUntilMs',
+    replace: '',
+    test: 'test/sim/service/idle.test.ts'
+  },
+  {
+    name: 'an owner keeps asking a granter that hangs',
+    rule: 'T3',
+    file: 'store/service/owner-leases.ts',
+    find: 'if (leftMs < this.#grantMsMax * LOW_FRACTION) this.#responsive.clear()',
+    replace: '',
+    test: 'test/sim/service/idle.test.ts'
+  },
+  {
+    name: 'an owner renews with every granter',
+    rule: 'T3',
+    file: 'store/service/owner-leases.ts',
+    find: 'preferred === undefined ? granters : [preferred]',
+    replace: 'granters',
+    test: 'test/sim/service/idle.test.ts'
+  },
+  {
+    name: 'a service ignores detours',
+    rule: 'T10',
+    file: 'store/node/service-routes.ts',
+    find: 'if (!paths.avoids(address)) return',
+    replace: "if (address !== '') return",
+    test: 'test/sim/service/cuts.test.ts'
+  },
+  {
+    name: 'a renewal waits until the path counts as broken',
+    rule: 'T10',
+    file: 'store/service/ownership-driver.ts',
+    find: 'isUrgent ? routes.ping(to) : []',
+    replace: 'isUrgent ? [] : []',
+    test: 'test/sim/service/cuts.test.ts'
+  },
+  {
+    name: 'a service is relayed at level 5',
+    rule: 'T10',
+    file: 'store/node/service-paths.ts',
+    find: '>= SERVICE_RELAY_LEVEL',
+    replace: '>= SERVICE_RELAY_LEVEL - 1',
+    test: 'test/sim/service/cuts.test.ts'
+  },
+  {
+    name: 'every copy of a call runs',
+    rule: 'T11',
+    file: 'store/service/incoming-calls.ts',
+    find: 'this.#ledger.once(message, start)',
+    replace: 'start()',
+    test: 'test/sim/service/cuts.test.ts'
+  },
+  {
+    name: 'a repeat runs on a later instance of the owner',
+    rule: 'T11',
+    file: 'store/service/incoming-calls.ts',
+    find: 'message.owner === ownership.instance && ',
+    replace: '',
+    test: 'test/sim/service/cuts.test.ts'
+  },
+  {
+    name: 'a refused repeat is sent to the next owner',
+    rule: 'T11',
+    file: 'store/service/remote-calls.ts',
+    find: 'call.copies === 1',
+    replace: 'call.copies >= 1',
+    test: 'test/sim/service/cuts.test.ts'
+  },
+  {
+    name: 'a call runs again once its result is forgotten',
+    rule: 'T11',
+    file: 'store/service/call-ledger.ts',
+    find: 'if (call <= caller.forgottenMax && call <= caller.repeatedMax) return undefined',
+    replace: '',
+    test: 'test/unit/store/service/call-ledger.test.ts'
+  },
+  {
+    name: 'a late first copy runs after its repeat',
+    rule: 'T11',
+    file: 'store/service/call-ledger.ts',
+    find: 'call <= caller.repeatedMax',
+    replace: 'isRepeat',
+    test: 'test/unit/store/service/call-ledger.test.ts'
+  },
+  {
+    name: 'a granter asks no other member to confirm',
+    rule: 'T12',
+    file: 'store/service/confirmer.ts',
+    find: 'members ?? []',
+    replace: 'members?.slice(0, 0) ?? []',
+    test: 'test/sim/service/cuts.test.ts'
+  },
+  {
+    name: 'a member confirms for a granter without the voters',
+    rule: 'T12',
+    file: 'store/node/service-paths.ts',
+    find: '(await membership.confirm({ signal })).id',
+    replace: 'membership.configuration.id',
+    test: 'test/sim/service/cuts.test.ts'
+  },
+  {
+    name: 'a granter accepts the confirmation of another configuration',
+    rule: 'T12',
+    file: 'store/service/confirmer.ts',
+    find: ' || configuration !== id',
+    replace: '',
+    test: 'test/unit/store/service/confirmer.test.ts'
+  },
+  {
+    name: "a member's confirmation counts from its response",
+    rule: 'T12',
+    file: 'store/service/confirmer.ts',
+    find: 'requested: { now, wall }',
+    replace: 'requested: this.#components.moment()',
+    test: 'test/unit/store/service/confirmer.test.ts'
+  },
+  {
+    name: 'large calls have no window',
+    rule: 'T13',
+    file: 'store/node/service-pacer.ts',
+    find: 'lane.sentBytes < WINDOW_BYTES && ',
+    replace: '',
+    test: 'test/sim/service/flow-control.test.ts'
+  },
+  {
+    name: 'small calls ignore the queue of the transport',
+    rule: 'T13',
+    file: 'store/node/service-pacer.ts',
+    find: 'const QUEUED_SMALL_BYTES_MAX = 16 * MIB',
+    replace: 'const QUEUED_SMALL_BYTES_MAX = Infinity',
+    test: 'test/sim/service/flow-control.test.ts'
+  },
+  {
+    name: 'an owner starts calls while their answers pile up',
+    rule: 'T13',
+    file: 'store/service/incoming-calls.ts',
+    find: '>= UNSENT_BYTES_MAX',
+    replace: '>= Infinity',
+    test: 'test/sim/service/flow-control.test.ts'
   }
 ]

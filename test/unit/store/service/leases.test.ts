@@ -8,11 +8,12 @@ import type { Member, MemberId, StoreId } from '../../../../membership/model/con
 import { computeAssignment, type Assignment, tagValue } from '../../../../store/service/assignment.ts'
 import { AssignmentHistory } from '../../../../store/service/assignment-history.ts'
 import { LeaseGranter } from '../../../../store/service/lease-granter.ts'
-import type { Moment } from '../../../../membership/base/index.ts'
-import { isValid, leaseFrom, expiredBy } from '../../../../store/service/lease.ts'
+import { type Lease, type Moment, timeLeft } from '../../../../membership/base/index.ts'
+import { leaseFrom, expiredBy } from '../../../../store/service/lease.ts'
 import { OwnershipProtocol, type OwnershipEffect } from '../../../../store/service/ownership-protocol.ts'
 
 const at = (now: number, wall = now): Moment => ({ now, wall: 1_000_000 + wall })
+const isValid = (lease: Lease, moment: Moment): boolean => timeLeft(lease, moment) > 0
 const assignment = (epoch: number, longestLeaseMs: number): Assignment => ({
   ...computeAssignment({ epoch, members: [] }, 'x', 1),
   longestLeaseMs
