@@ -8,6 +8,7 @@
  * Owns the relay of each peer. It has no timer, because the messages that need a path drive the pings.
  */
 import { type Address, type Clock, RENEWAL_STREAM } from '../../membership/environment/index.ts'
+import type { Relayable } from '../protocol/service-messages.ts'
 import { directLink, relayedLink, type ServiceLink, type Transmit } from './service-link.ts'
 import type { ServicePaths } from './service-paths.ts'
 
@@ -15,6 +16,7 @@ import type { ServicePaths } from './service-paths.ts'
 const TEST_INTERVAL_MS = 400
 /** Once a relay has returned no receipt for this long, another is sought, and the first to return one replaces it. */
 const STALE_MS = 1200
+const URGENT_STALE_MS = 200
 /** After this long, it is no longer used. */
 const EXPIRED_MS = 2500
 /** The number of members that one round of a search tries. */
@@ -33,6 +35,8 @@ interface Route {
   relay: Address | undefined
   /** When a receipt last came through `relay`. */
   receiptAt: number
+  /** True if the next member to return a receipt becomes the relay. */
+  isSearching: boolean
   /** The position in the list of members at which the search continues. */
   cursor: number
 }
@@ -51,8 +55,8 @@ export class ServiceRoutes {
   linkTo(address: Address): ServiceLink | undefined {
     const { clock, paths, transmitTo } = this.#components
     if (!paths.avoids(address)) return directLink(address, transmitTo(address))
-    this.ping(address)
-    const { relay, receiptAt } = this.#routeTo(address)
+    const { relay, receiptAt, pingedAt } = this.#routeTo(address)
+    if (clock.now() - pingedAt >= TEST_INTERVAL_MS) this.#search(address, { service: '', kind: 'ping' }, STALE_MS)
     return relay === undefined || clock.now() - receiptAt >= EXPIRED_MS ? undefined : this.#through(relay, address)
   }
 
@@ -64,19 +68,22 @@ export class ServiceRoutes {
     paths.doubt(address)
   }
 
-  /** Pings a peer if that is due. Returns the links that are worth trying: through its relay, or just pinged. */
-  ping(address: Address): ServiceLink[] {
+  /**
+   * Sends copies of a message that cannot wait until a path is found broken: through the peer's relay, and through other
+   * members unless that relay has just responded. The copies also serve as pings.
+   */
+  sendAround(address: Address, message: Relayable): void {
+    this.#search(address, message, URGENT_STALE_MS)
+  }
+
+  #search(address: Address, message: Relayable, staleMs: number): void {
     const { clock, nextNumber } = this.#components
-    const now = clock.now()
     const route = this.#routeTo(address)
-    const known = route.relay === undefined ? [] : [route.relay]
-    const isStale = now - route.receiptAt >= STALE_MS
-    if (now - route.pingedAt < TEST_INTERVAL_MS) return isStale ? [] : [this.#through(route.relay!, address)]
-    route.pingedAt = now
-    const relays = isStale ? new Set([...known, ...this.candidates(address)]) : known
-    const links = Array.from(relays, relay => this.#through(relay, address))
-    for (const link of links) link.send({ service: '', kind: 'ping' }, RENEWAL_STREAM, nextNumber())
-    return links
+    route.pingedAt = clock.now()
+    route.isSearching = clock.now() - route.receiptAt >= staleMs
+    const relays = new Set([route.relay, ...(route.isSearching ? this.candidates(address) : [])])
+    for (const relay of relays)
+      if (relay !== undefined) this.#through(relay, address).send(message, RENEWAL_STREAM, nextNumber())
   }
 
   /** Returns the next few responsive members, other than `address`. Successive calls cover all of them. */
@@ -91,11 +98,10 @@ export class ServiceRoutes {
     const now = this.#components.clock.now()
     const route = this.#routes.get(address)
     if (route === undefined) return
-    const isStale = now - route.receiptAt >= STALE_MS
-    if (relay !== route.relay && !isStale) return
-    route.relay = relay
-    route.receiptAt = now
-    if (isStale) for (const listener of this.listeners) listener()
+    if (relay !== route.relay && !route.isSearching) return
+    const isNew = relay !== route.relay || now - route.receiptAt >= EXPIRED_MS
+    Object.assign(route, { relay, receiptAt: now, isSearching: false })
+    if (isNew) for (const listener of this.listeners) listener()
   }
 
   #through(relay: Address, address: Address): ServiceLink {
@@ -109,6 +115,6 @@ export class ServiceRoutes {
     for (const other of this.#routes.keys()) if (!paths.isMember(other)) this.#routes.delete(other)
     // Searches start at different members, so that no member becomes the relay of all.
     const route = { doubtedAt: -Infinity, pingedAt: -Infinity, relay: undefined, receiptAt: -Infinity }
-    return this.#routes.set(address, { ...route, cursor: nextNumber() }).get(address)!
+    return this.#routes.set(address, { ...route, isSearching: false, cursor: nextNumber() }).get(address)!
   }
 }

@@ -24,7 +24,9 @@ export type StateLoss = 'owner-lost' | 'successor-lost'
 export interface Delivery {
   /** The message must not overtake the state of this partition. */
   readonly behind?: number
-  /** The direct path may have just broken, and there is no time to find out: send copies through relays too. */
+  /** Earlier requests have had no response, so the path should be tested. */
+  readonly isOverdue?: boolean
+  /** There is no time for that test: send copies through relays too. */
   readonly isUrgent?: boolean
 }
 

@@ -74,10 +74,11 @@ export class OwnerLeases {
         at.now + (hasLease ? intervalMs : backoff(this.#requestsWithoutLease - 1, BACKOFF_FIRST_MS, intervalMs))
       if (leftMs < this.#grantMsMax * LOW_FRACTION) this.#responsive.clear()
       const granters = grantersFor(assignment, this.#outbox.self)
-      const preferred = granters.find(({ id }) => this.#responsive.has(id))
+      // Those before the first responsive one are asked too, so that all owners return to the first.
+      const last = granters.findIndex(({ id }) => this.#responsive.has(id))
       const request = { kind: 'leaseRequest', epoch: assignment.epoch, ...timestamp(at) } as const
-      const delivery = leftMs < this.#grantMsMax * URGENT_FRACTION ? { isUrgent: true } : {}
-      for (const granter of preferred === undefined ? granters : [preferred])
+      const delivery = leftMs < this.#grantMsMax * URGENT_FRACTION ? { isOverdue: true, isUrgent: hasLease } : {}
+      for (const granter of last < 0 ? granters : granters.slice(0, last + 1))
         this.#outbox.send(granter, request, delivery)
     }
     this.#outbox.wakeAt(this.#renewAtMs)

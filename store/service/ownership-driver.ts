@@ -391,36 +391,28 @@ export class OwnershipDriver implements Ownership {
     }
   }
 
-  #send(to: Address, message: OwnershipMessage, { behind, isUrgent = false }: Delivery = {}): void {
+  #send(to: Address, message: OwnershipMessage, { behind, isOverdue, isUrgent }: Delivery = {}): void {
     const { port } = this.#components
-    const service = this.#options.name
+    const { routes } = port
+    const sent = { service: this.#options.name, kind: 'ownership', message } as const
     const partition = message.kind === 'handover' && message.state !== null ? message.partition : behind
     // Each partition has its own stream, so that a large state delays nothing else.
     const stream = partition === undefined ? RENEWAL_STREAM : partition + 1
+    // Rule T10. Regular renewals show by themselves whether their path works.
+    if (isOverdue === true || (message.kind !== 'leaseRequest' && message.kind !== 'leaseGrant')) routes?.doubt(to)
+    if (isUrgent === true) routes?.sendAround(to, sent)
+    // The sender of a relayed message has found the direct path broken, which this node may not know yet.
+    const back = partition === undefined && this.#relayedFrom?.address === to ? this.#relayedFrom : undefined
+    const link = back ?? routes?.linkTo(to) ?? port.directLink(to)
+    // Probes would pile up behind a state that is still being sent.
+    if (partition !== undefined && port.isBusy(link.relay ?? to, stream)) return
     try {
-      for (const link of this.#linksFor(to, message, stream, isUrgent)) {
-        // Probes would pile up behind a state that is still being sent.
-        if (partition === undefined || !port.isBusy(link.relay ?? to, stream))
-          link.send({ service, kind: 'ownership', message }, stream)
-      }
+      link.send(sent, stream)
     } catch (error) {
       if (!(error instanceof RangeError) || message.kind !== 'handover') throw error
       this.#reportLoss(message.partition, 'too-large', error)
       this.#send(to, { ...message, state: null })
     }
-  }
-
-  /** Rule T10: the paths on which a message is sent. */
-  #linksFor(to: Address, { kind }: OwnershipMessage, stream: number, isUrgent: boolean): ServiceLink[] {
-    const { port } = this.#components
-    const { routes } = port
-    if (routes === undefined) return [port.directLink(to)]
-    // The sender has found the direct path broken, which this node may not know yet.
-    if (this.#relayedFrom?.address === to && stream === RENEWAL_STREAM) return [this.#relayedFrom]
-    if (isUrgent || (kind !== 'leaseRequest' && kind !== 'leaseGrant')) routes.doubt(to)
-    const around = isUrgent ? routes.ping(to) : []
-    const link = routes.linkTo(to) ?? port.directLink(to)
-    return link.relay === undefined ? [link, ...around] : [link]
   }
 
   // Saved states

@@ -223,7 +223,7 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
     name: 'an owner renews with every granter',
     rule: 'T3',
     file: 'store/service/owner-leases.ts',
-    find: 'preferred === undefined ? granters : [preferred]',
+    find: 'last < 0 ? granters : granters.slice(0, last + 1)',
     replace: 'granters',
     test: 'test/sim/service/idle.test.ts'
   },
@@ -239,8 +239,8 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
     name: 'a renewal waits until the path counts as broken',
     rule: 'T10',
     file: 'store/service/ownership-driver.ts',
-    find: 'isUrgent ? routes.ping(to) : []',
-    replace: 'isUrgent ? [] : []',
+    find: 'if (isUrgent === true) routes?.sendAround(to, sent)',
+    replace: '',
     test: 'test/sim/service/cuts.test.ts'
   },
   {

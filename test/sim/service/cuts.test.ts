@@ -100,7 +100,7 @@ describe.each(seedsToRun(2))('seed %i', seed => {
       world.disturb({}, 'n0', 'n5')
       world.disturb({}, 'n5', 'n0')
       scene.crash('n6', seed % 2 === 0)
-      expect(await slow).toBe('done')
+      expect([await slow, scene.troubles]).toEqual(['done', []])
     })
   })
 
@@ -128,7 +128,9 @@ describe.each(seedsToRun(2))('seed %i', seed => {
   })
 
   test('a repeat does not run on the next instance of its owner', async () => {
-    await inScene(seed, NAMES, async (scene, world) => {
+    await inScene(seed, [...NAMES, 'd'], async (scene, world) => {
+      // The owner then has nothing to hand over across the cut, and so closes before the repeat.
+      await scene.nodes.get('a')!.update({ weight: 0 })
       await scene.serve()
       world.disturb({ blocked: true }, 'c', 'a')
       const call = scene.call('a', scene.keyOn('c'))

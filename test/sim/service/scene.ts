@@ -1,7 +1,9 @@
 /** A service on the nodes of a test world. The run fails if a partition has two owners, or a call runs twice. */
 import { CHANNELS, silentLog } from '../../../membership/environment/index.ts'
+import type { Configuration, Fold } from '../../../membership/index.ts'
 import type { StoreError } from '../../../store/base/errors.ts'
-import type { StartPlugins } from '../../../store/node/plugins.ts'
+import { type AgreedState, createAgreedStateFold } from '../../../store/protocol/agreed-state.ts'
+import { LEVELS, LEVELS_TAG } from '../../../store/protocol/levels.ts'
 import { createService } from '../../../store/service/create-service.ts'
 import type { Service } from '../../../store/service/service.ts'
 import type { CoterieNode } from '../../../store/start.ts'
@@ -34,6 +36,23 @@ export type Outcome = 'done' | `${string} ${'definite' | 'unknown'}`
 export const PARTITIONS = 16
 const CHECK_MS = 5
 
+/** A fold that starts the cluster as if its members supported no higher level. */
+function foldUpTo(level: number): Fold<AgreedState> {
+  const fold = createAgreedStateFold()
+  const older = (configuration: Configuration): Configuration => ({
+    ...configuration,
+    members: configuration.members.map(({ metadata, ...member }) => ({
+      ...member,
+      metadata: { ...metadata, tags: { ...metadata.tags, [LEVELS_TAG]: `${LEVELS.min}-${level}` } }
+    }))
+  })
+  return {
+    ...fold,
+    initial: configuration => fold.initial(older(configuration)),
+    next: (state, configuration) => fold.next(state, older(configuration))
+  }
+}
+
 export class Scene {
   readonly world: TestWorld
   readonly nodes = new Map<string, CoterieNode>()
@@ -61,10 +80,10 @@ export class Scene {
     })
   }
 
-  async form(names: readonly string[], level = 6): Promise<void> {
+  async form(names: readonly string[], level = LEVELS.max): Promise<void> {
     for (const name of names) this.#count(name)
     const log = { ...silentLog, warn: (_fields: object, message: string) => void this.warnings.push(message) }
-    const plugins = { log, levels: { min: 5, max: level } } as StartPlugins
+    const plugins = { log, fold: foldUpTo(level) }
     const nodes = await this.world.startCluster(names, { partitions: 16 }, plugins)
     for (const [index, node] of nodes.entries()) this.nodes.set(names[index]!, node)
     await nodes[0]!.waitFor('balanced')
