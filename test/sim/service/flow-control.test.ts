@@ -82,7 +82,7 @@ describe.each(seedsToRun(1))('seed %i', seed => {
       await scene.serve()
       const key = scene.keyOn('c')
       world.disturb({ bandwidthBytesPerMs: 10_000 }, 'c', 'a')
-      const first = scene.burst(70, 'a', key, { answerBytes: MB })
+      const first = scene.burst(70, 'a', key, { takesMs: 100, answerBytes: MB })
       await world.sleep(200)
       const [hasty, patient, other] = await Promise.all([
         scene.call('a', key, { deadlineMs: 1000 }),
