@@ -7,7 +7,7 @@
  *
  * Owns these components and the activations.
  */
-import { type Address, type Remote, silentLog } from '../../membership/environment/index.ts'
+import { type Address, silentLog } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { partitionOf } from '../../ring/index.ts'
 import { callSignal, optionChecks, refuseUnknownNames } from '../base/validation.ts'
@@ -15,10 +15,12 @@ import type { AnyClient } from '../client/client.ts'
 import { type CallOptions, callDeadlineMs } from '../client/options.ts'
 import { forCaller } from '../base/caller-stack.ts'
 import { StoreError } from '../base/errors.ts'
+import { textForm } from '../base/stored-form.ts'
+import type { ServiceLink } from '../node/service-link.ts'
 import type { ServicePort, ServiceReceiver } from '../node/service-router.ts'
 import { describeThrown } from '../protocol/command-outcome.ts'
 import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
-import type { CallObstacle, ServiceMessage } from '../protocol/service-messages.ts'
+import type { CallObstacle, InstanceMessage } from '../protocol/service-messages.ts'
 import type { ServiceStatus } from '../protocol/service-status.ts'
 import { decodeUserValue, encodeUserValue } from '../protocol/user-values.ts'
 import { createWarnOnce, type WarnOnce } from '../base/warnings.ts'
@@ -105,8 +107,8 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
     this.#components = components
     this.#options = options
     const port = (this.#port = components.open({
-      receive: (message, remote) => {
-        this.#receive(message, remote)
+      receive: (message, link) => {
+        this.#receive(message, link)
       },
       status: () => this.status(),
       closing: async isUrgent => {
@@ -158,11 +160,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
     this.#calls = new CallDispatcher({
       port,
       service: name,
-      get self() {
-        return ownership.self
-      },
-      ownerOf: partition => ownership.ownerOf(partition),
-      addressOf: storeId => ownership.addressOf(storeId),
+      ownership,
       callLocally: (partition, call) => this.#incoming.handle(partition, call, undefined),
       cancelLocally: call => this.#incoming.cancel(undefined, call)
     })
@@ -249,7 +247,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
    * the next owner.
    * @returns the result of the `call` function
    * @throws {StoreError} SERVICE_CALL_FAILED if the function threw, or if the owner was lost before it responded;
-   * STORE_DEADLINE_EXCEEDED; STORE_ABORTED; STORE_INVALID_VALUE; STORE_CLOSED. The error's
+   * STORE_DEADLINE_EXCEEDED; STORE_ABORTED; STORE_INVALID_KEY; STORE_INVALID_VALUE; STORE_CLOSED. The error's
    * `definite` is true if the call certainly had no effect. If the deadline passes because `acquire` keeps failing, that
    * error is the `cause`.
    */
@@ -258,7 +256,7 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
       const limits = this.#limitsOf(options)
       if (typeof key !== 'string') return optionChecks.fail('the key of a call must be a string')
       return decodeUserValue(
-        await this.#calls.call(this.partitionOf(key), key, this.#encode(message), limits)
+        await this.#calls.call(this.partitionOf(key), textForm(key, 'key'), this.#encode(message), limits)
       ) as Answer
     } catch (error) {
       throw forCaller(error)
@@ -460,22 +458,21 @@ export class Service<Held = unknown, Message = any, Answer = unknown> {
     return { reason: `it is still loading, and waits for ${awaited}`, error: null }
   }
 
-  #receive(message: ServiceMessage, remote: Remote): void {
+  #receive(message: InstanceMessage, link: ServiceLink): void {
     switch (message.kind) {
       case 'call':
-        this.#incoming.receive(this.partitionOf(message.key), message, remote)
+      case 'repeatableCall':
+        this.#incoming.receive(this.partitionOf(message.key), message, link)
         return
       case 'cancel':
-        this.#incoming.cancel(remote.address, message.call)
+        this.#incoming.cancel(link.address, message.call)
         return
       case 'ownership':
-        this.#ownership.receive(message.message, remote)
-        return
-      case 'move':
-        // It was meant for the process of 0.7.0 that had this address.
+      case 'confirmResponse':
+        this.#ownership.receive(message, link)
         return
       default:
-        this.#calls.onResponse(message, remote.address)
+        this.#calls.onResponse(message, link.address)
     }
   }
 }
