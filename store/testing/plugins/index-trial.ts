@@ -3,6 +3,7 @@
  *
  * Owns: the store while it is open.
  */
+import { cpSync } from 'node:fs'
 import type { IndexDefinition, IndexStore } from '../../indexes/definition.ts'
 import { OpenedIndex, type Rejections } from '../../indexes/opened-index.ts'
 import { decodeUserValue, encodeUserValue } from '../../protocol/user-values.ts'
@@ -26,7 +27,7 @@ export class IndexTrial {
   /** The user's own object. */
   store!: IndexStore
   readonly #setting: TrialSetting
-  readonly #root: string
+  #root: string
   #index: OpenedIndex | undefined
   #updates = 0
 
@@ -50,6 +51,22 @@ export class IndexTrial {
     )
     this.reported = new Map((await index.open()).positions)
     this.#index = index
+  }
+
+  /**
+   * Continues with a copy of the files as a killed process would leave them, without what `close` writes.
+   * @param root an empty directory for the copy
+   */
+  async crash(root: string): Promise<void> {
+    try {
+      cpSync(this.#root, root, { recursive: true, verbatimSymlinks: true })
+      this.#root = root
+    } catch (error) {
+      // Windows refuses to copy a locked file, and a background thread may delete one. That is no fault of the store,
+      // so it gets an orderly restart instead.
+      if (!['EBUSY', 'ENOENT'].includes((error as NodeJS.ErrnoException).code ?? '')) throw error
+    }
+    await this.open()
   }
 
   async close(): Promise<void> {

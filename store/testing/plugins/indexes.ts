@@ -7,7 +7,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { inspect, isDeepStrictEqual } from 'node:util'
+import { inspect, isDeepStrictEqual, types } from 'node:util'
 import { optionChecks, refuseUnknownNames } from '../../base/validation.ts'
 import { checkDefinition, type IndexChange, type IndexDefinition } from '../../indexes/definition.ts'
 import { type Check, runChecks } from './check.ts'
@@ -52,6 +52,11 @@ const SUFFIXES = Object.freeze([
   ['😀', '😁']
 ] as const)
 
+const LIMIT_HINT = "If the query's limit has cut off a tie or a close score, pass fewer entries than that limit"
+
+const swapValues = (rows: readonly Row[]): Row[] =>
+  rows.map(([partition, key], at) => [partition, key, rows[(at + 1) % rows.length]![2]])
+
 const deletions = (rows: readonly Row[]): Row[] => rows.map(([partition, key]) => [partition, key, null])
 
 /** Opens a new store and applies the rows. The store is closed after the rule. */
@@ -77,6 +82,37 @@ async function resultsOf(
   return results
 }
 
+const show = (value: unknown): string =>
+  inspect(value, { breakLength: Infinity, compact: true, maxArrayLength: 4, maxStringLength: 80 })
+
+const isObject = (value: unknown): value is Record<string, unknown> =>
+  Object.prototype.toString.call(value) === '[object Object]'
+
+/** Returns the items that remain after one equal item is removed for each of `others`. */
+function without(items: readonly unknown[], others: readonly unknown[]): unknown[] {
+  const left = [...items]
+  for (const other of others) {
+    const at = left.findIndex(item => isDeepStrictEqual(item, other))
+    if (at >= 0) left.splice(at, 1)
+  }
+  return left
+}
+
+/** Describes only where two unequal results differ, because long results usually begin alike. */
+function difference(actual: unknown, expected: unknown, path = ''): string {
+  if (isObject(actual) && isObject(expected)) {
+    const name = Object.keys({ ...expected, ...actual }).find(one => !isDeepStrictEqual(actual[one], expected[one]))
+    if (name !== undefined) return difference(actual[name], expected[name], `${path}.${name}`)
+  }
+  const subject = path === '' ? 'it' : `its ${path.slice(1)}`
+  if (!Array.isArray(actual) || !Array.isArray(expected)) return `${subject} is ${show(actual)}, not ${show(expected)}`
+  const [missing, extra] = [without(expected, actual), without(actual, expected)]
+  if (missing.length === 0) return `${subject} has ${extra.length === 0 ? 'another order' : `the extra ${show(extra)}`}`
+  if (extra.length === 0) return `${subject} lacks ${show(missing)}`
+  const hint = missing.length === extra.length ? `. ${LIMIT_HINT}` : ''
+  return `${subject} has ${show(extra)} instead of ${show(missing)}${hint}`
+}
+
 function expectSame(
   { inputs }: IndexSetting,
   actual: readonly unknown[],
@@ -84,9 +120,15 @@ function expectSame(
   when: string
 ): void {
   for (const [at, input] of inputs.entries())
-    expect(actual[at], `the result of ${inspect(input, { breakLength: Infinity, maxArrayLength: 4 })} ${when}`).toEqual(
-      expected[at]
-    )
+    if (!isDeepStrictEqual(actual[at], expected[at]))
+      throw new Error(`the result of ${show(input)} ${when}: ${difference(actual[at], expected[at])}`)
+}
+
+/** Returns the first row that an input finds. A rule about any other row would hold for every store. */
+async function foundRow(setting: IndexSetting, supervisor: Supervisor): Promise<Row> {
+  const empty = await resultsOf(setting, supervisor, [])
+  for (const row of setting.rows) if (!isDeepStrictEqual(await resultsOf(setting, supervisor, [row]), empty)) return row
+  return setting.rows[0]!
 }
 
 /** A rule that changes a store with all rows, after which it must answer like a new store with the returned rows. */
@@ -111,7 +153,8 @@ const CHECKS: readonly Check<IndexSetting>[] = [
       const trial = await storeWith(setting, supervisor, [])
       const before = await trial.results(PARTITIONS)
       const rejected = await trial.apply(setting.rows)
-      if (rejected !== undefined) throw new Error(`the entry ${rejected.key} was rejected: ${rejected.reason}`)
+      if (rejected !== undefined)
+        throw new Error(`pass only entries that parse accepts, but ${rejected.key} was rejected: ${rejected.reason}`)
       if (!isDeepStrictEqual(await trial.results(PARTITIONS), before)) return
       throw new Error(
         'the entries changed no result: await all work in apply, and pass inputs that find them, or the option comparable if they change only fractions'
@@ -174,20 +217,26 @@ const CHECKS: readonly Check<IndexSetting>[] = [
     'A change replaces the rows of its key',
     'after the keys have swapped their values',
     async (trial, rows) => {
-      const swapped = rows.map(([partition, key], at): Row => [partition, key, rows[(at + 1) % rows.length]![2]])
+      const swapped = swapValues(rows)
       await trial.apply(swapped)
       return swapped
     }
   ),
-  afterChange(
-    'A change whose value is undefined deletes the rows of its key, if there are any',
-    'after deletions',
-    async (trial, rows) => {
-      for (let times = 0; times < 2; times++) await trial.apply(deletions(rows.slice(0, 2)))
-      await trial.apply(rows.slice(0, 1))
-      return rows.toSpliced(1, 1)
+  {
+    name: 'A change whose value is undefined deletes the rows of its key, if there are any',
+    async run(setting, supervisor) {
+      const trial = await storeWith(setting, supervisor, setting.rows)
+      // Each row has its turn, because the inputs may find only some of them.
+      for (const half of [0, 1]) {
+        const deleted = setting.rows.filter((_, at) => at % 2 === half)
+        const left = setting.rows.filter(row => !deleted.includes(row))
+        for (let times = 0; times < 2; times++) await trial.apply(deletions(deleted))
+        const expected = await resultsOf(setting, supervisor, left)
+        expectSame(setting, await trial.results(PARTITIONS), expected, 'after deletions')
+        await trial.apply(deleted)
+      }
     }
-  ),
+  },
   afterChange('drop deletes the rows of its partition, and no others', 'after a drop', async (trial, rows) => {
     for (const partition of [0, 1, 1, UNUSED]) await trial.drop(partition)
     await trial.apply(
@@ -199,7 +248,7 @@ const CHECKS: readonly Check<IndexSetting>[] = [
   {
     name: 'Keys are kept and compared exactly, unless parse rejects them',
     async run(setting, supervisor) {
-      const [partition, key, value] = setting.rows[0]!
+      const [partition, key, value] = await foundRow(setting, supervisor)
       const alone = (suffix: string): Row[] => [[partition, key + suffix, value]]
       for (const [kept, deleted] of SUFFIXES) {
         const trial = await storeWith(setting, supervisor, [...alone(kept), ...alone(deleted)])
@@ -239,6 +288,25 @@ const CHECKS: readonly Check<IndexSetting>[] = [
     }
   },
   {
+    name: 'After a crash, the store has all changes up to the positions that it returns',
+    async run(setting, supervisor) {
+      const trial = await storeWith(setting, supervisor, setting.rows)
+      if (trial.store.positions === undefined) return
+      await trial.open()
+      const swapped = swapValues(setting.rows)
+      await trial.apply(swapped)
+      const latest = new Map(trial.written)
+      await trial.drop(1)
+      await trial.crash(mkdtempSync(join(setting.directory, 'crashed-')))
+      // A node builds a partition without a position again, and repeats the changes after an earlier position.
+      for (const partition of PARTITIONS) if (!trial.reported.has(partition)) await trial.drop(partition)
+      const repeated = swapped.filter(([partition]) => trial.reported.get(partition) !== latest.get(partition))
+      if (repeated.length > 0) await trial.apply(repeated)
+      const when = 'after the store was reopened without close, and given the changes after its positions'
+      expectSame(setting, await trial.results(PARTITIONS), await resultsOf(setting, supervisor, swapped), when)
+    }
+  },
+  {
     name: 'If a change fails, apply throws and does not store its position',
     async run(setting, supervisor) {
       const trial = await storeWith(setting, supervisor, setting.rows)
@@ -267,12 +335,12 @@ const byText = (a: unknown, b: unknown): number => {
 
 function withoutOrderAndFractions(value: unknown): unknown {
   if (typeof value === 'number') return Number.isInteger(value) ? value : 'a fraction'
-  if (Array.isArray(value) || value instanceof Set || value instanceof Map)
+  // Vector libraries return IDs and distances in typed arrays. Only bytes are one value, whose order matters.
+  const isNumbers = types.isTypedArray(value) && !types.isUint8Array(value)
+  if (Array.isArray(value) || isNumbers || value instanceof Set || value instanceof Map)
     return Array.from(value as Iterable<unknown>, withoutOrderAndFractions).sort(byText)
-  if (Object.prototype.toString.call(value) !== '[object Object]') return value
-  return Object.fromEntries(
-    Object.entries(value as object).map(([name, field]) => [name, withoutOrderAndFractions(field)])
-  )
+  if (!isObject(value)) return value
+  return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, withoutOrderAndFractions(field)]))
 }
 
 /**
@@ -299,7 +367,8 @@ export async function checkIndex(index: IndexDefinition, samples: IndexSamples):
         : Buffer.from(typeof value === 'string' ? value : JSON.stringify(value ?? null))
     return [PARTITIONS[at % PARTITIONS.length]!, key, bytes]
   })
-  if (rows.length < PARTITIONS.length) fail(`entries must map at least ${PARTITIONS.length} keys to their values`)
+  if (rows.length < PARTITIONS.length)
+    fail(`entries must be a plain object with at least ${PARTITIONS.length} keys and their values`)
 
   const supervisor = new Supervisor()
   const directory = mkdtempSync(join(tmpdir(), 'coterie-check-index-'))

@@ -37,6 +37,8 @@ const MISTAKES = {
   'keeps its rows in memory, but its positions on disk': 'After a restart',
   'stores no position without changes': 'After a restart',
   'keeps the position of a dropped partition': 'After a restart',
+  'saves its positions in apply, but its rows only in close': 'After a crash',
+  'saves the rows after a drop, but not the positions': 'After a crash',
   'stores the position first': 'If a change fails',
   'swallows errors': 'If a change fails'
 } as const
@@ -46,10 +48,10 @@ function listIndex(mistake?: keyof typeof MISTAKES): IndexDefinition<string> {
   const shared = { rows: [] as Row[], positions: {} as Record<number, string> }
   function open({ directory }: { directory: string }): IndexStore<string> {
     const file = `${directory}/rows.json`
-    const stored = existsSync(file)
-      ? (JSON.parse(readFileSync(file, 'utf8')) as typeof shared)
-      : { rows: [], positions: {} }
-    const state = mistake === 'shares its rows between stores' ? shared : stored
+    const load = (): typeof shared =>
+      existsSync(file) ? (JSON.parse(readFileSync(file, 'utf8')) as typeof shared) : { rows: [], positions: {} }
+    const save = (fields: Partial<typeof shared>): void => writeFileSync(file, JSON.stringify({ ...load(), ...fields }))
+    const state = mistake === 'shares its rows between stores' ? shared : load()
     if (mistake === 'keeps its rows in memory, but its positions on disk') state.rows = []
     const fold = (key: string): string => (mistake === 'compares keys without case' ? key.toLowerCase() : key)
     const apply: IndexStore<string>['apply'] = updates => {
@@ -64,6 +66,8 @@ function listIndex(mistake?: keyof typeof MISTAKES): IndexDefinition<string> {
         if (changes.length > 0 || mistake !== 'stores no position without changes')
           state.positions[partition] = position
       }
+      if (mistake === 'saves its positions in apply, but its rows only in close') save({ positions: state.positions })
+      if (mistake === 'saves the rows after a drop, but not the positions') save(state)
     }
     return {
       positions: () => Object.entries(state.positions).map(([partition, position]) => [Number(partition), position]),
@@ -76,6 +80,7 @@ function listIndex(mistake?: keyof typeof MISTAKES): IndexDefinition<string> {
         if (mistake !== 'keeps the position of a dropped partition') Reflect.deleteProperty(state.positions, partition)
         if (mistake !== 'drops nothing')
           state.rows = state.rows.filter(row => row.partition !== partition && mistake !== 'drops everything')
+        if (mistake === 'saves the rows after a drop, but not the positions') save({ rows: state.rows })
       },
       query(word: string, partitions) {
         const isOwn = ({ partition }: Row): boolean =>
@@ -91,11 +96,22 @@ function listIndex(mistake?: keyof typeof MISTAKES): IndexDefinition<string> {
             score: 1 / (state.rows.length + 1)
           }))
       },
-      close: () => writeFileSync(file, JSON.stringify(state))
+      close: () => save(state)
     }
   }
   return { prefix: 'docs/', open }
 }
+
+type Matches = { key: string; score: number }[]
+
+/** Changes the form of the results of an index. */
+const reshaped = (index: IndexDefinition<string>, reshape: (matches: Matches) => unknown): IndexDefinition<string> => ({
+  ...index,
+  async open(context) {
+    const store = await index.open(context)
+    return { ...store, query: (input: never, partitions) => reshape(store.query(input, partitions) as Matches) }
+  }
+})
 
 test('accepts the example with SQLite, and a list whose scores depend on its other rows', async () => {
   await expect(checkIndex(search, SAMPLES)).resolves.toBeUndefined()
@@ -107,6 +123,38 @@ test.each(Object.entries(MISTAKES))('catches an index that %s', async (mistake, 
     (thrown: unknown) => thrown
   )) as ConformanceError
   expect(error.problems.map(problem => problem.rule)).toContainEqual(expect.stringContaining(rule))
+})
+
+test('ignores the order and the fractions of typed arrays', async () => {
+  const index = reshaped(listIndex(), matches => ({
+    ids: BigUint64Array.from(matches, ({ key }) => BigInt(key.length)),
+    scores: Float32Array.from(matches, ({ score }) => score)
+  }))
+  await expect(checkIndex(index, SAMPLES)).resolves.toBeUndefined()
+})
+
+test.each(['C compiler', 'Haskell', 'line'])('catches mistakes if the input %j finds only one entry', async input => {
+  const samples = { ...SAMPLES, inputs: [input] }
+  await expect(checkIndex(listIndex('ignores deletions'), samples)).rejects.toThrow('A change whose value is undefined')
+  await expect(checkIndex(listIndex('compares keys without case'), samples)).rejects.toThrow('Keys are kept')
+})
+
+test('shows where long results differ', async () => {
+  const long = (mistake: keyof typeof MISTAKES): IndexDefinition<string> =>
+    reshaped(listIndex(mistake), matches => ({
+      found: { keys: [...Array.from({ length: 50 }, (_, at) => `a${at}`), ...matches.map(({ key }) => key)] }
+    }))
+  await expect(checkIndex(long('ignores deletions'), SAMPLES)).rejects.toThrow(
+    "the result of 'compiler' after deletions: its found.keys has the extra [ 'docs/gcc' ]"
+  )
+  await expect(checkIndex(long('drops everything'), SAMPLES)).rejects.toThrow("its found.keys lacks [ 'docs/vim' ]")
+  const counting = reshaped(listIndex('only inserts'), matches => matches.length)
+  await expect(checkIndex(counting, SAMPLES)).rejects.toThrow('after the same changes twice: it is 4, not 2')
+})
+
+test('says that a limit may have cut off a tie', async () => {
+  const first = reshaped(listIndex(), matches => matches.slice(0, 1).map(({ key }) => key))
+  await expect(checkIndex(first, SAMPLES)).rejects.toThrow(/instead of .*pass fewer entries than that limit/)
 })
 
 test('refuses samples that could show nothing', async () => {
