@@ -17,7 +17,7 @@ function nameOf({ positionals: [name] }: Arguments): string {
 export const queryCommand: CliCommand = {
   name: 'query',
   usage: '<index> [input]',
-  summary: 'query an index, and print the result of each node (see coterie start --index)',
+  summary: 'query an index, and print each part of the result on a line (see coterie start --index)',
   positionals: [1, 2],
   options: {
     ...CLIENT_OPTIONS,
