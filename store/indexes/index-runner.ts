@@ -30,7 +30,7 @@ const STUCK_MS = 1000
 const OPENING_MS = 10_000
 /** How long the end of a run waits for the call in progress and for `close`. */
 const CLOSING_MS = 5000
-/** The first restart is immediate. A run that lasts `resetMs` is not part of a series of crashes. */
+/** The first restart is immediate. A run that catches up and lasts `resetMs` ends a series of crashes. */
 const RESTART = Object.freeze({ startMs: 1000, maxMs: 8000, resetMs: 10_000 })
 
 export class IndexRunner {
@@ -114,8 +114,8 @@ export class IndexRunner {
     if (this.#problem !== undefined || this.#isStopped) return false
     if (this.#feed === undefined) return this.#busyMs < OPENING_MS
     const feed = this.#feed.partition(partition)
-    if (this.#busyMs >= STUCK_MS || feed?.failure !== undefined || feed?.isUndecided === true) return false
-    return feed?.state !== 'current'
+    if (this.#busyMs >= STUCK_MS || feed?.failure !== undefined) return false
+    return feed === undefined || !(feed.state === 'current' || feed.isUndecided || feed.isOutrun)
   }
 
   query(query: Query): void {
@@ -160,10 +160,10 @@ export class IndexRunner {
     const { clock } = environment
     for (let crashes = 0; !ending.aborted && !this.#isStopped; ) {
       const startedAt = clock.now()
-      const { error, phase } = await this.#runOnce(ending)
+      const { error, phase, hasCaughtUp } = await this.#runOnce(ending)
       if (ending.aborted) break
       // A query that kills the process must not keep the index from serving others.
-      if (phase === 'query' || (phase === 'update' && clock.now() - startedAt >= RESTART.resetMs)) crashes = 0
+      if (phase === 'query' || (hasCaughtUp && clock.now() - startedAt >= RESTART.resetMs)) crashes = 0
       const { message: reason } = describeThrown(error)
       const keys = error instanceof IndexCrash ? error.keys : undefined
       const what = phase === 'open' ? 'cannot be opened' : 'has crashed'
@@ -176,7 +176,7 @@ export class IndexRunner {
   }
 
   /** Runs the index until `ending` is aborted or the index crashes, and then closes it. */
-  async #runOnce(ending: AbortSignal): Promise<{ error: unknown; phase: RunPhase }> {
+  async #runOnce(ending: AbortSignal): Promise<{ error: unknown; phase: RunPhase; hasCaughtUp: boolean }> {
     const { clock, log } = this.#components.environment
     const run: Run = { phase: 'open', ending: new AbortController() }
     let error: unknown
@@ -189,6 +189,7 @@ export class IndexRunner {
     run.ending.abort()
 
     const runtime = this.#runtime
+    const hasCaughtUp = this.#feed?.isCatchingUp === false
     this.#feed = this.#runtime = this.#busySince = undefined
     this.#sleep?.wake()
     this.#cancelStuckCheck?.()
@@ -204,7 +205,7 @@ export class IndexRunner {
       .finally(() => closed.abort())
     await delay(clock, CLOSING_MS, closed.signal)
     await runtime?.end()
-    return { error, phase: run.phase }
+    return { error, phase: run.phase, hasCaughtUp }
   }
 
   async #loop(run: Run): Promise<void> {
@@ -222,14 +223,16 @@ export class IndexRunner {
       run.phase = 'update'
       runtime.ended.throwIfAborted()
       let hasMore = await this.#answerQueries(run, runtime, feed)
-      if (feed.dueAt(this.#queries.size > 0) <= clock.now()) {
+      // A call may outlast its run, and the state of the runner then belongs to the next.
+      if (!ending.aborted && feed.dueAt(this.#queries.size > 0) <= clock.now()) {
         this.#beginStep()
         beforeUpdate()
         await feed.update()
         hasMore = await this.#answerQueries(run, runtime, feed)
       }
+      if (ending.aborted) return
       if (feed.isWorking) this.#problem = undefined
-      if (!hasMore && !ending.aborted && !runtime.ended.aborted) await this.#sleepUntilDue(feed)
+      if (!hasMore && !runtime.ended.aborted) await this.#sleepUntilDue(feed)
     }
   }
 

@@ -135,9 +135,13 @@ function pairsOf(positions: unknown): IndexDescription['positions'] {
       `positions must return pairs of a partition and its position, as in [[0, position]], not ${actual}`
     )
   if (!(Symbol.iterator in Object(positions))) refuse(describeValue(positions))
-  return Array.from(positions as Iterable<unknown>, pair => {
+  const pairs = new Map<number, string>()
+  for (const pair of positions as Iterable<unknown>) {
     const [partition, position] = Array.isArray(pair) ? (pair as unknown[]) : []
     if (!/^\d+$/.test(String(partition)) || typeof position !== 'string') return refuse(`[${describeValue(pair)}]`)
-    return [Number(partition), position]
-  })
+    if (pairs.has(Number(partition)))
+      optionChecks.fail(`positions has returned partition ${Number(partition)} twice: apply must replace its position`)
+    pairs.set(Number(partition), position)
+  }
+  return [...pairs]
 }

@@ -59,6 +59,8 @@ export class PartitionFeed {
   changesMax: number | undefined
   /** Since when the partition has been behind the commit index. */
   behindSince: number | undefined
+  /** True from a gap in the log until the partition is current again. The next build may end the same way. */
+  isOutrun = false
   readonly #source: FeedSource
   /** What the store has. Its `seq` may be ahead of the stored one by entries without changes. */
   #position: Position
@@ -195,7 +197,10 @@ export class PartitionFeed {
     if (!isReadable()) return undefined
     const backlog = this.#backlog ?? (await reader.changedKeys(this.#position.seq, room))
     if (!isReadable()) return undefined
-    if (backlog === undefined) return void this.dropping()
+    if (backlog === undefined) {
+      this.isOutrun = true
+      return void this.dropping()
+    }
 
     let changes = backlog.keys.length === 0 ? [] : await reader.values(backlog.keys.slice(0, room))
     const rest =
@@ -230,6 +235,7 @@ export class PartitionFeed {
     if (isStored) this.#storedSeq = position.seq
     if (upToDateAt === undefined) return
     this.#hasCaughtUp = position.next === null
+    if (this.#hasCaughtUp) this.isOutrun = false
     this.behindSince = this.lag > 0 ? upToDateAt : undefined
   }
 }

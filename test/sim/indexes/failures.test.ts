@@ -1,6 +1,7 @@
 /** What happens when the user's code, its keys or the cluster misbehave. Times are virtual. */
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
+import { INTERNALS } from '../../../store/client/internals.ts'
 import { type IndexUpdate, planForce } from '../../../store/index.ts'
 import { LEVELS } from '../../../store/protocol/levels.ts'
 import { StoreCluster } from '../store/cluster.ts'
@@ -146,6 +147,25 @@ test.each([
   })
 })
 
+test('a drain does not wait for a build that the writes outrun', async () => {
+  const cluster = new IndexedWorld()
+  cluster.behaviour = name => (name === 'b' ? { changeMs: 40 } : {})
+  const options = { replicas: 1, partitions: 2, replication: { logEntriesMax: 64 } }
+  await cluster.world.run(async () => {
+    const first = await cluster.start('a', options)
+    cluster.db = await cluster.world.connect()
+    await cluster.load(200)
+    let isDrained = false
+    const draining = cluster.start('b', options).then(() => first.drain())
+    const writing = async (): Promise<void> => {
+      for (let key = 0; key < 4000 && !isDrained; key++)
+        await Promise.all([cluster.db.put(`docs/new ${key}`, 'text'), cluster.world.sleep(5)])
+      expect(isDrained).toBe(true)
+    }
+    await Promise.all([draining.then(() => (isDrained = true)), writing()])
+  })
+})
+
 test('with one replica, a handover waits for the index, so that no query waits for a build', async () => {
   const cluster = new IndexedWorld({ ...COUNTING, changeMs: 5 })
   await cluster.run({ replicas: 1 }, async () => {
@@ -170,6 +190,30 @@ test('a query that is slower than any timeout is answered by a follower while th
     expect((await cluster.db.waitFor('healthy')).findings).toContainEqual(
       expect.objectContaining({ kind: 'index-missing', nodes: expect.not.arrayContaining(['c:7000']) as string[] })
     )
+  })
+})
+
+test('a partial query may take as much of its deadline as any other', async () => {
+  const cluster: IndexedWorld = new IndexedWorld({ query: () => cluster.world.sleep(700) })
+  await cluster.run({}, async () => {
+    expect((await cluster.db.query('search', null, { partial: true, deadlineMs: 1000 })).missing).toEqual([])
+  })
+})
+
+test('an index serves after a reindex, also if a slow query has outlasted the old run', async () => {
+  const cluster: IndexedWorld = new IndexedWorld({ query: (ms: number) => cluster.world.sleep(ms).then(() => 1) })
+  await cluster.world.run(async () => {
+    const { world } = cluster
+    const node = await cluster.start('a')
+    const db = await world.connect()
+    await db.query('search', 0)
+    const slow = db.query('search', 8000)
+    await world.sleep(100)
+    await db.put('docs/1', 'text')
+    await db[INTERNALS]().runner.ask(node.address, { kind: 'reindex', reindex: 'search' })
+    await slow
+    await world.sleep(2000)
+    expect(totalOf(await db.query('search', 0))).toBe(1)
   })
 })
 
