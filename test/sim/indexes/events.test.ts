@@ -31,6 +31,7 @@ test('no query is wrong, fails or is much slower than a scan, and only what is n
       files.delete('a 1')
       await restart('a', 0)
     })
+    await through('a reindex', 256, () => cluster.reindex('b').then(() => cluster.settled()))
     cluster.behaviour = () => ({ ...COUNTING, version: 2 })
     await through('a new version', 768, () => cluster.rollingRestart())
     await through('a lost disk', 256, async () => {

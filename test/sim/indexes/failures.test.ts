@@ -1,7 +1,6 @@
 /** What happens when the user's code, its keys or the cluster misbehave. Times are virtual. */
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
-import { INTERNALS } from '../../../store/client/internals.ts'
 import { type IndexUpdate, planForce } from '../../../store/index.ts'
 import { LEVELS } from '../../../store/protocol/levels.ts'
 import { StoreCluster } from '../store/cluster.ts'
@@ -204,13 +203,13 @@ test('an index serves after a reindex, also if a slow query has outlasted the ol
   const cluster: IndexedWorld = new IndexedWorld({ query: (ms: number) => cluster.world.sleep(ms).then(() => 1) })
   await cluster.world.run(async () => {
     const { world } = cluster
-    const node = await cluster.start('a')
-    const db = await world.connect()
+    await cluster.start('a')
+    const db = (cluster.db = await world.connect())
     await db.query('search', 0)
     const slow = db.query('search', 8000)
     await world.sleep(100)
     await db.put('docs/1', 'text')
-    await db[INTERNALS]().runner.ask(node.address, { kind: 'reindex', reindex: 'search' })
+    await cluster.reindex('a')
     await slow
     await world.sleep(2000)
     expect(totalOf(await db.query('search', 0))).toBe(1)
@@ -344,10 +343,14 @@ test('without a majority, a query fails or lists exactly the lost partitions, an
       [...nodes.values()].map(node => node.survey()),
       stores
     )
+    const [builds, others] = [cluster.total('builds'), [...nodes.keys()].flatMap(held).length - lost.length]
     await nodes.get('a')!.force(order!)
     const rows = rowsOf(await db.query('search'))
     expect(rows).toEqual(Object.fromEntries(await db.iterator().all()))
     expect(Object.keys(rows)).toHaveLength(500)
+    await cluster.settled()
+    // The other replicas that the three nodes had keep their rows.
+    expect(cluster.total('builds') - builds).toBe(3 * 16 - others)
   })
 })
 

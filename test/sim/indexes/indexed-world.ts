@@ -1,6 +1,7 @@
 /** A test world whose nodes run the index `search`, with the tools to watch queries through an event. */
 import { expect, onTestFinished } from 'vitest'
 import { silentLog } from '../../../membership/index.ts'
+import { INTERNALS } from '../../../store/client/internals.ts'
 import type { Client, CoterieNode, IndexCounters, IndexStatus, NodeOptions, QueryResult } from '../../../store/index.ts'
 import { createTestWorld, type TestWorld } from '../../../store/testing/index.ts'
 import type { IndexedRows } from '../../../store/testing/verify/index-workload.ts'
@@ -115,6 +116,12 @@ export class IndexedWorld {
       await this.start(name)
       await this.ready()
     }
+  }
+
+  /** The simulated files are not in the index's directory, so they are deleted here. */
+  async reindex(name: string): Promise<void> {
+    this.files.delete(`${name} ${this.status(name).version}`)
+    await this.db[INTERNALS]().runner.ask(this.nodes.get(name)!.address, { kind: 'reindex', reindex: 'search' })
   }
 
   /** Adds documents, and waits until every replica has indexed them. */

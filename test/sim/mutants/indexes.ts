@@ -87,6 +87,12 @@ export const INDEX_MUTANTS: readonly Mutant[] = [
     'if (feed?.failure'
   ),
   mutant(
+    'a handover waits for a build that the writes outrun',
+    at('I4', 'indexes/partition-feed', FAILURES),
+    'this.isOutrun = true',
+    ''
+  ),
+  mutant(
     'a change that throws is skipped',
     at('I5', 'indexes/feed', FAILURES),
     'return this.#fail(steps[0]!.feed, error, keys[0])',
