@@ -101,7 +101,8 @@ test('an index has the keys of transactions, loses expired and ephemeral ones, a
 test('another prefix is built again, although the version and the files are the same', async () => {
   const cluster = new IndexedWorld()
   await cluster.run({}, async () => {
-    for (const key of ['docs/1', 'notes/1']) await cluster.db.put(key, 'text')
+    await cluster.db.put('notes/1', 'text')
+    await cluster.load(100)
     cluster.behaviour = () => ({ prefix: 'notes/' })
     await cluster.rollingRestart()
     expect(rowsOf(await cluster.db.query('search'))).toEqual({ 'notes/1': 'text' })

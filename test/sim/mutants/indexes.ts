@@ -29,14 +29,20 @@ export const INDEX_MUTANTS: readonly Mutant[] = [
   mutant(
     'an answered partition is offered again',
     at('I2', 'client/query', RANDOM),
-    'this.#unanswered.has(partition) ? addresses.shift() : undefined',
-    'addresses.shift()'
+    'of answer.partitions) this.#unanswered.delete',
+    'of answer.partitions.slice(answer.partitions.length > 1 ? 1 : 0)) this.#unanswered.delete'
   ),
   mutant(
     'any position belongs to the replica',
     at('I1', 'indexes/position', FAILURES),
     'source !== expectedSource ||',
     "source === '' || expectedSource === '' ||"
+  ),
+  mutant(
+    'a position with another ballot is valid',
+    at('I1', 'indexes/position', FAILURES),
+    "(logged ?? ballot) === ballot ? 'valid' : 'invalid'",
+    "'valid'"
   ),
   mutant(
     'a position ahead of the replica is valid',
