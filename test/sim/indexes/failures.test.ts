@@ -101,7 +101,8 @@ test('an index has the keys of transactions, loses expired and ephemeral ones, a
 test('another prefix is built again, although the version and the files are the same', async () => {
   const cluster = new IndexedWorld()
   await cluster.run({}, async () => {
-    for (const key of ['docs/1', 'notes/1']) await cluster.db.put(key, 'text')
+    await cluster.db.put('notes/1', 'text')
+    await cluster.load(100)
     cluster.behaviour = () => ({ prefix: 'notes/' })
     await cluster.rollingRestart()
     expect(rowsOf(await cluster.db.query('search'))).toEqual({ 'notes/1': 'text' })
@@ -146,6 +147,25 @@ test.each([
   })
 })
 
+test('a drain does not wait for a build that the writes outrun', async () => {
+  const cluster = new IndexedWorld()
+  cluster.behaviour = name => (name === 'b' ? { changeMs: 40 } : {})
+  const options = { replicas: 1, partitions: 2, replication: { logEntriesMax: 64 } }
+  await cluster.world.run(async () => {
+    const first = await cluster.start('a', options)
+    cluster.db = await cluster.world.connect()
+    await cluster.load(200)
+    let isDrained = false
+    const draining = cluster.start('b', options).then(() => first.drain())
+    const writing = async (): Promise<void> => {
+      for (let key = 0; key < 4000 && !isDrained; key++)
+        await Promise.all([cluster.db.put(`docs/new ${key}`, 'text'), cluster.world.sleep(5)])
+      expect(isDrained).toBe(true)
+    }
+    await Promise.all([draining.then(() => (isDrained = true)), writing()])
+  })
+})
+
 test('with one replica, a handover waits for the index, so that no query waits for a build', async () => {
   const cluster = new IndexedWorld({ ...COUNTING, changeMs: 5 })
   await cluster.run({ replicas: 1 }, async () => {
@@ -170,6 +190,30 @@ test('a query that is slower than any timeout is answered by a follower while th
     expect((await cluster.db.waitFor('healthy')).findings).toContainEqual(
       expect.objectContaining({ kind: 'index-missing', nodes: expect.not.arrayContaining(['c:7000']) as string[] })
     )
+  })
+})
+
+test('a partial query may take as much of its deadline as any other', async () => {
+  const cluster: IndexedWorld = new IndexedWorld({ query: () => cluster.world.sleep(700) })
+  await cluster.run({}, async () => {
+    expect((await cluster.db.query('search', null, { partial: true, deadlineMs: 1000 })).missing).toEqual([])
+  })
+})
+
+test('an index serves after a reindex, also if a slow query has outlasted the old run', async () => {
+  const cluster: IndexedWorld = new IndexedWorld({ query: (ms: number) => cluster.world.sleep(ms).then(() => 1) })
+  await cluster.world.run(async () => {
+    const { world } = cluster
+    await cluster.start('a')
+    const db = (cluster.db = await world.connect())
+    await db.query('search', 0)
+    const slow = db.query('search', 8000)
+    await world.sleep(100)
+    await db.put('docs/1', 'text')
+    await cluster.reindex('a')
+    await slow
+    await world.sleep(2000)
+    expect(totalOf(await db.query('search', 0))).toBe(1)
   })
 })
 
@@ -300,10 +344,14 @@ test('without a majority, a query fails or lists exactly the lost partitions, an
       [...nodes.values()].map(node => node.survey()),
       stores
     )
+    const [builds, others] = [cluster.total('builds'), [...nodes.keys()].flatMap(held).length - lost.length]
     await nodes.get('a')!.force(order!)
     const rows = rowsOf(await db.query('search'))
     expect(rows).toEqual(Object.fromEntries(await db.iterator().all()))
     expect(Object.keys(rows)).toHaveLength(500)
+    await cluster.settled()
+    // The other replicas that the three nodes had keep their rows.
+    expect(cluster.total('builds') - builds).toBe(3 * 16 - others)
   })
 })
 
