@@ -23,6 +23,8 @@ export interface Backlog {
 
 /** A read ends with the value that reaches this size. */
 export const READ_BYTES = 2 ** 20
+/** Maximum number of keys that one read looks up on disk. `READ_BYTES` limits only the values in segments. */
+const LOOKUPS_MAX = 256
 /** Maximum number of entries that one read examines. */
 const ENTRIES_MAX = 4096
 
@@ -76,8 +78,13 @@ export class ChangeReader {
   async values(keys: readonly Uint8Array[]): Promise<Change[]> {
     const unapplied = keys.map(key => this.data.unappliedChange(key))
     const onDisk = keys.filter((_, at) => unapplied[at] === undefined)
-    const wanted = { partition: this.#partition, dataId: this.data.id, keys: onDisk, bytesMax: READ_BYTES }
-    const stored = onDisk.length === 0 ? [] : await this.#reader.fetchFirst(wanted)
+    const wanted = {
+      partition: this.#partition,
+      dataId: this.data.id,
+      keys: onDisk.slice(0, LOOKUPS_MAX),
+      bytesMax: READ_BYTES
+    }
+    const [stored = []] = onDisk.length === 0 ? [] : await this.#reader.fetch([wanted])
     const changes: Change[] = []
     for (let next = 0, bytes = 0; changes.length < keys.length && bytes < READ_BYTES; ) {
       const found = unapplied[changes.length] ?? stored[next++]

@@ -53,6 +53,7 @@ export class IndexRunner {
   /** Ends the current run, or the pause before the next. */
   #ending = new AbortController()
   #supervising: Promise<void> = Promise.resolve()
+  #discarding: Promise<void> | undefined
   #isStopped = false
   /** When the run's current step began; undefined while the loop sleeps. */
   #busySince: number | undefined
@@ -87,8 +88,12 @@ export class IndexRunner {
     await this.#supervising
   }
 
-  /** Closes the index and discards its files. It is then built again. */
+  /** Closes the index and discards its files. It is then built again. A client repeats a request that takes long. */
   reindex(): Promise<void> {
+    return (this.#discarding ??= this.#discard().finally(() => (this.#discarding = undefined)))
+  }
+
+  #discard(): Promise<void> {
     const { root } = this.#components
     this.#ending.abort()
     const { signal } = (this.#ending = new AbortController())
@@ -209,7 +214,7 @@ export class IndexRunner {
   }
 
   async #loop(run: Run): Promise<void> {
-    const { environment, launch, beforeUpdate } = this.#components
+    const { environment, name, launch, beforeUpdate } = this.#components
     const { clock } = environment
     const ending = run.ending.signal
     this.#beginStep()
@@ -218,6 +223,8 @@ export class IndexRunner {
     if (ending.aborted) return
     const components = { ...this.#components, clock, lines: this.#lines, counters: this.counters, runtime, ending }
     const feed = (this.#feed = new Feed(components, description))
+    const { version, positions } = description
+    environment.log.info({ index: name, version, positions: positions.length }, `opened the index '${name}'`)
     whenAborted(runtime.ended, () => this.#sleep?.wake())
     while (!ending.aborted) {
       run.phase = 'update'

@@ -138,19 +138,22 @@ export class NodeIndexes {
 
   /** It runs before every update, so that a later failure cannot count as one of the start. */
   #reviewStart(): void {
-    const { host, hasItsData } = this.#components
+    const { environment, host, hasItsData } = this.#components
     if (this.#starting.size === 0 || (this.#startFloors === undefined && !hasItsData())) return
     this.#startFloors ??= new Map([...host.replicas].map(([partition, { data }]) => [partition, data?.commit ?? 0]))
     const floors = [...this.#startFloors].filter(
       ([partition]) => host.replica(partition)?.isMember === true && usableData(host, partition) !== undefined
     )
-    for (const runner of this.#starting) {
-      const { feed, problem } = runner
-      if (feed === undefined || problem !== undefined) continue
+    for (const [name, runner] of this.#runners) {
+      const { feed, problem, counters } = runner
+      if (!this.#starting.has(runner) || feed === undefined || problem !== undefined) continue
       // A forced recovery can take a log back.
       const hasReached = ([partition, floor]: [number, number]): boolean =>
         feed.partition(partition)?.reaches(Math.min(floor, usableData(host, partition)!.commit)) === true
-      if (floors.every(hasReached)) this.#starting.delete(runner)
+      if (!floors.every(hasReached)) continue
+      this.#starting.delete(runner)
+      const { builds, changes } = counters
+      environment.log.info({ index: name, builds, changes }, `the index '${name}' has caught up`)
     }
   }
 }

@@ -31,14 +31,16 @@ export interface Step {
   readonly changes: readonly Change[]
   readonly position: Position
   readonly backlog: Backlog | undefined
-  /** The time at which the step's log index was the commit index, if it was. */
-  readonly upToDateAt: number | undefined
+  /** The commit index at the time when the step was read. */
+  readonly commit: { readonly seq: number; readonly at: number }
 }
 
 export interface PartitionFailure {
   readonly message: string
-  /** The key that fails even on its own, as text for a message. */
-  readonly key: string | undefined
+  /** The key that fails even on its own. */
+  readonly key: Uint8Array | undefined
+  /** The log index up to which that key was read. */
+  readonly seen: number
 }
 
 /** A position without changes is stored after this many entries or bytes, so that a restart finds it in the log. */
@@ -57,7 +59,7 @@ export class PartitionFeed {
   failure: PartitionFailure | undefined
   /** Set after `apply` has thrown: the partition is then updated alone, with at most this many changes. */
   changesMax: number | undefined
-  /** Since when the partition has been behind the commit index. */
+  /** No change that the partition has yet to read is older than this. */
   behindSince: number | undefined
   /** True from a gap in the log until the partition is current again. The next build may end the same way. */
   isOutrun = false
@@ -72,6 +74,8 @@ export class PartitionFeed {
   /** The rest of a backlog that did not fit one step. */
   #backlog: Backlog | undefined
   #hasCaughtUp = false
+  /** The commit index at an earlier time. That time becomes `behindSince` once the partition has reached the index. */
+  #mark: Step['commit'] | undefined
 
   constructor(partition: number, stored: Position | undefined, source: FeedSource) {
     this.partition = partition
@@ -93,6 +97,12 @@ export class PartitionFeed {
 
   get isIdle(): boolean {
     return this.state === 'current' && this.lag === 0 && this.failure === undefined
+  }
+
+  /** True if the key that the partition has failed on has just been overwritten or deleted. */
+  get mayBeCured(): boolean {
+    const { key, seen = 0 } = this.failure ?? {}
+    return key !== undefined && (this.#reader?.data.unappliedChange(key)?.seq ?? 0) > seen
   }
 
   /** True if dropping the partition would delete something that the store has reported or was given. */
@@ -159,7 +169,7 @@ export class PartitionFeed {
     const verdict = this.#judge(data)
     if (verdict !== 'valid') return verdict === 'invalid' ? 'drop' : 'wait'
     this.#checked = { reader: new ChangeReader(reader, this.partition, data, range), forced: this.#forced }
-    this.#backlog = undefined
+    this.#backlog = this.#mark = undefined
     this.#hasCaughtUp = false
     return isNew ? 'build' : 'update'
   }
@@ -217,7 +227,7 @@ export class PartitionFeed {
     if (!isReadable()) return undefined
     const seq = rest === undefined ? backlog.seq : this.#position.seq
     const position = { ...this.#position, seq, seen: data.commit, ballot: ballotAt(data, data.commit), next }
-    return { feed: this, changes, position, backlog: rest, upToDateAt: seq >= commit ? now : undefined }
+    return { feed: this, changes, position, backlog: rest, commit: { seq: commit, at: now } }
   }
 
   /** True if the store need not be told of a step. */
@@ -228,14 +238,16 @@ export class PartitionFeed {
   }
 
   /** Records that the store has applied a step, or that the step is quiet. */
-  advance({ position, backlog, upToDateAt }: Step, isStored: boolean): void {
+  advance({ position, backlog, commit }: Step, isStored: boolean): void {
     this.#position = position
     this.#backlog = backlog
     this.failure = undefined
     if (isStored) this.#storedSeq = position.seq
-    if (upToDateAt === undefined) return
+    const reached = [commit, this.#mark].find(mark => mark !== undefined && position.seq >= mark.seq)
+    if (reached !== undefined || this.#mark === undefined) this.#mark = reached === commit ? undefined : commit
+    if (reached === undefined) return
     this.#hasCaughtUp = position.next === null
     if (this.#hasCaughtUp) this.isOutrun = false
-    this.behindSince = this.lag > 0 ? upToDateAt : undefined
+    this.behindSince = this.lag > 0 ? reached.at : undefined
   }
 }

@@ -4,6 +4,7 @@
  * Pure: time is an argument.
  */
 import type { QueryFailure, QueryOutcome } from '../protocol/index-messages.ts'
+import { describeKey } from './opened-index.ts'
 import type { PartitionFeed } from './partition-feed.ts'
 
 export interface Query {
@@ -83,7 +84,7 @@ export const indexFailure = (partitions: readonly number[], message: string): Qu
 function failureOf(feeds: readonly PartitionFeed[]): QueryFailure | undefined {
   if (feeds[0] === undefined) return undefined
   const { key, message } = feeds[0].failure!
-  const place = key === undefined ? `in partition ${feeds[0].partition}` : `at the key ${key}`
+  const place = key === undefined ? `in partition ${feeds[0].partition}` : `at the key ${describeKey(key)}`
   return indexFailure(
     feeds.map(({ partition }) => partition),
     `it cannot be updated ${place}: ${message}`

@@ -45,8 +45,8 @@ test('a key that apply throws on fails only its partition, at once and by name, 
     // The cure comes long after the poison in the log.
     for (let times = 0; times < 20; times++) await db.batch(puts.filter(({ value }) => value === 'fine'))
     await db.put('docs/333', 'cured')
-    await cluster.until(() => [...nodes.keys()].every(name => cluster.status(name).state === 'current'))
     expect(totalOf(await db.query('search'))).toBe(1000)
+    await cluster.until(() => [...nodes.keys()].every(name => cluster.status(name).state === 'current'))
     expect(cluster.total('builds')).toBe(3 * 16)
   })
 })
@@ -227,7 +227,9 @@ test('queries are answered although the index is always behind the writes', asyn
     })()
     await cluster.world.sleep(4000)
     const floor = puts
+    // A third of the writes is left over, so the oldest of them is about a second old.
     expect(cluster.status('a').lagMs).toBeGreaterThan(500)
+    expect(cluster.status('a').lagMs).toBeLessThan(3000)
     expect(totalOf(await cluster.db.query('search'))).toBeGreaterThanOrEqual(floor)
     isDone = true
     await writing

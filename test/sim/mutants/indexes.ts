@@ -101,13 +101,13 @@ export const INDEX_MUTANTS: readonly Mutant[] = [
   mutant(
     'a change that throws is skipped',
     at('I5', 'indexes/feed', FAILURES),
-    'return this.#fail(steps[0]!.feed, error, keys[0])',
+    'return this.#fail(steps[0]!.feed, error, steps[0])',
     'return this.#advance(steps[0]!, true)'
   ),
   mutant(
     'a node is ready before its index',
     at('I6', 'indexes/node-indexes', EVENTS),
-    'if (floors.every(hasReached))',
+    'if (!floors.every(hasReached)) continue',
     ''
   ),
   mutant(
