@@ -141,20 +141,23 @@ describe.each(seedsToRun(2))('seed %i', seed => {
     })
   })
 
-  test('calls to an owner that has exited wait for its successor', async () => {
+  test('calls to an owner that has exited are not relayed, which would leave their outcome unknown', async () => {
     await inScene(seed, namesOf(4), async (scene, world) => {
       await scene.serve()
       const key = scene.keyOn('n3')
       const db = await scene.nodes.get('n0')!.connect()
       // Two-phase calls that get no response start a detour.
-      const batch = db.batch(namesOf(40).map(key => ({ type: 'put', key, value: '' })))
-      await world.sleep(3)
+      const batches = namesOf(60).map(name =>
+        db.batch([1, 2, 3, 4].map(n => ({ type: 'put', key: `${name} ${n}`, value: '' })))
+      )
       scene.crash('n3')
       await world.sleep(10)
       const calls: Promise<Outcome>[] = []
       for (let index = 0; index < 20; index++, await world.sleep(50)) calls.push(scene.call('n0', key))
-      expect(distinct(await Promise.all(calls))).toEqual(['done'])
-      await batch
+      // A call that is dialling at the moment of the removal may still end as unknown.
+      expect(await Promise.all(calls)).toContain('done')
+      expect([scene.kinds.has('relay ping'), scene.kinds.has('relay repeatableCall')]).toEqual([true, false])
+      await Promise.all(batches)
     })
   })
 

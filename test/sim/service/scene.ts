@@ -2,8 +2,10 @@
 import { CHANNELS, silentLog } from '../../../membership/environment/index.ts'
 import type { Configuration, Fold } from '../../../membership/index.ts'
 import type { StoreError } from '../../../store/base/errors.ts'
+import { serviceOf } from '../../../store/node/service-router.ts'
 import { type AgreedState, createAgreedStateFold } from '../../../store/protocol/agreed-state.ts'
 import { LEVELS, LEVELS_TAG } from '../../../store/protocol/levels.ts'
+import type { ServiceMessage } from '../../../store/protocol/service-messages.ts'
 import { createService } from '../../../store/service/create-service.ts'
 import type { Service } from '../../../store/service/service.ts'
 import type { CoterieNode } from '../../../store/start.ts'
@@ -60,7 +62,7 @@ export class Scene {
   readonly warnings: string[] = []
   /** The IDs of the calls that have run. */
   readonly ran = new Set<number>()
-  /** By kind, the number of service messages that nodes have received. */
+  /** By kind, the number of service messages that nodes have received. `relay` is followed by the inner kind. */
   readonly kinds = new Map<string, number>()
   /** The number of all messages that nodes have received. */
   received = 0
@@ -164,8 +166,11 @@ export class Scene {
     transport.receive = (channel, receiver) =>
       receive(channel, (message, remote) => {
         this.received++
-        const { service, kind } = message as { readonly service?: string; readonly kind: string }
-        if (channel === CHANNELS.client && service !== undefined) this.kinds.set(kind, (this.kinds.get(kind) ?? 0) + 1)
+        const sent = message as ServiceMessage
+        if (channel === CHANNELS.client && serviceOf(message) !== undefined) {
+          const kind = sent.kind === 'relay' ? `relay ${sent.message.kind}` : sent.kind
+          this.kinds.set(kind, (this.kinds.get(kind) ?? 0) + 1)
+        }
         receiver(message, remote)
       })
   }
