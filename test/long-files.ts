@@ -20,7 +20,7 @@ export const LONG_FILES = [
   'test/sim/store/{scrub,seeds,slow-disk,small-records,snapshots,space,staggered-joins,steady-leaders,strangers}',
   'test/sim/store/{quiet-clients,thin-links,throttle,transactions,upgrade*,watches,write-order,write-waits}',
   'test/sim/store/{large-reads,many-workers,overdue,transaction-trips,two-of-three,waiting-clients,worker-values}',
-  'test/sim/store/{atomic-reads,downtime,level-floor,restarts,split-merge,unrelated-failure}',
+  'test/sim/store/{atomic-reads,downtime,level-floor,request-costs,restarts,split-merge,unrelated-failure}',
   'test/unit/membership/{consensus/absent-voters,consensus/consensus-safety,detection/detector-conformance}',
   'test/unit/membership/{dissemination/broadcaster-conformance,transport/websocket/migrations}',
   'test/unit/ring/{fold-balance,ownership}',

@@ -26,10 +26,24 @@ interface Counter {
   readonly ttlMs?: number
 }
 
-/** The calls of `decrement` for one client that wait for their turn. They share one write. */
-interface Refund {
-  count: number
-  done?: Promise<void>
+/** A call of `increment` or `decrement`. */
+type Step = 'hit' | 'refund'
+
+/** The outcome of a turn's steps, as if each had run alone. */
+interface Tally {
+  /** The count after each step. */
+  readonly totals: readonly number[]
+  /** The number of refunds that remain to be subtracted. */
+  readonly refunds: number
+}
+
+/** The calls for one client that wait together. The hits share one write and one read, and so do the refunds. */
+interface Turn {
+  readonly steps: Step[]
+  readonly counted: Promise<Tally>
+  readonly refunded: Promise<void>
+  /** When the window of the hits ends, in milliseconds since the Unix epoch. */
+  resetAt?: Promise<number>
 }
 
 /** A counter is busy if this many conditional writes have failed because it had risen. */
@@ -44,7 +58,8 @@ export class CoterieRateLimitStore {
   readonly prefix: string
   readonly #db: AnyClient
   readonly #order = new CallOrder()
-  readonly #refunds = new Map<string, Refund>()
+  /** For each key, the turn that has not started yet. */
+  readonly #waiting = new Map<string, Turn>()
   #windowMs = 60_000
   #hasLimiter = false
 
@@ -81,47 +96,75 @@ export class CoterieRateLimitStore {
   /** Counts a request, exactly once even if a node fails meanwhile. */
   async increment(key: string): Promise<RateLimitInfo> {
     const stored = this.prefix + key
-    const hits = await this.#order.write(stored, () => this.#add(stored, 1, this.#windowMs))
-    // Even a count of 1 can belong to an old window, whose other requests were taken back.
-    const counter = await this.#read(stored)
-    const leftMs = counter === undefined ? 0 : (counter.ttlMs ?? this.#windowMs)
-    // A counter that has lost its TTL, for example in an import, would block its client forever.
-    if (counter !== undefined && counter.ttlMs === undefined)
-      await this.#db.touch(stored, { keyEncoding: 'utf8', ttlMs: this.#windowMs })
-    return { totalHits: Math.max(1, hits), resetTime: new Date(Date.now() + leftMs) }
+    const [turn, place] = this.#join(stored, 'hit')
+    const { totals } = await turn.counted
+    const resetAt = await (turn.resetAt ??= this.#endOfWindow(stored))
+    return { totalHits: Math.max(1, totals[place]!), resetTime: new Date(resetAt) }
   }
 
   /** Takes back a request that should not count. It neither starts nor moves a window, and the count stops at zero. */
   async decrement(key: string): Promise<void> {
-    const stored = this.prefix + key
-    const waiting = this.#refunds.get(stored)
-    if (waiting !== undefined) {
-      waiting.count++
-      return await waiting.done
-    }
-    const refund: Refund = { count: 1 }
-    const close = (): void => void (this.#refunds.get(stored) === refund && this.#refunds.delete(stored))
-    this.#refunds.set(stored, refund)
-    refund.done = this.#order
-      .update(stored, () => {
-        close()
-        return this.#subtract(stored, refund.count)
-      })
-      .finally(close)
-    await refund.done
+    const [turn] = this.#join(this.prefix + key, 'refund')
+    await turn.refunded
   }
 
   /** Ends the window of a client. */
   async resetKey(key: string): Promise<void> {
     const stored = this.prefix + key
-    this.#refunds.delete(stored)
+    this.#waiting.delete(stored)
     await this.#order.write(stored, () => this.#db.del(stored, TEXT))
   }
 
   /** Ends the windows of all clients. */
   async resetAll(): Promise<void> {
+    this.#waiting.clear()
     await this.#order.settled()
     await this.#db.clear({ keyEncoding: 'utf8', prefix: this.prefix })
+  }
+
+  /** Adds a step to the waiting turn of a key, or else to a new turn, which starts at once if the key is idle. */
+  #join(key: string, step: Step): [turn: Turn, place: number] {
+    const waiting = this.#waiting.get(key)
+    if (waiting !== undefined) return [waiting, waiting.steps.push(step) - 1]
+    const steps = [step]
+    let isOpen = true
+    const close = (): void => {
+      isOpen = false
+      if (this.#waiting.get(key)?.steps === steps) this.#waiting.delete(key)
+    }
+    const counted = this.#order.update(key, () => {
+      close()
+      return this.#count(key, steps)
+    })
+    // In an outage, a turn fails without starting.
+    counted.catch(close)
+    const refunded = this.#order.update(key, async () => {
+      const { refunds } = await counted
+      if (refunds > 0) await this.#subtract(key, refunds)
+    })
+    const turn = { steps, counted, refunded }
+    if (isOpen) this.#waiting.set(key, turn)
+    return [turn, 0]
+  }
+
+  /** Adds all hits at once, and replays the steps in their order from the count before. */
+  async #count(key: string, steps: readonly Step[]): Promise<Tally> {
+    const hits = steps.filter(step => step === 'hit').length
+    if (hits === 0) return { totals: [], refunds: steps.length }
+    const stored = await this.#add(key, hits, this.#windowMs)
+    let total = stored - hits
+    const totals = steps.map(step => (step === 'hit' ? ++total : total > 0 ? --total : total))
+    return { totals, refunds: stored - total }
+  }
+
+  async #endOfWindow(key: string): Promise<number> {
+    // Even a count of 1 can belong to an old window, whose other requests were taken back.
+    const counter = await this.#read(key)
+    const leftMs = counter === undefined ? 0 : (counter.ttlMs ?? this.#windowMs)
+    // A counter that has lost its TTL, for example in an import, would block its client forever.
+    if (counter !== undefined && counter.ttlMs === undefined)
+      await this.#db.touch(key, { keyEncoding: 'utf8', ttlMs: this.#windowMs })
+    return Date.now() + leftMs
   }
 
   async #read(key: string): Promise<Counter | undefined> {

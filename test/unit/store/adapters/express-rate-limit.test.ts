@@ -1,5 +1,7 @@
 import { expect, test, vi } from 'vitest'
+import { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import { CoterieRateLimitStore } from '../../../../store/adapters/express-rate-limit.ts'
+import { StoreError } from '../../../../store/base/errors.ts'
 import { beforePuts, HOUR_MS, startClient, times } from './client.ts'
 
 const db = await startClient()
@@ -97,4 +99,35 @@ test('a counter without a TTL gets one', async () => {
   await db.put(KEY, '7')
   expect((await open().increment('a')).totalHits).toBe(8)
   expect(await db.getEntry(KEY)).toHaveProperty('ttlMs')
+})
+
+test.each([1, 2, 3, 4, 5])('calls that are not awaited count as if they ran one by one: seed %i', async seed => {
+  const [store, random] = [open(), new SeededRandom(seed)]
+  const [calls, expected]: [Promise<unknown>[], unknown[]] = [[], []]
+  let count = 0
+  for (let step = 0; step < 300; step++) {
+    if (random.chance(0.5)) {
+      calls.push(store.increment('a').then(({ totalHits }) => totalHits))
+      expected.push(++count)
+    } else {
+      const isReset = random.chance(0.05)
+      calls.push(isReset ? store.resetKey('a') : store.decrement('a'))
+      expected.push(undefined)
+      count = isReset ? 0 : Math.max(0, count - 1)
+    }
+    if (random.chance(0.05)) await calls.at(random.chance(0.5) ? -1 : -5)
+  }
+  expect(await Promise.all(calls)).toEqual(expected)
+  expect((await store.get('a'))?.totalHits ?? 0).toBe(count)
+})
+
+test.each([
+  ['STORE_DEADLINE_EXCEEDED', 'rejected', 1],
+  ['STORE_DISK_FULL', 'fulfilled', 2]
+] as const)('after a hit fails with %s, waiting calls are %s, and later ones count', async (code, status, next) => {
+  const store = open()
+  vi.spyOn(db, 'increment').mockRejectedValueOnce(new StoreError(code, 'failed'))
+  const calls = [store.increment('a'), store.decrement('a'), store.increment('a')]
+  expect((await Promise.allSettled(calls)).map(outcome => outcome.status)).toEqual(['rejected', status, status])
+  expect((await store.increment('a')).totalHits).toBe(next)
 })
