@@ -49,9 +49,10 @@ export class Subscriber {
 /**
  * After sending batches to many streams at once, the node collects their next changes for `perStreamMs` per stream,
  * beyond the first `freeStreams`. A message costs far more than a change in it, so this keeps the fan-out from taking
- * the CPU that writes need.
+ * the CPU that writes need. Collecting saves little while changes are rare, so the time per stream is at most
+ * `perCommitMs` for each commit that those batches had.
  */
-const PACING = Object.freeze({ freeStreams: 8, perStreamMs: 2, maxMs: 200 })
+const PACING = Object.freeze({ freeStreams: 8, perStreamMs: 2, perCommitMs: 0.2, maxMs: 200 })
 const CONGESTION_RETRY_MS = 20
 /** Limits for reading logs from disk: concurrent reads per node, and the size of each. */
 const LOG_READS = Object.freeze({ concurrentMax: 8, bytesMax: 256 * 1024, entriesMax: 10_000 })
@@ -97,6 +98,8 @@ export class Publisher {
   readonly #paced: DelayedStreams
   readonly #retrying: DelayedStreams
   #isFlushScheduled = false
+  /** The number of commits that have added to a batch since batches were last sent. */
+  #collected = 0
   #logReads = 0
   readonly #waitingForDisk = new Set<Subscriber>()
   #auditedAt = -Infinity
@@ -190,12 +193,15 @@ export class Publisher {
     this.#components.dispatcher.committed(partition, known, data.commit, seq =>
       seq > data.log.archivedIndex ? entryAt(seq).changes : undefined
     )
+    const collected = this.#collected + data.commit - known
     this.#forEachCarrier(partition, subscriber => {
       const { stream } = subscriber
+      const { batchBytes } = stream
       if (stream.isBehind(partition)) return
       if (subscriber.congestedBytes > 0 || stream.position(partition) < data.log.archivedIndex)
         stream.fallBehind(partition)
       else stream.scan(partition, entryAt, data.commit, data.commit)
+      if (stream.batchBytes > batchBytes) this.#collected = collected
       if (!stream.hasBatch && stream.nextBehind() === undefined) return
       if (now < subscriber.pacedUntil && !stream.isUrgent) this.#paced.add(subscriber, subscriber.pacedUntil - now)
       else this.serve(subscriber)
@@ -245,7 +251,9 @@ export class Publisher {
     const subscribers = [...this.#ready]
     this.#ready.clear()
     const fanOut = subscribers.filter(({ stream }) => stream.batchBytes > 0).length
-    const pauseMs = Math.min(PACING.maxMs, (fanOut - PACING.freeStreams) * PACING.perStreamMs)
+    const perStreamMs = Math.min(PACING.perStreamMs, Math.max(1, this.#collected) * PACING.perCommitMs)
+    const pauseMs = Math.min(PACING.maxMs, (fanOut - PACING.freeStreams) * perStreamMs)
+    if (fanOut > 0) this.#collected = 0
     const pacedUntil = this.#components.clock.now() + pauseMs
     for (const subscriber of subscribers) {
       if (subscriber.isClosed) continue
