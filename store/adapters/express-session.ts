@@ -21,6 +21,13 @@ export interface SessionStoreOptions extends PrefixOptions {
    * @default 86400000
    */
   readonly ttlMs?: number | undefined
+  /**
+   * How long after a session's last write a request that leaves it unchanged does not renew it, in seconds, as in
+   * connect-mongo. Such a request costs one get, but the session may end up to this much before its cookie. At most half
+   * of a session's lifetime applies.
+   * @default 0
+   */
+  readonly touchAfter?: number | undefined
 }
 
 /** The type of the sessions that a store saves. */
@@ -56,20 +63,23 @@ interface Origin {
   readonly stored: CookieSettings
   /** The same cookie in the object, with the defaults that express-session adds. */
   readonly loaded: CookieSettings
+  /** A copy of what `get` has read, unless the object has been saved or touched since. */
+  readonly entry: VersionedEntry<SessionRecord> | undefined
 }
 
 type Callback<Result> = (error: unknown, result?: Result) => void
 
 const RECORD = Object.freeze({ keyEncoding: 'utf8', valueEncoding: 'json' } as const)
 const DAY_MS = 86_400_000
+const TOUCH_AFTER_MAX = Math.floor(WIRE_LIMITS.ttlMsMax / 1000)
 
 const OUTDATED_COPY =
   'touch did not change the session, because the object that it was given has other data and seems to be an outdated copy: pass only { cookie }, or the result of get'
 
 const isLive = (record: SessionRecord): boolean => record.expiresAt > Date.now()
 
-/** Returns a copy of a session as it would be read back. */
-const copyOf = (session: Session): Session => JSON.parse(JSON.stringify(session)) as Session
+/** Returns a copy of a value as it would be read back. */
+const copyOf = <T>(value: T): T => JSON.parse(JSON.stringify(value)) as T
 
 /**
  * Passes the outcome to the callback, or else returns the promise. The caller may not await that, so an error also
@@ -96,19 +106,21 @@ class Sessions {
   readonly #db: AnyClient
   readonly #prefix: string
   readonly #ttlMs: number
+  readonly #touchAfterMs: number
   readonly #order = new CallOrder()
   readonly #origins = new WeakMap<Session, Origin>()
 
   constructor(db: AnyClient, options: SessionStoreOptions) {
-    this.#prefix = prefixOf(db, options, 'session/', ['ttlMs'])
+    this.#prefix = prefixOf(db, options, 'session/', ['ttlMs', 'touchAfter'])
     this.#ttlMs = optionChecks.integer(options.ttlMs ?? DAY_MS, 'ttlMs', 1, WIRE_LIMITS.ttlMsMax)
+    this.#touchAfterMs = 1000 * optionChecks.integer(options.touchAfter ?? 0, 'touchAfter', 0, TOUCH_AFTER_MAX)
     this.#db = db
   }
 
   /** Notes the cookie of a session, so that `touch` can tell which request has changed it. */
-  #remember(key: string, session: Session, cookie = session.cookie): Session {
+  #remember(key: string, session: Session, cookie = session.cookie, entry?: Origin['entry']): Session {
     const settings = settingsOf(cookie)
-    this.#origins.set(session, { key, expiry: expiryOf(cookie), stored: settings, loaded: settings })
+    this.#origins.set(session, { key, expiry: expiryOf(cookie), stored: settings, loaded: settings, entry })
     return session
   }
 
@@ -122,7 +134,9 @@ class Sessions {
   async get(id: string): Promise<Session | null> {
     const key = this.#prefix + id
     const entry = await this.#read(key)
-    return entry === undefined ? null : this.#remember(key, entry.value.session)
+    if (entry === undefined) return null
+    const { session } = entry.value
+    return this.#remember(key, session, session.cookie, copyOf(entry))
   }
 
   async set(id: string, session: Session): Promise<void> {
@@ -143,8 +157,10 @@ class Sessions {
     // express-session passes an instance of its class, and sets `originalMaxAge` in every cookie.
     const isPlain = Object.getPrototypeOf(session) === Object.prototype
     const isExplicit = !('originalMaxAge' in settings) || (origin === undefined && isPlain && haveSameData(given, {}))
+    // The write is conditional, so the first round can rely on what `get` has read.
+    const loaded = origin?.entry !== undefined && isLive(origin.entry.value) ? origin.entry : undefined
     // A further round means that another request has changed the session, so some request always makes progress.
-    for (let entry = await this.#read(key); entry !== undefined; entry = await this.#read(key)) {
+    for (let entry = loaded ?? (await this.#read(key)); entry !== undefined; entry = await this.#read(key)) {
       const stored = entry.value
       const record = this.#recordOf({ ...stored.session, cookie: given.cookie ?? stored.session.cookie })
       const current = settingsOf(stored.session.cookie)
@@ -157,12 +173,21 @@ class Sessions {
         if (origin === undefined && isPlain) throw new StoreError('CONDITION_FAILED', OUTDATED_COPY)
         return
       }
+      const isRenewal = !isExplicit && areSame(settings, current)
+      if (isRenewal && this.#canWait(stored, record)) return
       if (await succeeds(this.#put(key, record, { ifVersion: entry.version }))) {
         if (origin !== undefined) this.#remember(key, session, record.session.cookie)
         return
       }
-      if (!isExplicit && areSame(settings, current)) return
+      // A write since the fresh read has renewed the session just now. A write since `get` may be long ago.
+      if (isRenewal && entry !== loaded) return
     }
+  }
+
+  /** True if `touchAfter` lets a renewal be left out. The limit of half the lifetime keeps a session in use alive. */
+  #canWait(stored: SessionRecord, renewed: SessionRecord): boolean {
+    const addedMs = renewed.expiresAt - stored.expiresAt
+    return addedMs >= 0 && addedMs < Math.min(this.#touchAfterMs, (renewed.expiresAt - Date.now()) / 2)
   }
 
   async destroy(id: string): Promise<void> {

@@ -1,4 +1,5 @@
 import { describe, expect, test, vi } from 'vitest'
+import { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import { createSessionStore } from '../../../../store/adapters/express-session.ts'
 import { beforePuts, HOUR_MS, startClient } from './client.ts'
 
@@ -140,4 +141,115 @@ test('an error goes to the callback, or else to the promise and a warning', asyn
   expect(warn).not.toHaveBeenCalled()
   await expect(store.set(id, {})).rejects.toMatchObject(invalid)
   expect(warn).toHaveBeenCalledOnce()
+})
+
+describe('a request that leaves its session unchanged', () => {
+  const MINUTE_MS = 60_000
+  const lazy = createSessionStore({ Store }, db, { touchAfter: 600 })
+  const pass = (ms: number): void => void vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + ms })
+
+  /** Serves a request after a pause, and returns its numbers of reads and writes. */
+  async function request(target: typeof store, pauseMs: number, lifetimeMs = HOUR_MS): Promise<number[]> {
+    pass(pauseMs)
+    const spies = [vi.spyOn(db, 'getEntry'), vi.spyOn(db, 'put')]
+    const session = target.createSession({}, (await target.get('a'))!)
+    Object.assign(session.cookie!, lasting(lifetimeMs))
+    await target.touch('a', session)
+    const counts = spies.map(spy => spy.mock.calls.length)
+    vi.restoreAllMocks()
+    return counts
+  }
+
+  const logIn = (lifetimeMs = HOUR_MS): Promise<void> => {
+    pass(0)
+    return store.set('a', { cookie: { path: '/', ...lasting(lifetimeMs) }, user: 'ada' })
+  }
+
+  test('reads once, and the session ends with its cookie', async () => {
+    await logIn()
+    expect(await request(store, 1)).toEqual([1, 1])
+    pass(HOUR_MS - 1)
+    expect(await store.get('a')).toMatchObject({ user: 'ada' })
+    pass(1)
+    expect(await store.get('a')).toBeNull()
+  })
+
+  test('costs one get until touchAfter has passed', async () => {
+    await logIn()
+    expect(await request(lazy, 10 * MINUTE_MS - 1)).toEqual([1, 0])
+    expect(await request(lazy, 1)).toEqual([1, 1])
+    expect(await request(lazy, 1)).toEqual([1, 0])
+  })
+
+  test('keeps a session alive whose lifetime is shorter than touchAfter', async () => {
+    await logIn(MINUTE_MS)
+    for (const writes of [0, 1, 0, 1]) expect(await request(lazy, 20_000, MINUTE_MS)).toEqual([1, writes])
+  })
+
+  test('changes the lifetime despite touchAfter, as does a direct call', async () => {
+    await logIn()
+    expect(await request(lazy, 1, HOUR_MS + 1000)).toEqual([1, 1])
+    pass(1)
+    const cookie = { path: '/', ...lasting(HOUR_MS + 1000) }
+    await lazy.touch('a', { cookie })
+    expect(await lazy.get('a')).toEqual({ cookie, user: 'ada' })
+  })
+
+  test('does not save data that was changed in its object', async () => {
+    await logIn()
+    const session = (await store.get('a'))!
+    session.user = 'ben'
+    await finish(session)
+    expect(await store.get('a')).toMatchObject({ user: 'ada' })
+  })
+
+  test('does not revive a session that has ended since it was loaded', async () => {
+    await logIn()
+    const session = await load()
+    pass(HOUR_MS)
+    await finish(session)
+    expect(await store.get('a')).toBeNull()
+  })
+
+  test.each([-1, 0.5, '60', NaN])('touchAfter cannot be %s', touchAfter => {
+    expect(() => createSessionStore({ Store }, db, { touchAfter: touchAfter as number })).toThrow(
+      expect.objectContaining({ code: 'STORE_INVALID_OPTIONS' })
+    )
+  })
+
+  test.each([0, 600].flatMap(touchAfter => [1, 2, 3].map(seed => [touchAfter, seed] as const)))(
+    'changes only the expiry, among other requests on two servers: touchAfter %i, seed %i',
+    async (touchAfter, seed) => {
+      const random = new SeededRandom(seed)
+      const servers = [0, 1].map(() => createSessionStore({ Store }, db, { touchAfter }))
+      const open: [server: typeof store, session: Session][] = []
+      let model: { user: string; expiresAt: number } | undefined
+      for (let step = 0; step < 200; step++) {
+        pass(random.chance(0.05) ? 25 * MINUTE_MS : MINUTE_MS)
+        const server = servers[Number(random.chance(0.5))]!
+        const found = await server.get('a')
+        const endsAt = found && new Date(found.cookie!.expires!).getTime()
+        if (found === null) expect((model?.expiresAt ?? 0) - 1000 * touchAfter).toBeLessThanOrEqual(Date.now())
+        else {
+          expect(found.user).toBe(model?.user)
+          expect(endsAt).toBeLessThanOrEqual(model!.expiresAt)
+          expect(endsAt).toBeGreaterThanOrEqual(model!.expiresAt - 1000 * touchAfter)
+          if (random.chance(0.5)) open.push([server, server.createSession({}, found)])
+        }
+        if (found === null) model = undefined
+        if (random.chance(0.1)) {
+          model = { user: `user ${step}`, expiresAt: Date.now() + HOUR_MS }
+          await server.set('a', { cookie: { path: '/', ...lasting(HOUR_MS) }, user: model.user })
+        } else if (random.chance(0.04)) {
+          model = undefined
+          await server.destroy('a')
+        } else if (open.length > 0 && random.chance(0.5)) {
+          const [owner, session] = random.chance(0.5) ? open.pop()! : open.shift()!
+          Object.assign(session.cookie!, lasting(HOUR_MS))
+          await owner.touch('a', session)
+          if (model !== undefined) model.expiresAt = Date.now() + HOUR_MS
+        }
+      }
+    }
+  )
 })
