@@ -5,6 +5,7 @@
 import { asBuffer } from '../../membership/base/index.ts'
 import { type Operation, operationBytes, type TransactionStep, WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { isInternalKey, checkNotInternalKey } from '../protocol/internal-keys.ts'
+import { LENGTHS_LEVEL } from '../protocol/levels.ts'
 import { optionChecks } from '../base/validation.ts'
 import { StoreError } from '../base/errors.ts'
 import { type CallPayload, type PerformOptions, PURPOSE } from './calls/call.ts'
@@ -18,6 +19,12 @@ export type BatchEntry = WriteOptions &
 
 /** With this option a read only checks which keys exist, and returns an empty value for each. */
 export const KEYS_ONLY = Symbol('keysOnly')
+
+/**
+ * The option that holds a list to which `readOne` adds the length of the value. From `LENGTHS_LEVEL` on, it then returns
+ * an empty value, whatever `BYTES_MAX` is.
+ */
+export const LENGTHS = Symbol('lengths')
 
 /** The option that holds a list for `readMany` to fill: for each key, the log index of the response that had it. */
 export const LOG_INDEXES = Symbol('logIndexes')
@@ -34,6 +41,7 @@ export type ByteReadOptions = ReadOptions &
     readonly snapshot?: unknown
     readonly [KEYS_ONLY]?: true
     readonly [BYTES_MAX]?: number
+    readonly [LENGTHS]?: number[]
     readonly [LOG_INDEXES]?: number[]
   }
 export type ByteWriteOptions = WriteOptions & PerformOptions & Versioned
@@ -166,13 +174,16 @@ function readOf(keys: readonly Bytes[], options: ByteReadOptions | undefined): C
 }
 
 export async function readOne(runner: Runner, key: Bytes, options?: ByteReadOptions): Promise<Buffer | undefined> {
-  const read = readOf([key], options)
+  let read = readOf([key], options)
+  if (options?.[LENGTHS] !== undefined && runner.router.level >= LENGTHS_LEVEL) read = { ...read, lengthsOnly: true }
   checkKey(key)
   if (isHidden(key, options)) return undefined
-  const { values, versions, ttlsMs } = await runner.perform(read, runner.router.partitionOf(key), key.length, options)
+  const partition = runner.router.partitionOf(key)
+  const { values, versions, ttlsMs, lengths } = await runner.perform(read, partition, key.length, options)
   options?.[VERSIONS]?.push(versions[0]!)
   options?.[TTLS]?.push(ttlsMs?.[0] ?? 0)
   const value = values[0]
+  options?.[LENGTHS]?.push(lengths?.[0] ?? value?.length ?? 0)
   return value == null ? undefined : asBuffer(value)
 }
 

@@ -13,7 +13,7 @@ import type { Clock } from '../../membership/environment/index.ts'
 import { parseDuration, whenAborted } from '../../membership/base/index.ts'
 import type { Client } from '../client/client.ts'
 import type { VersionedEntry } from '../client/versions.ts'
-import { BYTES_MAX, checkKey } from '../client/requests.ts'
+import { BYTES_MAX, checkKey, LENGTHS } from '../client/requests.ts'
 import { StoreError } from '../base/errors.ts'
 import type { RequireAccess } from './access.ts'
 import { parseBatch } from './batch.ts'
@@ -65,6 +65,17 @@ interface Representation {
   readonly body?: Buffer
 }
 
+/** A key as it was read. For a HEAD request, `value` may be empty. */
+interface Found extends VersionedEntry<Buffer> {
+  readonly length: number
+}
+
+async function find(client: ByteClient, key: Buffer, isHead: boolean, options: object): Promise<Found | undefined> {
+  const lengths: number[] = []
+  const entry = await client.getEntry(key, isHead ? { ...options, [LENGTHS]: lengths } : options)
+  return entry && { ...entry, length: lengths[0] ?? entry.value.length }
+}
+
 const sizeOf = ({ body }: Representation): number => body?.length ?? 0
 
 const conditionFailed = (version: number): StoreError =>
@@ -84,8 +95,8 @@ export class KeyRoutes {
   /** Separate from `#uploads`, because batches that hold their bodies could otherwise wait for each other forever. */
   readonly #operations: ByteBudget
   readonly #downloads: ByteBudget
-  readonly #smallReads = new SharedReads<VersionedEntry<Buffer> | undefined>()
-  readonly #reads = new SharedReads<VersionedEntry<Buffer> | undefined>()
+  readonly #smallReads = new SharedReads<Found | undefined>()
+  readonly #reads = new SharedReads<Found | undefined>()
 
   constructor(
     { connect, clock, closing }: KeyRoutesComponents,
@@ -145,12 +156,12 @@ export class KeyRoutes {
     const client = await this.#connect()
     const [reads, limit] = isSmall ? [this.#smallReads, { [BYTES_MAX]: SMALL_BYTES }] : [this.#reads, {}]
     const entry = await reads.read(
-      key.toString('latin1'),
-      unwanted => client.getEntry(key, { ...limit, signal: unwanted }),
+      `${method} ${key.toString('latin1')}`,
+      unwanted => find(client, key, method === 'HEAD', { ...limit, signal: unwanted }),
       signal
     )
     if (entry === undefined) throw new HttpError(404, 'NOT_FOUND', 'The key does not exist.')
-    const { value, version } = entry
+    const { value, version, length } = entry
     const etag = entityTag(version)
     const failure = new Preconditions(headers, 'read').failure(version)
     if (failure === 'if-match') throw conditionFailed(version)
@@ -159,7 +170,7 @@ export class KeyRoutes {
       etag,
       'content-type': 'application/octet-stream',
       'accept-ranges': 'bytes',
-      'content-length': String(value.length)
+      'content-length': String(length)
     }
     if (method === 'HEAD') return { status: 200, headers: whole }
     const range = requestedRange(headers, version, value.length)

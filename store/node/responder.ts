@@ -91,7 +91,7 @@ export class Responder {
 function withHeader(response: ReplicaResponse, request: number, cluster: number): NodeResponse {
   switch (response.kind) {
     case 'values': {
-      if (response.ttlsMs !== undefined) return { request, cluster, ...response }
+      if ((response.ttlsMs ?? response.lengths) !== undefined) return { request, cluster, ...response }
       const { values, versions, seq } = response
       return { kind: 'values', values, versions, seq, request, cluster }
     }

@@ -2,9 +2,13 @@
 import { afterEach, expect, test, vi } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
 import { CoterieRateLimitStore } from '../../../store/adapters/express-rate-limit.ts'
+import { type ByteClient, KeyRoutes } from '../../../store/http/keys.ts'
+import type { Transfer } from '../../../store/http/transfer.ts'
 import type { Client } from '../../../store/index.ts'
 import { createTestWorld, type TestWorld } from '../../../store/testing/index.ts'
 import { SimulatedNetwork } from '../../../store/testing/world/network.ts'
+import { ManualClock } from '../../unit/store/client/fixture.ts'
+import { OLD, UpgradingCluster } from './upgrading.ts'
 
 const NODES = ['a', 'b', 'c']
 const PARTITIONS = 16
@@ -99,3 +103,56 @@ test('100 watchers lag at most 20 ms at 100 puts a second, and cost at most 7.5 
     expect((await traffic(() => write(2000, 3000))).messages / 3000).toBeLessThanOrEqual(7.5)
     await Promise.allSettled([...followers, db.close()])
   }))
+
+/** Serves a request for the key `large` as a node does, and returns what it responds. */
+async function serve(routes: KeyRoutes, method: string): Promise<{ status: number; headers: object; bytes: number }> {
+  const reply = { status: 0, headers: {}, bytes: 0 }
+  const transfer = {
+    request: { method, headers: {} },
+    response: { writeHead: (status: number, headers: object) => Object.assign(reply, { status, headers }), end() {} },
+    signal: new AbortController().signal,
+    blockedSinceMs: Infinity,
+    end: (body: Buffer) => (reply.bytes = body.length)
+  }
+  await routes.serve('large', new URLSearchParams(), transfer as unknown as Transfer, () => {})
+  return reply
+}
+
+function routesOf(client: Client): KeyRoutes {
+  const components = { connect: async () => client as unknown as ByteClient, clock: new ManualClock() }
+  const limits = { uploadBytesMax: 2 ** 24, operationBytesMax: 2 ** 24, downloadBytesMax: 2 ** 24 }
+  return new KeyRoutes({ ...components, closing: new AbortController().signal }, limits)
+}
+
+/** Checks that HEAD has the headers of GET, also while both run at once. */
+async function expectSameHeaders(routes: KeyRoutes, bytes: number): Promise<void> {
+  const replies = await Promise.all(['HEAD', 'HEAD', 'GET', 'HEAD'].map(method => serve(routes, method)))
+  const get = replies[2]!
+  expect(get).toMatchObject({ status: 200, headers: { 'content-length': String(bytes) }, bytes })
+  expect(replies).toEqual([0, 0, bytes, 0].map(bodyBytes => ({ ...get, bytes: bodyBytes })))
+}
+
+test.each(['directly', 'through a relay'])('HEAD moves no value when it reaches the leader %s', path =>
+  inCluster(async ({ world, db, leaderOf, traffic }) => {
+    const routes = routesOf(db)
+    await expect(serve(routes, 'HEAD')).rejects.toMatchObject({ status: 404 })
+    if (path === 'through a relay') world.partition(['client-1'], [leaderOf('large')])
+    for (const bytes of [0, 10, 1_000_000]) {
+      await db.put('large', 'x'.repeat(bytes), bytes === 10 ? { ttlMs: 3_600_000 } : {})
+      await expectSameHeaders(routes, bytes)
+    }
+    await world.sleep(1000)
+    expect((await traffic(() => serve(routes, 'HEAD'))).bytes).toBeLessThan(10_000)
+  })
+)
+
+test('at level 5, HEAD reads the value for its length', async () => {
+  const cluster = await UpgradingCluster.of([OLD, OLD, OLD])
+  const db = await cluster.connect()
+  const { simulation } = cluster
+  await simulation.settle(db.put('large', 'x'.repeat(1_000_000)))
+  await simulation.settle(expectSameHeaders(routesOf(db), 1_000_000))
+  const { bytes } = simulation.network.statistics
+  await simulation.settle(serve(routesOf(db), 'HEAD'))
+  expect(simulation.network.statistics.bytes - bytes).toBeGreaterThan(1_000_000)
+})
