@@ -15,9 +15,14 @@ const ignore = (): void => {}
 const after = <T>(earlier: Promise<unknown> | undefined, call: () => Promise<T>): Promise<T> =>
   earlier === undefined ? call() : earlier.then(call)
 
-function track(pending: Pending, key: string, promise: Promise<unknown>): void {
-  const forget = (): void => void (pending.get(key) === promise && pending.delete(key))
-  pending.set(key, promise)
+const pendingOf = (pending: Pending, keys: readonly string[]): Promise<unknown>[] =>
+  keys.flatMap(key => pending.get(key) ?? [])
+
+function track(pending: Pending, keys: readonly string[], promise: Promise<unknown>): void {
+  const forget = (): void => {
+    for (const key of keys) if (pending.get(key) === promise) pending.delete(key)
+  }
+  for (const key of keys) pending.set(key, promise)
   promise.then(forget, forget)
 }
 
@@ -28,18 +33,23 @@ function throwIfOutage(error: unknown): void {
 export class CallOrder {
   /** Writes and updates. These promises never reject. */
   readonly #changes: Pending = new Map()
-  /** The latest update. */
+  /** The latest update, or the start of a write of several keys that waits for one. */
   readonly #updates: Pending = new Map()
 
   /** Runs a read after the earlier changes of its keys. */
   read<T>(keys: readonly string[], call: () => Promise<T>): Promise<T> {
-    const earlier = keys.flatMap(key => this.#changes.get(key) ?? [])
+    const earlier = pendingOf(this.#changes, keys)
     return after(earlier.length === 0 ? undefined : Promise.all(earlier), call)
   }
 
-  /** Runs a write that is one request. It waits only for updates, so the writes of a key stay pipelined. */
-  write<T>(key: string, call: () => Promise<T>): Promise<T> {
-    return this.#change(key, after(this.#updates.get(key)?.catch(ignore), call))
+  /** Runs a write that reads nothing. It waits only for updates, so the writes of a key stay pipelined. */
+  write<T>(keys: readonly string[], call: () => Promise<T>): Promise<T> {
+    const updates = pendingOf(this.#updates, keys)
+    const start = updates.length === 0 ? undefined : Promise.allSettled(updates)
+    const result = after(start, call)
+    // While it waits for one of its keys, later writes of the others must not overtake it.
+    if (start !== undefined && keys.length > 1) track(this.#updates, keys, start)
+    return this.#change(keys, result)
   }
 
   /**
@@ -49,8 +59,8 @@ export class CallOrder {
   update<T>(key: string, call: () => Promise<T>): Promise<T> {
     const changes = this.#changes.get(key)
     const result = after(changes && Promise.all([changes, this.#updates.get(key)?.catch(throwIfOutage)]), call)
-    track(this.#updates, key, result)
-    return this.#change(key, result)
+    track(this.#updates, [key], result)
+    return this.#change([key], result)
   }
 
   /** Resolves when the changes that have been called so far have settled. */
@@ -58,8 +68,8 @@ export class CallOrder {
     await Promise.all(this.#changes.values())
   }
 
-  #change<T>(key: string, result: Promise<T>): Promise<T> {
-    track(this.#changes, key, Promise.allSettled([this.#changes.get(key), result]).then(ignore))
+  #change<T>(keys: readonly string[], result: Promise<T>): Promise<T> {
+    track(this.#changes, keys, Promise.allSettled([...pendingOf(this.#changes, keys), result]).then(ignore))
     return result
   }
 }

@@ -112,7 +112,7 @@ export class CoterieRateLimitStore {
   async resetKey(key: string): Promise<void> {
     const stored = this.prefix + key
     this.#waiting.delete(stored)
-    await this.#order.write(stored, () => this.#db.del(stored, TEXT))
+    await this.#order.write([stored], () => this.#db.del(stored, TEXT))
   }
 
   /** Ends the windows of all clients. */

@@ -142,7 +142,7 @@ class Sessions {
   async set(id: string, session: Session): Promise<void> {
     const key = this.#prefix + id
     const record = this.#recordOf(this.#remember(key, session))
-    await this.#order.write(key, () => this.#put(key, record))
+    await this.#order.write([key], () => this.#put(key, record))
   }
 
   /**
@@ -192,7 +192,7 @@ class Sessions {
 
   async destroy(id: string): Promise<void> {
     const key = this.#prefix + id
-    await this.#order.write(key, () => this.#db.del(key, RECORD))
+    await this.#order.write([key], () => this.#db.del(key, RECORD))
   }
 
   async all(): Promise<Record<string, Session>> {

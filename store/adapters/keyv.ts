@@ -13,6 +13,9 @@ export type { PrefixOptions } from './keyspace.ts'
 /** The number of keys that a bulk method handles at a time, so that none waits past its deadline for the others. */
 const PAGE_KEYS = 1000
 
+/** The most bytes of keys and values in a batch of several entries, far below what one partition accepts at once. */
+const BATCH_BYTES = 4 * 1024 * 1024
+
 const SHARED =
   'a CoterieKeyv cannot tell which of its Keyvs with different namespaces has made this call: create one adapter for each Keyv'
 
@@ -21,6 +24,20 @@ async function inPages<Item, Result>(items: Item[], handle: (page: Item[]) => Pr
   for (let start = 0; start < items.length; start += PAGE_KEYS)
     results.push(...(await handle(items.slice(start, start + PAGE_KEYS))))
   return results
+}
+
+type Operation =
+  { type: 'put'; key: string; value: string; ttlMs: number | undefined; keepTtl?: true } | { type: 'del'; key: string }
+
+/** Returns the operations that store a value. A TTL of 0 means none. */
+function operationsOf(key: string, value: string, ttl: number | undefined): Operation[] {
+  const ttlMs = ttl ? toTtlMs(ttl) : undefined
+  if (ttlMs === undefined || expiresAt(value) !== undefined) return [{ type: 'put', key, value, ttlMs }]
+  // Only the TTL says when this value expires. The cluster rounds a TTL up, unless `keepTtl` creates the key.
+  return [
+    { type: 'del', key },
+    { type: 'put', key, value, ttlMs, keepTtl: true }
+  ]
 }
 
 /**
@@ -131,16 +148,39 @@ export class CoterieKeyv extends EventEmitter {
    * @throws {StoreError} STORE_INVALID_VALUE unless the value is text
    */
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
-    const [stored, text] = [this.#stored(key), textOf(value)]
-    await this.#order.write(stored, () => this.#put(stored, text, ttl ? toTtlMs(ttl) : undefined))
+    const stored = this.#stored(key)
+    const operations = operationsOf(stored, textOf(value), ttl)
+    const first = operations[0]!
+    await this.#order.write([stored], () =>
+      first.type === 'put'
+        ? this.#db.put(stored, first.value, { ...TEXT, ttlMs: first.ttlMs })
+        : this.#db.batch<string, string>(operations, TEXT)
+    )
     return true
   }
 
   /** Like `set`, for several entries. It is not atomic, but stores nothing if an entry is invalid. */
   async setMany(entries: { key: string; value: unknown; ttl?: number }[]): Promise<boolean[]> {
-    for (const { key, value } of entries)
-      checkStep({ kind: 'put', key: Buffer.from(this.#stored(key)), value: Buffer.from(textOf(value)) }, undefined)
-    return await inPages(entries, page => Promise.all(page.map(({ key, value, ttl }) => this.set(key, value, ttl))))
+    const batches: Operation[][] = []
+    let [count, bytes] = [Infinity, 0]
+    for (const { key, value, ttl } of entries) {
+      const [stored, text] = [this.#stored(key), textOf(value)]
+      const step = { kind: 'put', key: Buffer.from(stored), value: Buffer.from(text) } as const
+      checkStep(step, undefined)
+      const size = step.key.length + step.value.length
+      if (count >= PAGE_KEYS || bytes + size > BATCH_BYTES) {
+        batches.push([])
+        count = bytes = 0
+      }
+      batches.at(-1)!.push(...operationsOf(stored, text, ttl))
+      count++
+      bytes += size
+    }
+    for (const operations of batches) {
+      const keys = operations.map(({ key }) => key)
+      await this.#order.write(keys, () => this.#db.batch<string, string>(operations, { ...TEXT, atomic: false }))
+    }
+    return entries.map(() => true)
   }
 
   /** Deletes a key. Of several concurrent calls, only one returns true, so a one-time token is used once. */
@@ -194,17 +234,5 @@ export class CoterieKeyv extends EventEmitter {
   async #read(stored: string[]): Promise<(string | undefined)[]> {
     const entries = await this.#order.read(stored, () => this.#db.getEntries<string, string>(stored, TEXT))
     return entries.map(entry => (entry !== undefined && isLive(entry) ? entry.value : undefined))
-  }
-
-  #put(key: string, value: string, ttlMs: number | undefined): Promise<void> {
-    if (ttlMs === undefined || expiresAt(value) !== undefined) return this.#db.put(key, value, { ...TEXT, ttlMs })
-    // Only the TTL says when this value expires. The cluster rounds a TTL up, unless `keepTtl` creates the key.
-    return this.#db.batch<string, string>(
-      [
-        { type: 'del', key },
-        { type: 'put', key, value, ttlMs, keepTtl: true }
-      ],
-      TEXT
-    )
   }
 }

@@ -1,5 +1,6 @@
 import { serialize } from 'node:v8'
 import { expect, test, vi } from 'vitest'
+import { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import { CoterieKeyv } from '../../../../store/adapters/keyv.ts'
 import { HOUR_MS, startClient, times } from './client.ts'
 
@@ -113,4 +114,56 @@ test('opts is a property that wrappers can extend or replace', () => {
   Object.assign(store.opts, { url: 'a' })
   store.opts = { ...store.opts, dialect: 'redis' }
   expect(store.opts).toEqual({ url: 'a', dialect: 'redis' })
+})
+
+test('setMany is one batch, with the TTLs that set gives, in which the last entry of a key wins', async () => {
+  const store = new CoterieKeyv(db)
+  const ttl = 1000 * HOUR_MS
+  const dated = JSON.stringify({ value: 1, expires: Date.now() + ttl })
+  await store.set('hidden', 'old', 2 * ttl)
+  const [put, batch] = [vi.spyOn(db, 'put'), vi.spyOn(db, 'batch')]
+  const entries = [
+    { key: 'twice', value: 'first', ttl },
+    { key: 'hidden', value: 'encrypted', ttl },
+    { key: 'dated', value: dated, ttl },
+    { key: 'twice', value: 'second' }
+  ]
+  expect(await store.setMany(entries)).toEqual([true, true, true, true])
+  expect([put.mock.calls.length, batch.mock.calls.length]).toEqual([0, 1])
+  const [twice, hidden, withDate] = await db.getEntries(['keyv//twice', 'keyv//hidden', 'keyv//dated'])
+  expect([twice!.value, twice!.ttlMs, hidden!.value, withDate!.value]).toEqual([
+    'second',
+    undefined,
+    'encrypted',
+    dated
+  ])
+  expect(hidden!.ttlMs).toBeLessThanOrEqual(ttl)
+  expect(withDate!.ttlMs).toBeGreaterThan(ttl / 2)
+  expect(await store.setMany([])).toEqual([])
+})
+
+test('setMany accepts more bytes for one partition than a batch does', async () => {
+  const store = new CoterieKeyv(db)
+  const value = 'x'.repeat(6 * 2 ** 20)
+  await store.setMany(['{tag}a', '{tag}b', '{tag}c'].map(key => ({ key, value })))
+  expect(await db.count()).toBe(3)
+})
+
+test.each([1, 2, 3])('setMany keeps its place among calls that are not awaited: seed %i', async seed => {
+  const [store, random, model] = [new CoterieKeyv(db), new SeededRandom(seed), new Map<string, string>()]
+  const [calls, expected]: [Promise<unknown>[], unknown[]] = [[], []]
+  const keys = ['a', 'b', 'c', 'd', 'e']
+  for (let step = 0; step < 100; step++) {
+    const [some, value] = [keys.filter(() => random.chance(0.4)), String(step)]
+    if (random.chance(0.6)) {
+      calls.push(store.setMany(some.map(key => ({ key, value, ttl: random.chance(0.5) ? HOUR_MS : 0 }))))
+      expected.push(some.map(key => model.set(key, value).has(key)))
+    } else {
+      calls.push(store.deleteMany(some))
+      expected.push(some.map(key => model.delete(key)))
+    }
+    if (random.chance(0.8)) continue
+    expect(await store.getMany(keys)).toEqual(keys.map(key => model.get(key)))
+  }
+  expect(await Promise.all(calls)).toEqual(expected)
 })
