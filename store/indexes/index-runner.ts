@@ -78,7 +78,9 @@ export class IndexRunner {
     return this.#problem?.message
   }
 
-  start(): void {
+  start(files: 'resume' | 'discard'): void {
+    const { root } = this.#components
+    if (files === 'discard' && root !== undefined) discardVersions(root)
     this.#supervising = this.#supervise(this.#ending.signal)
   }
 

@@ -43,8 +43,10 @@ export class NodeIndexes {
     }
   }
 
+  /** Must run before a replica can catch up, which removes the evidence of a power failure (rule I1). */
   start(): void {
-    for (const runner of this.#runners.values()) runner.start()
+    const hasLostWrites = [...this.#components.host.replicas.values()].some(({ state }) => state.mayLackEntries)
+    for (const runner of this.#runners.values()) runner.start(hasLostWrites ? 'discard' : 'resume')
   }
 
   async stop(): Promise<void> {

@@ -6,8 +6,10 @@
  * Owns the child process, from its creation to `end`.
  */
 import { type ChildProcess, fork } from 'node:child_process'
+import { existsSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import type { Clock } from '../../membership/environment/index.ts'
+import { BUNDLE_ADVICE } from '../base/import-module.ts'
 import { type CommandError, errorOf } from '../protocol/command-outcome.ts'
 import type { IndexDefinition } from './definition.ts'
 import { type IndexCalls, OpenedIndex } from './opened-index.ts'
@@ -97,8 +99,9 @@ export function runInProcess(module: string, root: string, clock: Clock): IndexR
 
 function spawn(module: string, root: string): ChildProcess {
   // File tracers find the script only by this form. It is the built script even if the sources are run.
-  const script = new URL('../../dist/store/indexes/child.js', import.meta.url)
-  return fork(fileURLToPath(script), [module, root], {
+  const script = fileURLToPath(new URL('../../dist/store/indexes/child.js', import.meta.url))
+  if (!existsSync(script)) throw new Error(`${script} does not exist: ${BUNDLE_ADVICE}`)
+  return fork(script, [module, root], {
     execArgv: inheritedFlags(process.execArgv),
     serialization: 'advanced',
     // The node's standard output may be a stream of JSON. A preloaded module may exit at the end of its input.

@@ -8,6 +8,7 @@ import { messageOf, whenAborted } from '../../membership/base/index.ts'
 import { createRealClock, delay, ioTimeouts } from '../../membership/environment/index.ts'
 import { StoreError } from '../base/errors.ts'
 import { codeOf } from '../base/files.ts'
+import { BUNDLE_ADVICE } from '../base/import-module.ts'
 import { recountInNewThreads } from '../storage/thread-pool.ts'
 import {
   ABORT_REASON,
@@ -22,7 +23,6 @@ import { unpack } from './packing.ts'
 
 /** How long `close` waits for a thread whose event loop is blocked, as by an endless loop in a command. */
 const STUCK_SECONDS = 15
-const BUNDLE_ADVICE = 'in a bundled program, mark coterie as external'
 
 type Outcome = Exclude<ToHost, { kind: 'notice' }>
 

@@ -1,8 +1,11 @@
 /** What happens when the user's code, its keys or the cluster misbehave. Times are virtual. */
+import { readdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
-import { type IndexUpdate, planForce } from '../../../store/index.ts'
+import { type IndexStore, type IndexUpdate, planForce } from '../../../store/index.ts'
 import { LEVELS } from '../../../store/protocol/levels.ts'
+import { createTestWorld } from '../../../store/testing/index.ts'
 import { StoreCluster } from '../store/cluster.ts'
 import { COUNTING, IndexedWorld, rowsOf, totalOf } from './indexed-world.ts'
 import { simulatedIndex } from './simulated-index.ts'
@@ -383,6 +386,32 @@ test("with durability 'os', an index forgets the writes that a power failure of 
       )
   })
 })
+
+test.each([
+  ['os', true, []],
+  ['os', false, ['rows']],
+  ['sync', true, ['rows']]
+] as const)(
+  'with durability %s and a power failure %s, an index finds the files %j',
+  async (durability, power, kept) => {
+    const world = createTestWorld(1)
+    const found: string[][] = []
+    function open({ directory }: { directory: string }): IndexStore {
+      found.push(readdirSync(directory))
+      writeFileSync(join(directory, 'rows'), '')
+      return { apply() {}, drop() {}, query() {} }
+    }
+    const plugins = { indexes: { search: { prefix: '', open } } }
+    await world.run(async () => {
+      await world.startNode('a', { durability, found: true, replicas: 1, partitions: 4 }, plugins)
+      await (await world.connect()).put('key', 'value')
+      world.crash('a', { power })
+      await world.startNode('a', { durability }, plugins)
+      await world.sleep(1000)
+    })
+    expect(found).toEqual([[], kept])
+  }
+)
 
 test('one call of apply has a bounded size, whatever the log and the values hold', async () => {
   let largest = 0
