@@ -123,6 +123,7 @@ function clientCalls(db: Client, key: string, options: CallOptions): Calls {
     nodeStatus: () => db.nodeStatus('a:7000', options),
     waitFor: () => db.waitFor('healthy', options),
     check: () => db.check(options),
+    query: () => db.query('unknown', null, options),
     run: () => db.run('unknown', null, { ...options, tag: key }),
     runEntry: () => db.runEntry('unknown', null, { ...options, tag: key }),
     lock: () => db.lock(key, { signal, waitMs: 500 }),
