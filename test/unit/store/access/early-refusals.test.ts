@@ -54,6 +54,7 @@ describe('HTTP bodies', () => {
     [403, 'PUT /kv/b', [length(MIB), WRITER]],
     [403, 'POST /increment/b', [length(MIB), WRITER]],
     [403, 'POST /run/b', [length(MIB), WRITER]],
+    [403, 'POST /query/b', [length(MIB), WRITER]],
     [403, 'POST /enqueue/b', [length(MIB), WRITER]],
     [413, 'POST /enqueue/a/1', [length(8 * MIB + 1), WRITER]],
     [400, `PUT /kv/a/${'k'.repeat(4096)}`, [length(MIB), WRITER]],
@@ -138,9 +139,10 @@ describe('RFC 6750, §3', () => {
     '/values': '/values?key=k',
     '/increment/': '/increment/k',
     '/run/': '/run/k',
+    '/query/': '/query/k',
     '/enqueue/': '/enqueue/k'
   }
-  const POSTS = ['/batch', '/increment/', '/run/', '/enqueue/']
+  const POSTS = ['/batch', '/increment/', '/run/', '/query/', '/enqueue/']
   const guarded = Object.entries(HTTP_ROUTES).filter(([, permission]) => permission !== 'open')
 
   test.each(guarded)('%s', async (route, permission) => {
