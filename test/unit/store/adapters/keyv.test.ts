@@ -95,7 +95,7 @@ test('only one of several adapters reports that it has deleted a key', async () 
   expect((await times(10, () => new CoterieKeyv(db).delete('token'))).filter(Boolean)).toHaveLength(1)
 })
 
-test('an adapter refuses a second Keyv with another namespace, and keeps serving the first', async () => {
+test('Keyvs of version 5 share an adapter, which refuses a call that does not show its namespace', async () => {
   const store = new CoterieKeyv(db)
   /** Does what the constructor of Keyv 5 does. */
   const adopt = (namespace: string): CoterieKeyv => {
@@ -103,9 +103,12 @@ test('an adapter refuses a second Keyv with another namespace, and keeps serving
     expect(store.opts.dialect).toBe('etcd')
     return store
   }
-  await adopt('ada').set('plan', 'free')
-  expect(() => adopt('ben')).toThrow(expect.objectContaining({ code: 'STORE_INVALID_OPTIONS' }))
-  expect(await adopt('ada').get('plan')).toBe('free')
+  await adopt('ada').set('ada:plan', 'free')
+  await adopt('ben').set('ben:plan', 'paid')
+  await expect(store.clear()).rejects.toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
+  await expect(store.get('plan')).rejects.toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
+  expect(await store.getMany(['ada:plan', 'ben:plan'])).toEqual(['free', 'paid'])
+  expect(await Object.assign(new CoterieKeyv(db), { namespace: 'ada' }).get('ada:plan')).toBe('free')
 })
 
 test('opts is a property that wrappers can extend or replace', () => {
