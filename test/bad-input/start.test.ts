@@ -93,7 +93,7 @@ describe('options', () => {
     [
       'of createNode',
       () => createNode({ directory: 'x' }, { loog: silentLog } as object),
-      /unknown plugin 'loog' \(did you mean 'log'\?\); the plugins are placement, fold, storage, commands, log, tls/
+      /unknown plugin 'loog' \(did you mean 'log'\?\); the plugins are placement, fold, storage, commands, indexes, log, tls/
     ],
     [
       'of createNode that startNode has',

@@ -33,7 +33,7 @@ test.each([
         launch: () => crashingProcess(clock, positions),
         beforeUpdate() {}
       } as unknown as IndexRunnerComponents)
-      runner.start()
+      runner.start('resume')
       await world.sleep(30_500)
       expect(runner.problem).toBe(problem)
       await runner.stop()
