@@ -50,7 +50,8 @@ const matches = (text: string, pattern: RegExp): string[][] => [...text.matchAll
 
 beforeAll(async () => {
   const options = { directory: join(folder, 'data'), found: true, partitions: 4, replicas: 1 }
-  const node = await startNode({ ...options, zone: 'a' }, { log: silentLog })
+  const indexes = { search: { prefix: 'docs/', open: () => ({ apply() {}, drop() {}, query() {} }) } }
+  const node = await startNode({ ...options, zone: 'a' }, { log: silentLog, indexes })
   // Only a cluster with several zones or machines has a metric for them.
   const other = await startNode(
     { directory: join(folder, 'other'), seeds: [node.address], zone: 'b' },
