@@ -86,6 +86,10 @@ export class MergedScan {
   #round = { keys: 0, wasLast: false }
   /** The mean size of the items in the last round; 0 if it had none. */
   #itemBytes = 0
+  /** Undefined before the first seek. Afterwards, true if the last seek found its target in the buffer. */
+  #hasSkipped: boolean | undefined
+  /** The last key that was returned or skipped since a seek last restarted the scan. */
+  #passed: Uint8Array | undefined
   /** Sent with the first request only. */
   #clears: ScanSpec['clears']
 
@@ -112,12 +116,31 @@ export class MergedScan {
 
   /** Continues at a key. If the key is outside the range, the scan ends. */
   seek(target: Uint8Array): void {
+    const hadSkipped = this.#hasSkipped === true
+    this.#hasSkipped = this.#skipTo(target)
+    if (this.#hasSkipped) return
     const { range } = this.#pages
     const { reverse } = this.#options
     const next = reverse ? successor(target) : target
-    this.#round = { keys: 0, wasLast: false }
+    // A caller that seeks in short steps will use a larger round.
+    this.#round = { keys: hadSkipped ? FIRST_KEYS : 0, wasLast: false }
+    this.#passed = undefined
     const unread = isWithin(target, range) ? rest(range, reverse, next) : { from: target, to: target }
     this.#restart(clampRange(unread, WIRE_LIMITS.keyBytesMax))
+  }
+
+  /** Skips the ready items before `target`. Returns false, and skips none, if they do not span the target. */
+  #skipTo(target: Uint8Array): boolean {
+    const keyAt = (index: number): Uint8Array => this.#buffer[index]!.item[0]
+    const compare = (key: Uint8Array): number => this.#direction * compareKeys(key, target)
+    if (this.#taken === this.#ready || compare(keyAt(this.#ready - 1)) < 0) return false
+    const isAhead = this.#passed === undefined ? compare(keyAt(this.#taken)) <= 0 : compare(this.#passed) < 0
+    if (!isAhead) return false
+    while (compare(keyAt(this.#taken)) < 0) {
+      this.#passed = keyAt(this.#taken)
+      this.#buffer[this.#taken++]!.source.buffered--
+    }
+    return true
   }
 
   /**
@@ -131,6 +154,8 @@ export class MergedScan {
     this.#taken += taken.length
     this.#left -= taken.length
     for (const { source } of taken) source.buffered--
+    // The caller may change the items, so this needs a copy, which only scans that seek pay for.
+    if (this.#hasSkipped !== undefined && taken.length > 0) this.#passed = Buffer.from(taken.at(-1)!.item[0])
     return taken.map(({ item }) => item)
   }
 

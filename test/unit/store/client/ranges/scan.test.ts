@@ -221,3 +221,49 @@ test.each([false, true])('seeks to a target that is longer than any key, with re
   scan.seek(Buffer.concat([keyOf(1), Buffer.alloc(2 * WIRE_LIMITS.keyBytesMax)]))
   expect((await drain(scan)).found).toEqual(reverse ? [1, 0] : [2, 3])
 })
+
+test('any sequence of seeks and reads matches a sorted list, although the caller overwrites the keys', async () => {
+  const step = fc.record({
+    by: fc.oneof(fc.integer({ min: -3, max: 6 }), fc.integer({ min: -80, max: 80 })),
+    isAbsent: fc.boolean(),
+    size: fc.constantFrom(0, 1, 1, 5)
+  })
+  const steps = fc.array(step, { maxLength: 40, size: 'max' })
+  const property = fc.asyncProperty(fc.constantFrom(1, 3, 16), fc.boolean(), steps, async (nodes, reverse, seeks) => {
+    const scan = Object.assign(new Cluster(nodes, new Array<number>(200).fill(1)), { movesPerRound: 1 }).scan({
+      reverse
+    })
+    const direction = reverse ? -1 : 1
+    let next = reverse ? 199 : 0
+    for (const { by, isAbsent, size } of seeks) {
+      if (by !== 0) {
+        const target = Math.max(0, Math.min(199, next + direction * by))
+        scan.seek(Buffer.concat([keyOf(target), Buffer.from(isAbsent ? '+' : '')]))
+        next = isAbsent && !reverse ? target + 1 : target
+      }
+      if (size === 0) continue
+      const items = await scan.take(size)
+      expect(items.length > 0).toBe(next >= 0 && next < 200)
+      for (const [key] of items) {
+        expect(key).toEqual(keyOf(next))
+        key.fill(reverse ? 0xff : 0)
+        next += direction
+      }
+    }
+  })
+  await fc.assert(property, { numRuns: scaled(200) })
+})
+
+test.each([
+  { stride: 3, suffix: '' },
+  { stride: 1, suffix: '+' }
+])('100 seeks in steps of $stride keys, with the suffix "$suffix", take a few rounds', async ({ stride, suffix }) => {
+  const cluster = new Cluster(3, new Array<number>(1000).fill(1))
+  const scan = cluster.scan()
+  for (const number of numbers(100)) {
+    scan.seek(Buffer.concat([keyOf(stride * number), Buffer.from(suffix)]))
+    expect((await scan.take(1))[0]![0]).toEqual(keyOf(stride * number + suffix.length))
+  }
+  // A round is three requests and three responses.
+  expect(6 * cluster.rounds).toBeLessThanOrEqual(30)
+})
