@@ -8,10 +8,11 @@
  */
 import { StoreError } from '../../base/errors.ts'
 import { isEmpty, rest } from '../../protocol/key-range.ts'
+import { WIRE_LIMITS } from '../../protocol/wire-limits.ts'
 import type { Pages } from './page-fetcher.ts'
 
 /** The number of keys that a node examines for one page. */
-const PAGE_KEYS = 8192
+const PAGE_KEYS = WIRE_LIMITS.scanItemsMax
 
 /**
  * @param limit the count stops at this number

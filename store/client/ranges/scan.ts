@@ -21,9 +21,11 @@ import type { FetchedPage, FetchRequest, Pages, PartitionGroup } from './page-fe
 const FIRST_KEYS = 32
 /** Each round advances by this many times as many keys as the one before. */
 const GROWTH = 4
+/** From this many keys on, rounds grow faster, because a node reads a long page at a lower cost per key. */
+const LONG = Object.freeze({ keys: 1000, growth: 8 })
 /** Maximum number of keys that a round advances by, and that one node examines for a page. */
 const ROUND_KEYS_MAX = 16_384
-const PAGE_KEYS_MAX = 4096
+const PAGE_KEYS_MAX = WIRE_LIMITS.scanItemsMax
 /** Maximum bytes of keys and values that a scan buffers. It holds more only if a single value is larger. */
 export const SCAN_BYTES_MAX = 16 * 1024 * 1024
 /** The bytes of one page from every source. Each source has at most two pages in the buffer. */
@@ -204,7 +206,11 @@ export class MergedScan {
     const { keys: before, wasLast } = this.#round
     const left = Math.max(1, this.#left)
     // A round that should have reached the limit falls short if keys are unevenly spread or were just deleted.
-    const wanted = wasLast ? before * GROWTH : Math.min(left, Math.max(size, FIRST_KEYS, before * GROWTH))
+    // A long one often misses a few keys, because nodes estimate where their pages end.
+    const isLong = before >= LONG.keys
+    const fellShort = wasLast && (!isLong || 2 * left > before)
+    const grown = before * (isLong ? LONG.growth : GROWTH)
+    const wanted = fellShort ? before * GROWTH : Math.min(left, Math.max(size, FIRST_KEYS, grown))
     // Examining more keys than fit into the pages would be wasted.
     const fitting = this.#sources.length * Math.max(1, (0.9 * bytesMax) / this.#itemBytes)
     const keys = Math.ceil(Math.min(wanted, fitting, ROUND_KEYS_MAX))

@@ -6,7 +6,8 @@
  * database. So a page is exactly the committed state at its start, and it never waits for a checkpoint.
  *
  * Keys come from the key index (key-index.ts), and their records are then looked up in the data. A page of a single
- * replica reads the data directly, which is already in key order.
+ * replica reads the data directly, which is already in key order. So does a long page, replica by replica, if a sample
+ * shows that each has enough keys. It then skips the keys that the node only follows, and needs no lookups.
  *
  * If a partition may have overdue values, the records of its keys are looked up even for keys and counts. A read that
  * finds such values returns their keys instead of a page.
@@ -51,6 +52,18 @@ const EXTRA_PER_DEAD_KEY = 4
 /** Maximum bytes of data records that one request to the database may return, unless it is a single record. */
 const LOOKUP_BYTES_MAX = 4 * 1024 * 1024
 
+/**
+ * A long page first reads this many keys from the index, as a sample. The first page of a count is long whatever its
+ * range, so its sample is large enough to finish a small range.
+ */
+const SAMPLE_KEYS = Object.freeze({ count: 512, keys: 256, entries: 256 })
+/** The CPU time of opening and closing an iterator, and of a lookup, in records that an iterator reads in that time. */
+const COST = Object.freeze({ iterator: 40, lookup: 3 })
+/** The end of a long page is an estimate, so it aims at no more than this share of its limit. */
+const FILL_MAX = 0.7
+/** Maximum number of replicas that a long page reads at once. */
+const REPLICAS_AT_ONCE_MAX = 8
+
 /** Up to this many small records are read on the event loop while that is fast. A thread would cost more. */
 const SYNC_LOOKUPS_MAX = 64
 
@@ -91,14 +104,21 @@ interface Candidate {
 
 const deadKey = (key: Uint8Array): Candidate => ({ key, partition: -1, sizeClass: 0, stored: null })
 
+/** A read of the first data records in a range. */
+interface DataRead extends KeyRange, Pick<PageSpec, 'reverse' | 'limit' | 'bytesMax'> {
+  readonly values: boolean
+}
+
 /** The result of reading the first keys of a range from the database. */
 interface Step {
   readonly candidates: Candidate[]
   /** The number of keys read, including those of replicas that are not covered. */
   readonly examined: number
+  /** The size of their records. */
+  readonly bytes: number
   /** Where the next step starts; null at the end of the range. */
   readonly next: Uint8Array | null
-  /** True if the step read enough bytes to fill the page. */
+  /** True if the step read enough to fill the page. */
   readonly isFull: boolean
 }
 
@@ -190,12 +210,31 @@ export class PageReader {
     const items: Candidate[] = []
     let examined = 0
     let allowed = limit
+    const { partitions } = source
+    const values = scan.returns === 'entries' || search !== undefined
+    const sampleKeys = SAMPLE_KEYS[scan.returns]
+    const isLong = limit >= sampleKeys + Math.max(sampleKeys, COST.iterator * partitions.length)
+    let sample: Step | undefined
     for (let range: KeyRange = scan; ; ) {
       const count = Math.min(Math.max(allowed - examined, examined), EXAMINED_MAX - examined)
-      const step =
-        source.partitions.length === 1
-          ? await this.#stepThroughData(scan, source, range, count, scan.returns === 'entries' || search !== undefined)
-          : await this.#stepThroughIndex(scan, source, range, count)
+      let step: Step
+      if (partitions.length === 1) {
+        const bytesMax = scan.returns === 'entries' ? scan.bytesMax : LOOKUP_BYTES_MAX
+        step = await this.#stepThroughData(source, partitions[0]!, {
+          ...range,
+          reverse,
+          limit: count,
+          values,
+          bytesMax
+        })
+      } else if (isLong && examined === 0) step = sample = await this.#stepThroughIndex(scan, source, range, sampleKeys)
+      else {
+        const read = { ...range, reverse, limit: count, values, bytesMax: LOOKUP_BYTES_MAX }
+        const direct = sample && (await this.#stepThroughReplicas(source, sample, read))
+        if (values || scan.returns !== 'count') direct?.candidates.sort(inScanOrder(reverse))
+        step = direct ?? (await this.#stepThroughIndex(scan, source, range, count))
+        sample = undefined
+      }
       const changes = changesIn(upTo(range, reverse, step.next))
       examined += step.examined
       const candidates = overlay(step.candidates, changes, reverse)
@@ -229,7 +268,7 @@ export class PageReader {
     const { dataIds } = source
     const bounds = { gte: indexKey(range.from), lt: range.to === null ? ranges.index.lt : indexKey(range.to) }
     const candidates: Candidate[] = []
-    const { count, last, isCut } = await this.#visit(
+    const { count, bytes, last, isCut } = await this.#visit(
       source,
       { ...bounds, reverse, limit, fillCache: true },
       LOOKUP_BYTES_MAX,
@@ -242,24 +281,55 @@ export class PageReader {
       }
     )
     const next = count === limit || isCut ? after(userKeyOfIndex(last!), reverse) : null
-    return { candidates, examined: count, next, isFull: isCut }
+    return { candidates, examined: count, bytes, next, isFull: isCut }
   }
 
-  async #stepThroughData(
-    scan: PageSpec,
-    source: PageSource,
-    range: KeyRange,
-    limit: number,
-    values: boolean
-  ): Promise<Step> {
-    const { reverse } = scan
-    const partition = source.partitions[0]!
+  /**
+   * Reads the data of all covered replicas, about as far as `read.limit` keys of the index would reach. The first
+   * replica decides where the step ends. The candidates are not sorted.
+   *
+   * @returns undefined if the index is cheaper, or if the replicas exceed the limits of `read`
+   */
+  async #stepThroughReplicas(source: PageSource, sample: Step, read: DataRead): Promise<Step | undefined> {
+    const { partitions } = source
+    const sampled = sample.candidates.filter(({ stored }) => stored !== null)
+    // Keys with a tag come in runs of one partition, so one replica says little about the others.
+    const spread = new Set(sampled.map(({ partition }) => partition)).size
+    if (2 * spread <= Math.min(sampled.length, partitions.length)) return undefined
+    if (read.values && sampled.some(({ sizeClass }) => sizeClass > 0)) return undefined
+    const share = sampled.length / sample.examined
+    const savedPerKey = 1 / share - 1 + (read.values ? COST.lookup : 0)
+    const limit = Math.floor((Math.min(share, FILL_MAX) * read.limit) / partitions.length)
+    if (limit * savedPerKey < COST.iterator) return undefined
+    const first = await this.#stepThroughData(source, partitions[0]!, { ...read, limit })
+    if (first.isFull || first.examined * savedPerKey < COST.iterator) return undefined
+
+    const range = upTo(read, read.reverse, first.next)
+    const steps = [first]
+    let { examined, bytes } = first
+    while (steps.length < partitions.length) {
+      const group = partitions.slice(steps.length, steps.length + REPLICAS_AT_ONCE_MAX)
+      const each = { ...read, ...range, limit: read.limit - examined, bytesMax: read.bytesMax / group.length }
+      const reads = group.map(partition => this.#stepThroughData(source, partition, each))
+      // No iterator may outlast the page, even if another one fails.
+      await Promise.allSettled(reads)
+      for (const step of await Promise.all(reads)) {
+        examined += step.examined
+        bytes += step.bytes
+        if (step.next !== null || examined >= read.limit || bytes >= read.bytesMax) return undefined
+        steps.push(step)
+      }
+    }
+    return { candidates: steps.flatMap(step => step.candidates), examined, bytes, next: first.next, isFull: true }
+  }
+
+  async #stepThroughData(source: PageSource, partition: number, read: DataRead): Promise<Step> {
+    const { from, to, reverse, limit, values, bytesMax } = read
     const dataId = source.dataIds[partition]!
-    const gte = dataKey(partition, dataId, range.from)
-    const lt = range.to === null ? replicaRange('data', partition, dataId).lt : dataKey(partition, dataId, range.to)
-    const bytesMax = scan.returns === 'entries' ? scan.bytesMax : LOOKUP_BYTES_MAX
+    const gte = dataKey(partition, dataId, from)
+    const lt = to === null ? replicaRange('data', partition, dataId).lt : dataKey(partition, dataId, to)
     const candidates: Candidate[] = []
-    const { count, last, isCut } = await this.#visit(
+    const { count, bytes, last, isCut } = await this.#visit(
       source,
       { gte, lt, reverse, limit, values },
       bytesMax,
@@ -273,7 +343,7 @@ export class PageReader {
       }
     )
     const next = count === limit || isCut ? after(userKeyOf(last!), reverse) : null
-    return { candidates, examined: count, next, isFull: isCut }
+    return { candidates, examined: count, bytes, next, isFull: isCut }
   }
 
   /** Passes the records of a range to `visit`. `isCut` is true if it stopped because they had `bytesMax` bytes. */
@@ -282,7 +352,7 @@ export class PageReader {
     options: KeyBounds & ReadBounds,
     bytesMax: number,
     visit: (record: DatabaseChange) => void
-  ): Promise<{ count: number; last: Uint8Array | undefined; isCut: boolean }> {
+  ): Promise<{ count: number; bytes: number; last: Uint8Array | undefined; isCut: boolean }> {
     let [count, bytes] = [0, 0]
     let last: Uint8Array | undefined
     for await (const records of this.#records.pages(options, bytesMax)) {
@@ -293,9 +363,9 @@ export class PageReader {
       }
       count += records.length
       last = records.at(-1)![0]
-      if (bytes >= bytesMax) return { count, last, isCut: true }
+      if (bytes >= bytesMax) return { count, bytes, last, isCut: true }
     }
-    return { count, last, isCut: false }
+    return { count, bytes, last, isCut: false }
   }
 
   /**
@@ -401,17 +471,19 @@ function noteIfOverdue(search: OverdueSearch, candidate: Candidate): boolean {
   return isOverdue
 }
 
+const inScanOrder = (reverse: boolean): ((a: Candidate, b: Candidate) => number) =>
+  reverse ? (a, b) => compareKeys(b.key, a.key) : (a, b) => compareKeys(a.key, b.key)
+
 /**
  * Applies changes to the keys that the database returned.
  *
- * @param stored in scan order
+ * @param stored in scan order, except for a count
  * @param changes from oldest to newest
  * @returns the newest state of each key, in scan order
  */
 function overlay(stored: Candidate[], changes: readonly Candidate[], reverse: boolean): Candidate[] {
   if (changes.length === 0) return stored
-  const direction = reverse ? -1 : 1
   // The sort is stable, so the last candidate with a given key is the newest.
-  const all = stored.concat(changes).sort((a, b) => direction * compareKeys(a.key, b.key))
+  const all = stored.concat(changes).sort(inScanOrder(reverse))
   return all.filter(({ key }, index) => index === all.length - 1 || compareKeys(key, all[index + 1]!.key) !== 0)
 }

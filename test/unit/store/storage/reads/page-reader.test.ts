@@ -5,12 +5,14 @@
 import fc from 'fast-check'
 import { describe, expect, test, vi } from 'vitest'
 import type { Database } from '../../../../../membership/environment/index.ts'
+import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
+import type { PageSource } from '../../../../../store/storage/reads/page-reader.ts'
 import { BodyBytes } from '../../../../../store/log/body-bytes.ts'
-import { isEmpty, isWithin } from '../../../../../store/protocol/key-range.ts'
+import { isEmpty, isWithin, upTo } from '../../../../../store/protocol/key-range.ts'
 import type { StorageEngine } from '../../../../../store/storage/engine.ts'
 import { BINARY, dataKey } from '../../../../../store/storage/database/layout.ts'
 import type { PageContents } from '../../../../../store/protocol/scan-messages.ts'
-import { scaled } from '../../../../effort.ts'
+import { scaled, seedsToRun } from '../../../../effort.ts'
 import { keyIndexProblem, readPage, readRange, unpackPage } from './page-harness.ts'
 import { memoryDatabase, opened } from '../store-harness.ts'
 
@@ -26,6 +28,14 @@ const COVERED = new Map([
 const partitionOf = (key: string): number => bytes(key).reduce((sum, byte) => sum + byte, key.length) % 3
 const numbered = (count: number, value: string | null): Write[] =>
   Array.from({ length: count }, (_, index) => [`key ${String(index).padStart(4, '0')}`, value])
+
+const unappliedOf = (writes: readonly Write[], replicas = COVERED): PageSource['unapplied'] =>
+  [...replicas.keys()].map(partition => ({
+    partition,
+    changes: [...new Map(writes)]
+      .filter(([key]) => partitionOf(key) === partition)
+      .map(([key, value]) => ({ key: bytes(key), value: value === null ? null : bytes(value), seq: 2 }))
+  }))
 
 async function open(): Promise<{ database: Database; engine: StorageEngine }> {
   const database = memoryDatabase()
@@ -79,12 +89,7 @@ test('the pages of a range have exactly its keys, whichever layers their changes
         2
       )
       const replicas = isSingle ? new Map([[0, 1]]) : COVERED
-      const changes = [...replicas.keys()].map(partition => ({
-        partition,
-        changes: [...new Map(unapplied)]
-          .filter(([key]) => partitionOf(key) === partition)
-          .map(([key, value]) => ({ key: bytes(key), value: value === null ? null : bytes(value), seq: 2 }))
-      }))
+      const changes = unappliedOf(unapplied, replicas)
       const expected = [...new Map([...stored, ...buffered, ...unapplied])]
         .filter(([key, value]) => value !== null && replicas.has(partitionOf(key)) && isWithin(bytes(key), scan))
         .sort(([a], [b]) => (a < b === scan.reverse ? 1 : -1))
@@ -179,6 +184,62 @@ describe('the work for a page', () => {
     const page = await readPage(engine, COVERED, { bytesMax: 1000 })
     expect(page.nextBytes).toBe(100_008)
     expect(getMany.mock.calls.flatMap(([keys]) => keys).length).toBeLessThanOrEqual(page.count + 4)
+  })
+})
+
+describe('a long page', () => {
+  const keyOf = (number: number): string => `key ${String(number).padStart(5, '0')}`
+
+  test.each(seedsToRun(4))('seed %i: has exactly its keys, in any layers and however they are spread', async seed => {
+    const random = new SeededRandom(seed)
+    const { engine } = await open()
+    const some = (count: number): Write[] =>
+      Array.from({ length: count }, () => [keyOf(random.below(4000)), random.chance(0.3) ? null : `${random.next()}`])
+    // One replica has far more keys here than the one that decides where a page ends.
+    const dense = numbered(4000, 'dense')
+      .map(([key, value]): Write => [`${keyOf(random.pick([900, 2500]))} ${key}`, value])
+      .filter(([key]) => seed % 2 === 0 && partitionOf(key) === 1)
+    const [stored, buffered, unapplied] = [[...some(6000), ...dense], some(seed % 4 < 2 ? 200 : 0), some(seed % 3)]
+    await store(engine, stored)
+    await store(engine, some(300), 2)
+    await write(engine, buffered)
+    const changes = unappliedOf(unapplied)
+    const all = [...new Map([...stored, ...buffered, ...unapplied])]
+      .filter(([key, value]) => value !== null && COVERED.has(partitionOf(key)))
+      .sort(([a], [b]) => (a < b ? -1 : 1))
+    for (let round = 0; round < 8; round++) {
+      const range = { from: bytes(keyOf(random.below(1000))), to: random.pick([null, bytes(keyOf(3500))]) }
+      const [reverse, returns] = [round % 2 === 1, round % 4 < 2 ? 'entries' : 'keys'] as const
+      const scan = {
+        ...range,
+        reverse,
+        returns,
+        limit: 600 + random.below(900),
+        bytesMax: random.pick([9000, 2 ** 20])
+      }
+      const expected = all
+        .filter(([key]) => isWithin(bytes(key), range))
+        .map(([key, value]) => (returns === 'keys' ? key : `${key}=${value}`))
+      expect(texts(await readRange(engine, COVERED, scan, changes))).toEqual(reverse ? expected.reverse() : expected)
+      const { count, next } = await readPage(engine, COVERED, { ...scan, returns: 'count', limit: 2000 }, changes)
+      expect(count).toBe(all.filter(([key]) => isWithin(bytes(key), upTo(range, reverse, next))).length)
+    }
+  })
+
+  test('finds the overdue values of all replicas', async () => {
+    const { engine } = await open()
+    const keys = numbered(900, '').map(([key]) => key)
+    for (const [index, key] of keys.entries()) {
+      const expires = index % 100 === 99 ? 5 : 9
+      const item = { kind: 'item', dataId: 1, key: bytes(key), value: bytes('v'), seq: 1, expires } as const
+      engine.journal.add(partitionOf(key), [item], new BodyBytes())
+    }
+    await engine.journal.commit(true)
+    await engine.checkpoint()
+    const times = new Map([...COVERED.keys()].map(partition => [partition, 5]))
+    const { overdue } = await readPage(engine, COVERED, { returns: 'count', limit: 5000 }, [], times)
+    const expected = keys.filter((key, index) => index % 100 === 99 && COVERED.has(partitionOf(key)))
+    expect(overdue!.map(({ key }) => Buffer.from(key).toString())).toEqual(expected)
   })
 })
 
