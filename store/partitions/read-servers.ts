@@ -80,7 +80,7 @@ export class ReadServers {
       readPage: (scan, source) => {
         const onStep = (): void => components.working(scan.partitions.length === 1 ? scan.partitions[0]! : 'several')
         onStep()
-        return engine.reader.pages.read(scan, { ...source, onStep })
+        return engine.reader.pages.read(scan, { ...source, isCurrent: true, onStep })
       }
     })
     this.snapshots = new SnapshotServer({ ...components, clock, random, pins: engine.pins, verifier: this.verifier })

@@ -130,6 +130,7 @@ export class StoreIndex {
   readonly #stableReads = new Set<Promise<unknown>>()
   #lateAt = -Infinity
   readonly #totals: DataTotals
+  #version = 0
 
   constructor(components: StoreIndexComponents, { segment, offset, liveBytes, recordBytes }: Checkpoint) {
     this.#components = components
@@ -144,6 +145,11 @@ export class StoreIndex {
   }
   get recordBytes(): number {
     return this.#totals.recordBytes
+  }
+
+  /** Counts the completed updates of the database. No change leaves `bufferedChanges` while it stays the same. */
+  get version(): number {
+    return this.#version
   }
 
   /** About the bytes that the next checkpoints will add to the database. */
@@ -458,6 +464,7 @@ export class StoreIndex {
     await earlierReads
     compactor.wrote(batch.contentBytes)
     await largeWrites.run(batch.contentBytes, () => writeBatch(database, clock, batch, true))
+    this.#version++
   }
 
   /** Resolves when no update is in progress. Failures are reported to the caller of the update. */

@@ -19,7 +19,17 @@ import { copyBytes } from '../../log/byte-writer.ts'
 import { deadlineOf, type Skip } from '../../protocol/clock-record.ts'
 import { isEphemeral } from '../../protocol/ephemeral-records.ts'
 import { isInternalKey, isListedKey } from '../../protocol/internal-keys.ts'
-import { after, before, compareKeys, isEmpty, isWithin, type KeyRange, rest, upTo } from '../../protocol/key-range.ts'
+import {
+  after,
+  before,
+  compareKeys,
+  isEmpty,
+  isWithin,
+  type KeyRange,
+  keyText,
+  rest,
+  upTo
+} from '../../protocol/key-range.ts'
 import type { Page, PageContents, PageResult, PageSpec } from '../../protocol/scan-messages.ts'
 import type { DatabaseChange, KeyBounds, ReadBounds } from '../database/batches.ts'
 import { damaged } from '../checksum.ts'
@@ -37,6 +47,7 @@ import {
   userKeyOf,
   userKeyOfIndex
 } from '../database/layout.ts'
+import { DeadSpans } from './dead-spans.ts'
 import { ReadCost } from './read-cost.ts'
 import type { RecordSource } from './record-source.ts'
 import { readOf, type SegmentRead, type SegmentReader } from './segment-reader.ts'
@@ -82,6 +93,8 @@ export interface PageSource {
   readonly dataIds: readonly (number | undefined)[]
   /** The unapplied changes within the range, for the partitions that have any. */
   readonly unapplied: readonly { readonly partition: number; readonly changes: readonly PageChange[] }[]
+  /** True if `unapplied` has only committed changes, and all of them. Such pages share dead spans (dead-spans.ts). */
+  readonly isCurrent?: boolean
   /** For each partition that may have overdue values, the partition time by which they expire. */
   readonly overdueTimes?: ReadonlyMap<number, number>
   /** The skips that extend each partition's leases, if the page can have internal keys. */
@@ -92,7 +105,7 @@ export interface PageSource {
   readonly onStep?: () => void
 }
 
-type MemtableView = Pick<StoreIndex, 'readStable' | 'bufferedRange' | 'bufferedChanges'>
+type MemtableView = Pick<StoreIndex, 'readStable' | 'bufferedRange' | 'bufferedChanges' | 'version'>
 
 /** A key of a covered replica. `stored` is null for a deletion, and undefined until the data record has been read. */
 interface Candidate {
@@ -141,6 +154,7 @@ export class PageReader {
   readonly #segments: SegmentReader
   readonly #clock: Clock
   readonly #cost = new ReadCost()
+  #deadSpans = new DeadSpans(0)
 
   constructor(records: RecordSource, index: MemtableView, segments: SegmentReader, clock: Clock) {
     this.#clock = clock
@@ -198,6 +212,14 @@ export class PageReader {
     }
   }
 
+  /** Returns the dead spans that a page may use and add to. Call this in the turn in which it captures its changes. */
+  #deadSpansFor(scan: PageSpec, { isCurrent }: PageSource): DeadSpans | undefined {
+    if (isCurrent !== true || scan.only === 'records') return undefined
+    const { version } = this.#index
+    if (this.#deadSpans.version !== version) this.#deadSpans = new DeadSpans(version)
+    return this.#deadSpans
+  }
+
   /** Finds the first keys of the range that exist in the covered replicas. */
   async #findKeys(
     scan: PageSpec,
@@ -215,10 +237,15 @@ export class PageReader {
     const sampleKeys = SAMPLE_KEYS[scan.returns]
     const isLong = limit >= sampleKeys + Math.max(sampleKeys, COST.iterator * partitions.length)
     let sample: Step | undefined
+    const deadSpans = this.#deadSpansFor(scan, source)
+    const skipTo = deadSpans?.skip(source, scan, reverse)
+    let startsDead = skipTo !== undefined
     for (let range: KeyRange = scan; ; ) {
       const count = Math.min(Math.max(allowed - examined, examined), EXAMINED_MAX - examined)
       let step: Step
-      if (partitions.length === 1) {
+      const isSkipped = skipTo !== undefined && range === scan
+      if (isSkipped) step = { candidates: [], examined: 0, bytes: 0, next: skipTo, isFull: false }
+      else if (partitions.length === 1) {
         const bytesMax = scan.returns === 'entries' ? scan.bytesMax : LOOKUP_BYTES_MAX
         step = await this.#stepThroughData(source, partitions[0]!, {
           ...range,
@@ -237,7 +264,8 @@ export class PageReader {
       }
       const changes = changesIn(upTo(range, reverse, step.next))
       examined += step.examined
-      const candidates = overlay(step.candidates, changes, reverse)
+      const candidates = isSkipped ? survivors(changes, reverse) : overlay(step.candidates, changes, reverse)
+      startsDead ||= items.length === 0 && candidates[0]?.stored === null
       let { next, isFull } = step
       for (const candidate of candidates) {
         const { key, partition } = candidate
@@ -257,6 +285,9 @@ export class PageReader {
           break
         }
       }
+      // The items of a count are not in order.
+      if (startsDead && scan.returns !== 'count' && !search?.found.length)
+        deadSpans?.add(source, upTo(scan, reverse, items.length === 0 ? next : before(items[0]!.key, reverse)))
       if (items.length > limit && scan.returns !== 'count')
         return { items: items.slice(0, limit), next: before(items[limit]!.key, reverse) }
       if (next === null || isEmpty((range = rest(range, reverse, next)))) return { items, next: null }
@@ -473,6 +504,16 @@ function noteIfOverdue(search: OverdueSearch, candidate: Candidate): boolean {
 
 const inScanOrder = (reverse: boolean): ((a: Candidate, b: Candidate) => number) =>
   reverse ? (a, b) => compareKeys(b.key, a.key) : (a, b) => compareKeys(a.key, b.key)
+
+/** Returns the keys that exist after these changes, in scan order. It sorts only those, since most are deletions. */
+function survivors(changes: readonly Candidate[], reverse: boolean): Candidate[] {
+  const written = new Map<string, Candidate>()
+  for (const change of changes) {
+    if (change.stored !== null) written.set(keyText(change.key), change)
+    else if (written.size > 0) written.delete(keyText(change.key))
+  }
+  return [...written.values()].sort(inScanOrder(reverse))
+}
 
 /**
  * Applies changes to the keys that the database returned.

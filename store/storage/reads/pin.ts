@@ -37,7 +37,8 @@ export const keysPerRequest = (hasPointers: boolean): number => (hasPointers ? 1
 const NO_MEMTABLE: ConstructorParameters<typeof PageReader>[1] = Object.freeze({
   readStable: <Result>(read: () => Promise<Result>) => read(),
   bufferedRange: () => [],
-  bufferedChanges: () => []
+  bufferedChanges: () => [],
+  version: 0
 })
 
 export interface PinComponents {

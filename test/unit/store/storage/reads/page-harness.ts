@@ -44,6 +44,7 @@ export function readPage(
     partitions: [...replicas.keys()],
     dataIds,
     unapplied,
+    isCurrent: true,
     overdueTimes,
     remainingMs: (_: number, expires: number) => expires
   }

@@ -187,6 +187,34 @@ describe('the work for a page', () => {
   })
 })
 
+test.each(seedsToRun(6))('seed %i: pages that skip deleted keys see every later write among them', async seed => {
+  const random = new SeededRandom(seed)
+  const { engine } = await open()
+  const keys = numbered(24, '').map(([key]) => key)
+  const model = new Map<string, string | null>()
+  let unapplied: Write[] = []
+  for (let step = 0; step < 400; step++) {
+    const written: Write = [random.pick(keys), random.chance(0.75) ? null : String(step)]
+    model.set(...written)
+    unapplied.push(written)
+    if (random.chance(0.3)) await write(engine, unapplied.splice(0, 1 + random.below(8)))
+    if (random.chance(0.02)) unapplied = await write(engine, unapplied).then(() => [])
+    const checkpoint = random.chance(0.08) ? engine.checkpoint() : undefined
+    for (let reads = 0; reads < 3; reads++) {
+      const replicas = random.pick([COVERED, COVERED, new Map([[0, 1]]), new Map([...COVERED, [2, 1]])])
+      const [from, to] = [random.pick(['', '', ...keys.slice(0, 8)]), random.pick([null, null, ...keys.slice(8)])]
+      const range = { from: bytes(from), to: to === null ? null : bytes(to) }
+      const scan = { ...range, reverse: random.chance(0.5), limit: random.pick([1, 3, 100]) }
+      const expected = [...model]
+        .filter(([key, value]) => value !== null && replicas.has(partitionOf(key)) && isWithin(bytes(key), range))
+        .sort(([a], [b]) => (a < b === scan.reverse ? 1 : -1))
+        .map(([key, value]) => `${key}=${value}`)
+      expect(texts(await readRange(engine, replicas, scan, unappliedOf(unapplied, replicas)))).toEqual(expected)
+    }
+    await checkpoint
+  }
+})
+
 describe('a long page', () => {
   const keyOf = (number: number): string => `key ${String(number).padStart(5, '0')}`
 
