@@ -147,7 +147,7 @@ export class StoreIndex {
     return this.#totals.recordBytes
   }
 
-  /** Counts the completed updates of the database. No change leaves `bufferedChanges` while it stays the same. */
+  /** Counts the completed updates of the database. A change that is applied now stays buffered until it rises. */
   get version(): number {
     return this.#version
   }

@@ -174,13 +174,16 @@ export class PageReader {
       ? { times, skips: source.skips, found: [], bytes: 0 }
       : undefined
     const overdue = search?.found ?? []
+    const deadSpans = this.#deadSpansFor(scan, source)
     return this.#segments.protect(async () => {
       const selection = await this.#index.readStable(async () => {
-        const found = await this.#findKeys(scan, source, this.#captureChanges(scan, source), search)
+        const found = await this.#findKeys(scan, source, this.#captureChanges(scan, source), search, deadSpans)
         return scan.returns === 'count' || overdue.length > 0 ? found : await this.#fillPage(scan, source, found)
       })
-      if (overdue.length === 0) return await this.#pack(scan, source, selection)
-      return { count: 0, bytes: new Uint8Array(0), lengths: [], next: selection.next, overdue }
+      if (overdue.length > 0) return { count: 0, bytes: new Uint8Array(0), lengths: [], next: selection.next, overdue }
+      const page = await this.#pack(scan, source, selection)
+      deadSpans?.addPage(source, scan, page)
+      return page
     })
   }
 
@@ -225,7 +228,8 @@ export class PageReader {
     scan: PageSpec,
     source: PageSource,
     changesIn: (range: KeyRange) => Candidate[],
-    search: OverdueSearch | undefined
+    search: OverdueSearch | undefined,
+    deadSpans: DeadSpans | undefined
   ): Promise<Selection> {
     const { reverse, limit } = scan
     const isHidden = scan.only === 'records' ? (key: Uint8Array) => !isListedKey(key) : isInternalKey
@@ -237,14 +241,13 @@ export class PageReader {
     const sampleKeys = SAMPLE_KEYS[scan.returns]
     const isLong = limit >= sampleKeys + Math.max(sampleKeys, COST.iterator * partitions.length)
     let sample: Step | undefined
-    const deadSpans = this.#deadSpansFor(scan, source)
-    const skipTo = deadSpans?.skip(source, scan, reverse)
+    let skipTo = deadSpans?.skip(source, scan, reverse)
     let startsDead = skipTo !== undefined
     for (let range: KeyRange = scan; ; ) {
       const count = Math.min(Math.max(allowed - examined, examined), EXAMINED_MAX - examined)
       let step: Step
-      const isSkipped = skipTo !== undefined && range === scan
-      if (isSkipped) step = { candidates: [], examined: 0, bytes: 0, next: skipTo, isFull: false }
+      const isSkipped = skipTo !== undefined
+      if (skipTo !== undefined) step = { candidates: [], examined: 0, bytes: 0, next: skipTo, isFull: false }
       else if (partitions.length === 1) {
         const bytesMax = scan.returns === 'entries' ? scan.bytesMax : LOOKUP_BYTES_MAX
         step = await this.#stepThroughData(source, partitions[0]!, {
@@ -265,7 +268,10 @@ export class PageReader {
       const changes = changesIn(upTo(range, reverse, step.next))
       examined += step.examined
       const candidates = isSkipped ? survivors(changes, reverse) : overlay(step.candidates, changes, reverse)
-      startsDead ||= items.length === 0 && candidates[0]?.stored === null
+      if (items.length === 0 && candidates[0]?.stored === null) {
+        startsDead = true
+        deadSpans?.resolvePages(source, () => deletedBy(changesIn(scan)))
+      }
       let { next, isFull } = step
       for (const candidate of candidates) {
         const { key, partition } = candidate
@@ -292,6 +298,7 @@ export class PageReader {
         return { items: items.slice(0, limit), next: before(items[limit]!.key, reverse) }
       if (next === null || isEmpty((range = rest(range, reverse, next)))) return { items, next: null }
       if (isFull || items.length >= limit || examined >= Math.min(allowed, EXAMINED_MAX)) return { items, next }
+      skipTo = startsDead && items.length === 0 ? deadSpans?.skip(source, range, reverse) : undefined
     }
   }
 
@@ -504,6 +511,12 @@ function noteIfOverdue(search: OverdueSearch, candidate: Candidate): boolean {
 
 const inScanOrder = (reverse: boolean): ((a: Candidate, b: Candidate) => number) =>
   reverse ? (a, b) => compareKeys(b.key, a.key) : (a, b) => compareKeys(a.key, b.key)
+
+/** Returns a test for the keys whose latest change is a deletion. */
+function deletedBy(changes: readonly Candidate[]): (key: Uint8Array) => boolean {
+  const latest = new Map(changes.map(({ key, stored }) => [keyText(key), stored]))
+  return key => latest.get(keyText(key)) === null
+}
 
 /** Returns the keys that exist after these changes, in scan order. It sorts only those, since most are deletions. */
 function survivors(changes: readonly Candidate[], reverse: boolean): Candidate[] {

@@ -80,6 +80,37 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     ...READER,
+    name: 'scan: a dead span outlasts a checkpoint',
+    rule: 'S10',
+    file: 'store/storage/database/store-index.ts',
+    find: 'this.#version++',
+    replace: ''
+  },
+  {
+    ...READER,
+    name: 'scan: a dead span hides the keys of other replicas',
+    rule: 'S10',
+    file: 'store/storage/reads/dead-spans.ts',
+    find: 'hasStart(one) && covers(one, replicas)',
+    replace: 'hasStart(one)'
+  },
+  {
+    ...READER,
+    name: 'scan: a listed key counts as deleted',
+    rule: 'S10',
+    file: 'store/storage/reads/dead-spans.ts',
+    find: 'if (!isDeleted(key))',
+    replace: 'if (false)'
+  },
+  {
+    ...READER,
+    name: 'scan: a long page lacks the last keys of a dense replica',
+    rule: 'S10',
+    find: 'step.next !== null || examined >= read.limit || bytes >= read.bytesMax',
+    replace: 'false'
+  },
+  {
+    ...READER,
     name: 'scan: a checkpoint overtakes a page',
     rule: 'S10',
     file: 'store/storage/database/store-index.ts',

@@ -65,24 +65,20 @@ test('a count reads at most 1.4 records per key, and a long scan at most 2', asy
   await cluster.simulation.settle(snapshot.close())
 })
 
-test.each([false, true])(
-  'only one scan steps through the keys that were just deleted, with reverse %s',
-  async reverse => {
-    const { cluster, client, keys, measure } = await filled(3001)
-    const [kept, deleted] = reverse ? [keys[0]!, { gt: keys[0]! }] : [keys[3000]!, { lt: keys[3000]! }]
-    await cluster.simulation.settle(client.clear(deleted))
-    const first = (): Promise<string[]> => client.keys({ reverse, limit: 1 }).all()
-    expect((await measure(first)).result).toEqual([kept])
-    const { result, records } = await measure(first)
-    expect(result).toEqual([kept])
-    expect(records).toBeLessThanOrEqual(100)
+test.each([false, true])('a scan skips the keys that were just cleared, with reverse %s', async reverse => {
+  const { cluster, client, keys, measure } = await filled(3001)
+  const [kept, deleted] = reverse ? [keys[0]!, { gt: keys[0]! }] : [keys[3000]!, { lt: keys[3000]! }]
+  await cluster.simulation.settle(client.clear(deleted))
+  const first = (): Promise<string[]> => client.keys({ reverse, limit: 1 }).all()
+  const { result, records } = await measure(first)
+  expect(result).toEqual([kept])
+  expect(records).toBeLessThanOrEqual(100)
 
-    await cluster.simulation.settle(client.put(keys[1500]!, 'again'))
-    expect((await measure(first)).result).toEqual([keys[1500]])
-    await cluster.simulation.runFor(10_000)
-    expect((await measure(first)).result).toEqual([keys[1500]])
-  }
-)
+  await cluster.simulation.settle(client.put(keys[1500]!, 'again'))
+  expect((await measure(first)).result).toEqual([keys[1500]])
+  await cluster.simulation.runFor(10_000)
+  expect((await measure(first)).result).toEqual([keys[1500]])
+})
 
 test('an outbox that deletes its first 50 keys again and again reads a few records per key', async () => {
   const { client, keys, measure } = await filled(3000)

@@ -204,11 +204,12 @@ test.each(seedsToRun(6))('seed %i: pages that skip deleted keys see every later 
       const replicas = random.pick([COVERED, COVERED, new Map([[0, 1]]), new Map([...COVERED, [2, 1]])])
       const [from, to] = [random.pick(['', '', ...keys.slice(0, 8)]), random.pick([null, null, ...keys.slice(8)])]
       const range = { from: bytes(from), to: to === null ? null : bytes(to) }
-      const scan = { ...range, reverse: random.chance(0.5), limit: random.pick([1, 3, 100]) }
+      const returns = random.pick(['keys', 'entries'] as const)
+      const scan = { ...range, returns, reverse: random.chance(0.5), limit: random.pick([1, 3, 100]) }
       const expected = [...model]
         .filter(([key, value]) => value !== null && replicas.has(partitionOf(key)) && isWithin(bytes(key), range))
         .sort(([a], [b]) => (a < b === scan.reverse ? 1 : -1))
-        .map(([key, value]) => `${key}=${value}`)
+        .map(([key, value]) => (returns === 'keys' ? key : `${key}=${value}`))
       expect(texts(await readRange(engine, replicas, scan, unappliedOf(unapplied, replicas)))).toEqual(expected)
     }
     await checkpoint
