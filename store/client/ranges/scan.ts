@@ -21,9 +21,11 @@ import type { FetchedPage, FetchRequest, Pages, PartitionGroup } from './page-fe
 const FIRST_KEYS = 32
 /** Each round advances by this many times as many keys as the one before. */
 const GROWTH = 4
+/** From this many keys on, rounds grow faster, because a node reads a long page at a lower cost per key. */
+const LONG = Object.freeze({ keys: 1000, growth: 8 })
 /** Maximum number of keys that a round advances by, and that one node examines for a page. */
 const ROUND_KEYS_MAX = 16_384
-const PAGE_KEYS_MAX = 4096
+const PAGE_KEYS_MAX = WIRE_LIMITS.scanItemsMax
 /** Maximum bytes of keys and values that a scan buffers. It holds more only if a single value is larger. */
 export const SCAN_BYTES_MAX = 16 * 1024 * 1024
 /** The bytes of one page from every source. Each source has at most two pages in the buffer. */
@@ -86,6 +88,10 @@ export class MergedScan {
   #round = { keys: 0, wasLast: false }
   /** The mean size of the items in the last round; 0 if it had none. */
   #itemBytes = 0
+  /** Undefined before the first seek. Afterwards, true if the last seek found its target in the buffer. */
+  #hasSkipped: boolean | undefined
+  /** The last key that was returned or skipped since a seek last restarted the scan. */
+  #passed: Uint8Array | undefined
   /** Sent with the first request only. */
   #clears: ScanSpec['clears']
 
@@ -112,12 +118,31 @@ export class MergedScan {
 
   /** Continues at a key. If the key is outside the range, the scan ends. */
   seek(target: Uint8Array): void {
+    const hadSkipped = this.#hasSkipped === true
+    this.#hasSkipped = this.#skipTo(target)
+    if (this.#hasSkipped) return
     const { range } = this.#pages
     const { reverse } = this.#options
     const next = reverse ? successor(target) : target
-    this.#round = { keys: 0, wasLast: false }
+    // A caller that seeks in short steps will use a larger round.
+    this.#round = { keys: hadSkipped ? FIRST_KEYS : 0, wasLast: false }
+    this.#passed = undefined
     const unread = isWithin(target, range) ? rest(range, reverse, next) : { from: target, to: target }
     this.#restart(clampRange(unread, WIRE_LIMITS.keyBytesMax))
+  }
+
+  /** Skips the ready items before `target`. Returns false, and skips none, if they do not span the target. */
+  #skipTo(target: Uint8Array): boolean {
+    const keyAt = (index: number): Uint8Array => this.#buffer[index]!.item[0]
+    const compare = (key: Uint8Array): number => this.#direction * compareKeys(key, target)
+    if (this.#taken === this.#ready || compare(keyAt(this.#ready - 1)) < 0) return false
+    const isAhead = this.#passed === undefined ? compare(keyAt(this.#taken)) <= 0 : compare(this.#passed) < 0
+    if (!isAhead) return false
+    while (compare(keyAt(this.#taken)) < 0) {
+      this.#passed = keyAt(this.#taken)
+      this.#buffer[this.#taken++]!.source.buffered--
+    }
+    return true
   }
 
   /**
@@ -131,6 +156,8 @@ export class MergedScan {
     this.#taken += taken.length
     this.#left -= taken.length
     for (const { source } of taken) source.buffered--
+    // The caller may change the items, so this needs a copy, which only scans that seek pay for.
+    if (this.#hasSkipped !== undefined && taken.length > 0) this.#passed = Buffer.from(taken.at(-1)!.item[0])
     return taken.map(({ item }) => item)
   }
 
@@ -179,7 +206,11 @@ export class MergedScan {
     const { keys: before, wasLast } = this.#round
     const left = Math.max(1, this.#left)
     // A round that should have reached the limit falls short if keys are unevenly spread or were just deleted.
-    const wanted = wasLast ? before * GROWTH : Math.min(left, Math.max(size, FIRST_KEYS, before * GROWTH))
+    // A long one often misses a few keys, because nodes estimate where their pages end.
+    const isLong = before >= LONG.keys
+    const fellShort = wasLast && (!isLong || 2 * left > before)
+    const grown = before * (isLong ? LONG.growth : GROWTH)
+    const wanted = fellShort ? before * GROWTH : Math.min(left, Math.max(size, FIRST_KEYS, grown))
     // Examining more keys than fit into the pages would be wasted.
     const fitting = this.#sources.length * Math.max(1, (0.9 * bytesMax) / this.#itemBytes)
     const keys = Math.ceil(Math.min(wanted, fitting, ROUND_KEYS_MAX))
