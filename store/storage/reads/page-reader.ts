@@ -155,6 +155,7 @@ export class PageReader {
   readonly #clock: Clock
   readonly #cost = new ReadCost()
   #deadSpans = new DeadSpans(0)
+  #pagesBegun = 0
 
   constructor(records: RecordSource, index: MemtableView, segments: SegmentReader, clock: Clock) {
     this.#clock = clock
@@ -241,6 +242,7 @@ export class PageReader {
     const sampleKeys = SAMPLE_KEYS[scan.returns]
     const isLong = limit >= sampleKeys + Math.max(sampleKeys, COST.iterator * partitions.length)
     let sample: Step | undefined
+    const number = ++this.#pagesBegun
     let skipTo = deadSpans?.skip(source, scan, reverse)
     let startsDead = skipTo !== undefined
     for (let range: KeyRange = scan; ; ) {
@@ -298,7 +300,9 @@ export class PageReader {
         return { items: items.slice(0, limit), next: before(items[limit]!.key, reverse) }
       if (next === null || isEmpty((range = rest(range, reverse, next)))) return { items, next: null }
       if (isFull || items.length >= limit || examined >= Math.min(allowed, EXAMINED_MAX)) return { items, next }
-      skipTo = startsDead && items.length === 0 ? deadSpans?.skip(source, range, reverse) : undefined
+      // The spans of a later page may have keys that were deleted after this page's moment.
+      const maySkip = startsDead && items.length === 0 && number === this.#pagesBegun
+      skipTo = maySkip ? deadSpans?.skip(source, range, reverse) : undefined
     }
   }
 

@@ -216,6 +216,17 @@ test.each(seedsToRun(6))('seed %i: pages that skip deleted keys see every later 
   }
 })
 
+test('a page shows one moment, although a later page has found more keys deleted', async () => {
+  const { engine } = await open()
+  const deletions = numbered(300, null)
+  await store(engine, [...numbered(300, 'old'), ['l', 'moved']])
+  const first = readPage(engine, COVERED, { limit: 1 }, unappliedOf(deletions))
+  const moved = unappliedOf([...deletions, ['l', null], ['x', 'moved']])
+  const later = readPage(engine, COVERED, { limit: 500 }, moved)
+  expect(texts(unpackPage(await later, 'entries'))).toEqual(['x=moved'])
+  expect(texts(unpackPage(await first, 'entries'))).toEqual(['l=moved'])
+})
+
 describe('a long page', () => {
   const keyOf = (number: number): string => `key ${String(number).padStart(5, '0')}`
 
