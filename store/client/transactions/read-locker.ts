@@ -20,7 +20,7 @@ const HOLD_MS = 1000
 const HOLD_MS_MAX = 5000
 /**
  * After this many attempts with locks, a reader counts as older than any transaction. Otherwise a writer whose clock is
- * behind would pass its locks for ever.
+ * behind would bypass its locks indefinitely.
  */
 const FAIR_ATTEMPTS = 2
 /**

@@ -37,7 +37,7 @@ test.each(seedsToRun(2))('the others keep their partitions while any two of five
       const paused = Promise.all(pair.map(name => scene.pause(name, 1500)))
       await world.sleep(1400)
       const stopped = names.filter(name => !pair.includes(name) && scene.services.get(name)!.owned.size === 0)
-      // If both are granters, the third granter has nobody to ask.
+      // If both are granters, the third granter cannot renew its own leases.
       expect(stopped.length, pair.join()).toBeLessThanOrEqual(1)
       expect(scene.troubles).toHaveLength(stopped.length)
       await paused
