@@ -5,7 +5,8 @@
  *
  * Pure.
  */
-import { isWithin, type KeyRange, keyText } from '../protocol/key-range.ts'
+import { KeyMap } from '../protocol/key-map.ts'
+import type { KeyRange } from '../protocol/key-range.ts'
 import type { PartitionLog } from './log.ts'
 import type { LogAccount } from './log-memory.ts'
 
@@ -24,7 +25,7 @@ export class UnappliedChanges {
   readonly #log: PartitionLog
   readonly #account: LogAccount
   /** By key, the latest change up to `#indexed`. Undefined while empty, to keep idle partitions small. */
-  #changes: Map<string, UnappliedChange> | undefined
+  #changes: KeyMap<UnappliedChange> | undefined
   #indexed = 0
 
   constructor(log: PartitionLog, account: LogAccount) {
@@ -37,12 +38,11 @@ export class UnappliedChanges {
     for (let seq = Math.max(this.#indexed, applied) + 1; seq <= commit; seq++) {
       const { body } = this.#log.entry(seq)!
       if (body.kind !== 'write') continue
-      const changes = (this.#changes ??= new Map<string, UnappliedChange>())
+      const changes = (this.#changes ??= new KeyMap<UnappliedChange>())
       const before = changes.size
       for (const change of body.operations!) {
         const { key } = change
         changes.set(
-          keyText(key),
           change.kind === 'put' ? { key, seq, value: change.value, expires: change.expires } : { key, seq, value: null }
         )
       }
@@ -52,14 +52,12 @@ export class UnappliedChanges {
   }
 
   get(key: Uint8Array): UnappliedChange | undefined {
-    return this.#changes?.get(keyText(key))
+    return this.#changes?.get(key)
   }
 
   /** Returns the changes in a range, in key order. */
   within(range: KeyRange): UnappliedChange[] {
-    const changes = []
-    for (const change of this.#changes?.values() ?? []) if (isWithin(change.key, range)) changes.push(change)
-    return changes.sort((a, b) => Buffer.compare(a.key, b.key))
+    return this.#changes?.within(range) ?? []
   }
 
   /** Forgets the changes made by the entries up to `seq`. */
@@ -67,7 +65,7 @@ export class UnappliedChanges {
     const changes = this.#changes
     if (changes === undefined) return
     const before = changes.size
-    for (const [key, change] of changes) if (change.seq <= seq) changes.delete(key)
+    changes.deleteWhere(change => change.seq <= seq)
     this.#account.add(CHANGE_BYTES * (changes.size - before))
     if (changes.size === 0) this.#changes = undefined
   }

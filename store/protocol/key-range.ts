@@ -9,6 +9,7 @@
  */
 import { routingKey } from '../../ring/index.ts'
 import { StoreError } from '../base/errors.ts'
+import { countBelow } from '../base/sorted.ts'
 import { WIRE_LIMITS } from './wire-limits.ts'
 
 /** The keys k with `from <= k < to`. An empty `from` begins at the first key; a `to` of null has no end. */
@@ -54,6 +55,15 @@ export const isBelow = (key: Uint8Array, to: Uint8Array | null): boolean => to =
 
 export const isWithin = (key: Uint8Array, { from, to }: KeyRange): boolean =>
   compareKeys(key, from) >= 0 && isBelow(key, to)
+
+/** Returns the items within a range, from an array in key order. */
+export function sliceWithin<Item extends { readonly key: Uint8Array }>(
+  sorted: readonly Item[],
+  range: KeyRange
+): Item[] {
+  const countBefore = (bound: Uint8Array): number => countBelow(sorted, ({ key }) => compareKeys(key, bound) < 0)
+  return sorted.slice(countBefore(range.from), range.to === null ? undefined : countBefore(range.to))
+}
 
 export const isEmpty = ({ from, to }: KeyRange): boolean => to !== null && Buffer.compare(from, to) >= 0
 

@@ -200,15 +200,19 @@ export class Memtable {
     }
   }
 
-  /** Appends the changes to a range of one replica's data to `changes`, and returns that array. */
-  copyRangeTo(changes: DatabaseChange[], partition: number, dataId: number, range: KeyRange): DatabaseChange[] {
-    const id = replicaKey(partition, dataId)
-    const group = this.#groups.get(id)
+  /**
+   * Appends the changes to a range of the data of some replicas to `changes`, and returns that array.
+   * @param replicas the `replicaKey` of each
+   */
+  copyRangeTo(changes: DatabaseChange[], replicas: readonly number[], range: KeyRange): DatabaseChange[] {
     const [from, to] = [keyText(range.from), range.to === null ? null : keyText(range.to)]
-    group?.forEach((change, name) => {
-      if (name >= from && (to === null || name < to))
-        changes.push(typeof change === 'number' ? this.#unpack(id, group, name, change) : change)
-    })
+    for (const id of replicas) {
+      const group = this.#groups.get(id)
+      group?.forEach((change, name) => {
+        if (name >= from && (to === null || name < to))
+          changes.push(typeof change === 'number' ? this.#unpack(id, group, name, change) : change)
+      })
+    }
     return changes
   }
 

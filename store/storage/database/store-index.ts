@@ -46,7 +46,7 @@ const DUE = Object.freeze({ keys: 32 * 1024, bytes: 8 * 1024 * 1024 })
  * updates `liveBytes`, so a saturated process postpones it by up to `lateMs`.
  */
 const QUIET = Object.freeze({ changes: 2048, ms: 1000, lateMs: 14_000 })
-/** Every page of a scan examines the memtable, so a scan makes a checkpoint due if it finds this many keys there. */
+/** A page of a scan, or a pin, makes a checkpoint due if it copies this many changes from the memtable. */
 const SCANNED_KEYS_MAX = 4096
 /**
  * The log waits while this multiple of `DUE` has yet to be added to a batch, or while it is this many segments ahead.
@@ -299,11 +299,11 @@ export class StoreIndex {
     return this.#frozen?.memtable.hasChangesOf(partition, dataId) === true ? this.#frozen.written : undefined
   }
 
-  /** Like `bufferedChanges`, for a range of one replica's data. */
-  bufferedRange(partition: number, dataId: number, range: KeyRange): DatabaseChange[] {
-    const older = this.#frozen?.memtable.copyRangeTo([], partition, dataId, range) ?? []
+  /** Like `bufferedChanges`, for a range of the data of the replicas with these `replicaKey`s. */
+  bufferedRange(replicas: readonly number[], range: KeyRange): DatabaseChange[] {
+    const older = this.#frozen?.memtable.copyRangeTo([], replicas, range) ?? []
     const olderCount = older.length
-    const changes = this.#memtable.copyRangeTo(older, partition, dataId, range)
+    const changes = this.#memtable.copyRangeTo(older, replicas, range)
     if (changes.length - olderCount >= SCANNED_KEYS_MAX) this.#slowsScans = true
     return changes
   }

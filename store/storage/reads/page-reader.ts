@@ -28,6 +28,7 @@ import {
   type KeyRange,
   keyText,
   rest,
+  sliceWithin,
   upTo
 } from '../../protocol/key-range.ts'
 import type { Page, PageContents, PageResult, PageSpec } from '../../protocol/scan-messages.ts'
@@ -35,12 +36,12 @@ import type { DatabaseChange, KeyBounds, ReadBounds } from '../database/batches.
 import { damaged } from '../checksum.ts'
 import { decodeIndexRecord, recordBytesMax } from '../database/key-index.ts'
 import {
+  replicaKey,
   replicaOf,
   replicaRange,
   dataKey,
   decodeValue,
   indexKey,
-  isDataKey,
   isPointer,
   ranges,
   type DataRecord,
@@ -91,7 +92,7 @@ export interface PageSource {
   readonly partitions: readonly number[]
   /** Indexed by partition: the ID of the replica's data. Undefined for partitions that are not covered. */
   readonly dataIds: readonly (number | undefined)[]
-  /** The unapplied changes within the range, for the partitions that have any. */
+  /** The unapplied changes within the range, in key order, for the partitions that have any. */
   readonly unapplied: readonly { readonly partition: number; readonly changes: readonly PageChange[] }[]
   /** True if `unapplied` has only committed changes, and all of them. Such pages share dead spans (dead-spans.ts). */
   readonly isCurrent?: boolean
@@ -105,7 +106,7 @@ export interface PageSource {
   readonly onStep?: () => void
 }
 
-type MemtableView = Pick<StoreIndex, 'readStable' | 'bufferedRange' | 'bufferedChanges' | 'version'>
+type MemtableView = Pick<StoreIndex, 'readStable' | 'bufferedRange' | 'version'>
 
 /** A key of a covered replica. `stored` is null for a deletion, and undefined until the data record has been read. */
 interface Candidate {
@@ -190,26 +191,20 @@ export class PageReader {
 
   /** Captures the changes that the database may lack. The result lists those within a range, from oldest to newest. */
   #captureChanges(scan: KeyRange, { partitions, dataIds, unapplied }: PageSource): (range: KeyRange) => Candidate[] {
-    const [first] = partitions
-    const buffered =
-      partitions.length === 1
-        ? this.#index.bufferedRange(first!, dataIds[first!]!, scan)
-        : this.#index.bufferedChanges()
+    const replicas = partitions.map(partition => replicaKey(partition, dataIds[partition]!))
+    const buffered = this.#index.bufferedRange(replicas, scan)
     return range => {
       const changes: Candidate[] = []
       for (const [fullKey, record] of buffered) {
-        if (!isDataKey(fullKey)) continue
-        const { partition, dataId } = replicaOf(fullKey)
-        if (dataIds[partition] !== dataId) continue
         const key = userKeyOf(fullKey)
-        if (isWithin(key, range))
-          changes.push({ key, partition, sizeClass: 0, stored: record === null ? null : decodeValue(fullKey, record) })
+        if (!isWithin(key, range)) continue
+        const stored = record === null ? null : decodeValue(fullKey, record)
+        changes.push({ key, partition: replicaOf(fullKey).partition, sizeClass: 0, stored })
       }
       for (const { partition, changes: ofPartition } of unapplied) {
-        for (const change of ofPartition) {
+        for (const change of sliceWithin(ofPartition, range)) {
           const { key, value } = change
-          if (isWithin(key, range))
-            changes.push({ key, partition, sizeClass: 0, stored: value === null ? null : (change as DataRecord) })
+          changes.push({ key, partition, sizeClass: 0, stored: value === null ? null : (change as DataRecord) })
         }
       }
       return changes

@@ -8,7 +8,8 @@
  * Owns nothing: pins.ts opens and closes its view of the undo log.
  */
 import type { Clock } from '../../../membership/environment/index.ts'
-import { compareKeys, isWithin, keyText } from '../../protocol/key-range.ts'
+import { KeyMap } from '../../protocol/key-map.ts'
+import { compareKeys } from '../../protocol/key-range.ts'
 import type { PageContents, PageSpec } from '../../protocol/scan-messages.ts'
 import type { DatabaseChange } from '../database/batches.ts'
 import { KEYS_PER_REQUEST_MAX } from './key-reader.ts'
@@ -37,7 +38,6 @@ export const keysPerRequest = (hasPointers: boolean): number => (hasPointers ? 1
 const NO_MEMTABLE: ConstructorParameters<typeof PageReader>[1] = Object.freeze({
   readStable: <Result>(read: () => Promise<Result>) => read(),
   bufferedRange: () => [],
-  bufferedChanges: () => [],
   version: 0
 })
 
@@ -90,7 +90,7 @@ export class Pin {
    */
   #captured: { readonly buffered: DatabaseChange[]; readonly replicas: readonly ReplicaToPin[] } | undefined
   /** By partition and key, the latest change that the database may lack. */
-  readonly #changes = new Map<number, Map<string, PageChange>>()
+  readonly #changes = new Map<number, KeyMap<PageChange>>()
   readonly #reads = new Set<Promise<unknown>>()
 
   /** Call this in the same turn in which `replicas` and `records` were captured. */
@@ -121,7 +121,7 @@ export class Pin {
     return this.#dataIds.get(partition) === dataId
   }
 
-  #changesOf(partition: number): Map<string, PageChange> | undefined {
+  #changesOf(partition: number): KeyMap<PageChange> | undefined {
     const captured = this.#captured
     if (captured !== undefined) {
       for (const [fullKey, record] of captured.buffered)
@@ -134,8 +134,9 @@ export class Pin {
   }
 
   #set(partition: number, change: PageChange): void {
-    const changes = this.#changes.get(partition) ?? new Map<string, PageChange>()
-    this.#changes.set(partition, changes.set(keyText(change.key), change))
+    const changes = this.#changes.get(partition) ?? new KeyMap<PageChange>()
+    changes.set(change)
+    this.#changes.set(partition, changes)
   }
 
   /** Changes a key of the pinned state. */
@@ -156,7 +157,7 @@ export class Pin {
     const keys = wanted.map(({ partition, key }) => dataKey(partition, this.#dataIds.get(partition)!, key))
     const found = await this.#records.getMany(keys)
     return wanted.map(({ partition, key }, index) => {
-      const change = this.#changesOf(partition)?.get(keyText(key))
+      const change = this.#changesOf(partition)?.get(key)
       if (change !== undefined) return change.value === null ? null : (change as DataRecord)
       const record = found[index]
       return record === undefined ? null : decodeValue(keys[index]!, record)
@@ -191,7 +192,7 @@ export class Pin {
     const unapplied: PageSource['unapplied'][number][] = []
     for (const partition of partitions) {
       dataIds[partition] = this.#dataIds.get(partition)
-      const changes = [...(this.#changesOf(partition)?.values() ?? [])].filter(({ key }) => isWithin(key, scan))
+      const changes = this.#changesOf(partition)?.within(scan) ?? []
       if (changes.length > 0) unapplied.push({ partition, changes })
     }
     return this.#track(this.#pages.read(scan, { partitions, dataIds, unapplied, remainingMs }))
@@ -226,9 +227,7 @@ export class Pin {
     const dataId = this.#dataIds.get(partition)!
     const range = { gte: dataKey(partition, dataId, from), lt: replicaRange('data', partition, dataId).lt }
     /** In descending order, so that the next change is the last element. */
-    const changes = [...(this.#changesOf(partition)?.values() ?? [])]
-      .filter(({ key }) => compareKeys(key, from) >= 0)
-      .sort((a, b) => compareKeys(b.key, a.key))
+    const changes = this.#changesOf(partition)?.within({ from, to: null }).reverse() ?? []
     for await (const page of this.#records.pages(range, bytesMax)) {
       const merged: PageChange[] = []
       for (const [fullKey, record] of page) {

@@ -7,6 +7,7 @@
  *
  * Owns: the records `u <layer:4> <key>`. The caller keeps reads apart from `spill`, `drainStep` and `absorb`.
  */
+import { countBelow } from '../../base/sorted.ts'
 import type { Clock, Database } from '../../../membership/environment/index.ts'
 import { keyText } from '../../protocol/key-range.ts'
 import { type DatabaseChange, firstPage, type KeyBounds, SLICE_RECORDS, writeBatch } from '../database/batches.ts'
@@ -133,7 +134,10 @@ export class UndoLayer {
 
   pageOfMemory({ from, to, reverse, limit, bytesMax }: Window): StatePage {
     const keys = this.#sortedKeys()
-    const [start, end] = [countBelow(keys, keyText(from)), countBelow(keys, keyText(to))]
+    const [start, end] = [keyText(from), keyText(to)].map(bound => countBelow(keys, key => key < bound)) as [
+      number,
+      number
+    ]
     const states: DatabaseChange[] = []
     for (let bytes = 0; states.length < Math.min(limit, end - start) && bytes < bytesMax; ) {
       const name = keys[reverse ? end - 1 - states.length : start + states.length]!
@@ -236,13 +240,3 @@ export class UndoLayer {
 
 const sizeOf = (changes: readonly DatabaseChange[]): number =>
   changes.reduce((bytes, [key, record]) => bytes + key.length + (record?.length ?? 0), 0)
-
-function countBelow(sorted: readonly string[], name: string): number {
-  let [low, high] = [0, sorted.length]
-  while (low < high) {
-    const middle = (low + high) >>> 1
-    if (sorted[middle]! < name) low = middle + 1
-    else high = middle
-  }
-  return low
-}

@@ -61,7 +61,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     ...READER,
     name: 'scan: a page lacks the memtable',
     rule: 'S10',
-    find: 'this.#index.bufferedChanges()',
+    find: 'this.#index.bufferedRange(replicas, scan)',
     replace: '[]'
   },
   {

@@ -1,5 +1,6 @@
 /** Helpers for tests that read pages from a storage engine, or check its key index. */
 import { isInternalKey } from '../../../../../store/protocol/internal-keys.ts'
+import { KeyMap } from '../../../../../store/protocol/key-map.ts'
 import { EVERYTHING, rest } from '../../../../../store/protocol/key-range.ts'
 import { LENGTHS_PER_ITEM, type Page } from '../../../../../store/protocol/scan-messages.ts'
 import type { StorageEngine } from '../../../../../store/storage/engine.ts'
@@ -12,7 +13,7 @@ import {
   userKeyOfIndex
 } from '../../../../../store/storage/database/layout.ts'
 import type { PageResult, PageSpec } from '../../../../../store/protocol/scan-messages.ts'
-import type { PageSource } from '../../../../../store/storage/reads/page-reader.ts'
+import type { PageChange, PageSource } from '../../../../../store/storage/reads/page-reader.ts'
 
 /** The items of a page, each as `[key]` or `[key, value]`. */
 export function unpackPage(
@@ -30,6 +31,12 @@ export function unpackPage(
 
 const DEFAULTS: PageSpec = { ...EVERYTHING, reverse: false, returns: 'entries', limit: 100, bytesMax: 2 ** 20 }
 
+function latestInOrder(changes: readonly PageChange[]): PageChange[] {
+  const latest = new KeyMap<PageChange>()
+  for (const change of changes) latest.set(change)
+  return latest.within(EVERYTHING)
+}
+
 /** @param replicas the data ID of each covered partition */
 export function readPage(
   engine: StorageEngine,
@@ -43,7 +50,7 @@ export function readPage(
   const source = {
     partitions: [...replicas.keys()],
     dataIds,
-    unapplied,
+    unapplied: unapplied.map(({ partition, changes }) => ({ partition, changes: latestInOrder(changes) })),
     isCurrent: true,
     overdueTimes,
     remainingMs: (_: number, expires: number) => expires
