@@ -122,7 +122,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     name: 'scan: a page lacks the memtable that is being checkpointed',
     rule: 'S10',
     file: 'store/storage/database/store-index.ts',
-    find: 'this.#frozen?.memtable.copyTo([]) ?? []',
+    find: 'this.#frozen?.memtable.copyRangeTo([], replicas, range) ?? []',
     replace: '[]'
   },
   {
