@@ -22,6 +22,8 @@ import { SCAN_PARTS, scansBench } from './large/scans.ts'
 import { PARTS, ycsbBench } from './large/ycsb.ts'
 import { limitsBench } from './limits/limits.ts'
 import { MECHANISM_NAMES, mechanismsBench } from './mechanisms/mechanisms.ts'
+import { KEY_SHAPES } from './matrix/keys.ts'
+import { matrixBench } from './matrix/matrix.ts'
 import { membershipBench } from './membership/bench.ts'
 import { outageBench } from './namespaces/outage.ts'
 import { namespaceBench } from './namespaces/scenarios.ts'
@@ -68,6 +70,7 @@ const OPTIONS = {
   until: { type: 'string' },
   full: { type: 'boolean', default: false },
   only: { type: 'string' },
+  keys: { type: 'string' },
   detector: { type: 'string' },
   figures: { type: 'string' },
   against: { type: 'string', multiple: true },
@@ -173,7 +176,30 @@ async function cost(values: Values): Promise<readonly object[]> {
   )
 }
 
+async function matrix(values: Values): Promise<readonly object[]> {
+  const keyShape = KEY_SHAPES.find(shape => shape === values.keys)
+  if (keyShape !== values.keys)
+    throw new UsageError(`--keys must be one of ${KEY_SHAPES.join(', ')}, not '${values.keys}'`)
+  return await inScratchDirectory(() =>
+    matrixBench({
+      against: values.against,
+      only: values.only?.split(','),
+      records: integerOption(values, 'n', undefined),
+      keyShape,
+      valueBytes: integerOption(values, 'value-bytes', undefined),
+      turns: integerOption(values, 'runs', undefined),
+      turnMs: durationOption(values, 'seconds'),
+      progress
+    })
+  )
+}
+
 const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
+  matrix: {
+    partitions: PARTITIONS,
+    summary: `the cost of every feature at two sizes (--against DIRECTORY, --only ROW,PREFIX*,..., --n RECORDS, --keys ${KEY_SHAPES.join('|')}, --value-bytes N, --runs TURNS, --seconds S)`,
+    run: matrix
+  },
   kv: {
     partitions: PARTITIONS,
     summary: 'throughput, latency and CPU of puts and gets on a cluster of processes',

@@ -18,6 +18,9 @@ export function cpuTimeMs(pid: number, { withChildren = false } = {}): number | 
 /** Returns the CPU time of the thread that runs a process's event loop. Linux only. */
 export const mainThreadCpuMs = (pid: number): number => timeMsIn(`/proc/${pid}/task/${pid}/stat`, OWN_FIELDS)
 
+/** Returns the CPU time of a process's children that have exited. Linux only. */
+export const exitedChildrenCpuMs = (pid: number): number => timeMsIn(`/proc/${pid}/stat`, CHILD_FIELDS)
+
 function timeMsIn(path: string, counted: readonly number[]): number {
   ticksPerSecond ??= Number(execFileSync('getconf', ['CLK_TCK'], { encoding: 'utf8' }))
   const stat = readFileSync(path, 'utf8')

@@ -1,0 +1,101 @@
+/** Measures the work of this process from outside the product. Linux only. */
+import { opendirSync, readdirSync, readFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { Socket } from 'node:net'
+import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
+import { exitedChildrenCpuMs } from '../store/cpu-time.ts'
+import type { Job } from './row.ts'
+
+export const FIGURES = ['cpuUs', 'ms', 'sends', 'bytes', 'reads'] as const
+export type Cost = Record<(typeof FIGURES)[number], number>
+
+/** These flags leave V8 one background thread, which only compiles. The meter does not count it. */
+export const V8_FLAGS = ['--v8-pool-size=1', '--single-threaded-gc']
+
+export const costOf = (figure: (name: keyof Cost) => number): Cost =>
+  Object.fromEntries(FIGURES.map(name => [name, figure(name)])) as Cost
+
+const threadUs = (pid: number, thread: string): number =>
+  parseInt(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, 'utf8')) / 1000
+
+const processUs = (pid: number): number =>
+  readdirSync(`/proc/${pid}/task`).reduce((sum, thread) => sum + threadUs(pid, thread), 0)
+
+/** The kernel lists threads by age. V8's worker follows the main thread and the scheduler of delayed tasks. */
+function findCompilerThread(): string {
+  const threads = opendirSync('/proc/self/task')
+  const [, , worker] = Array.from({ length: 3 }, () => threads.readSync()!.name)
+  threads.closeSync()
+  return worker!
+}
+
+/** Owns: the patches of `Socket` and of a checkout's LevelDB binding. A process has one meter. */
+export class Meter {
+  readonly #counts = { sends: 0, bytes: 0, reads: 0 }
+  readonly #compiler = findCompilerThread()
+  /** What the process spends per millisecond without a job. */
+  #idle = costOf(() => 0)
+
+  constructor(root: string) {
+    const counts = this.#counts
+    const sockets: Pick<Socket, '_write' | '_writev'> = Socket.prototype
+    const { _write: write, _writev: writeAll } = sockets
+    sockets._write = function (chunk: string | Buffer, ...rest) {
+      counts.sends++
+      counts.bytes += chunk.length
+      write.call(this, chunk, ...rest)
+    }
+    sockets._writev = function (chunks: { chunk: string | Buffer; encoding: BufferEncoding }[], callback) {
+      counts.sends++
+      for (const { chunk } of chunks) counts.bytes += chunk.length
+      writeAll!.call(this, chunks, callback)
+    }
+    const binding = createRequire(join(root, 'package.json'))('classic-level/binding.js') as Record<
+      string,
+      (...args: unknown[]) => unknown
+    >
+    const counted = (result: unknown): unknown => {
+      counts.reads += Array.isArray(result) ? result.length : 1
+      return result
+    }
+    for (const name of ['db_get', 'db_get_sync', 'db_get_many', 'db_has', 'db_has_many', 'iterator_nextv']) {
+      const read = binding[name]!
+      binding[name] = (...args) => {
+        const result = read(...args)
+        return result instanceof Promise ? result.then(counted) : counted(result)
+      }
+    }
+  }
+
+  /** Measures the idle cluster. Later turns leave that much out. */
+  async calibrate(durationMs: number): Promise<void> {
+    const idle = await this.turn({ run: () => delay(durationMs) }, 0)
+    this.#idle = costOf(name => (name === 'ms' ? 0 : idle[name] / idle.ms))
+  }
+
+  /** Runs a job at least once, and until `durationMs` have passed. Returns the cost of one run. */
+  async turn({ arrange, run, runs = 1, pids = [] }: Job, durationMs: number): Promise<Cost> {
+    const endMs = performance.now() + durationMs
+    let [total, count] = [costOf(() => 0), 0]
+    do {
+      await arrange?.()
+      const before = this.#read(pids)
+      do {
+        await run()
+        count += runs
+      } while (arrange === undefined && performance.now() < endMs)
+      const [after, sum] = [this.#read(pids), total]
+      total = costOf(name => sum[name] + after[name] - before[name])
+    } while (performance.now() < endMs)
+    return costOf(name => Math.max(0, total[name] - this.#idle[name] * total.ms) / count)
+  }
+
+  #read(pids: readonly number[]): Cost {
+    const { pid } = process
+    const exitedUs = 1000 * exitedChildrenCpuMs(pid)
+    const othersUs = pids.reduce((sum, other) => sum + processUs(other), exitedUs) - threadUs(pid, this.#compiler)
+    const { user, system } = process.cpuUsage()
+    return { ...this.#counts, cpuUs: user + system + othersUs, ms: performance.now() }
+  }
+}

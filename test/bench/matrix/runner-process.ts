@@ -1,0 +1,58 @@
+/** The process that holds one checkout's systems at one size, and runs the turns that its parent asks for. */
+import { setTimeout as delay } from 'node:timers/promises'
+import { type Cost, Meter } from './meter.ts'
+import { atOnce, type Job, jobOf } from './row.ts'
+import { ROWS } from './rows/all.ts'
+import { type Cleanup, Scene } from './scene.ts'
+import { type Setup, startSystems, type Systems } from './systems.ts'
+
+export type Side = 'use' | 'baseline'
+export type Commands = typeof commands
+export type Reply = { readonly result: unknown } | { readonly failure: string }
+
+let meter: Meter
+let systems: Systems
+let jobs: Partial<Record<Side, Job | undefined>> = {}
+const cleanups: Cleanup[] = []
+
+const commands = {
+  async start(setup: Setup): Promise<void> {
+    meter = new Meter(setup.root)
+    systems = await startSystems(setup)
+    // Most baselines are gets and puts, so their code must be warm from the first row on.
+    const scene = new Scene(systems, 1, cleanups)
+    const { db, value } = scene
+    for (let left = 20; left > 0; left--) {
+      await atOnce(50, () => db.put(scene.anyKey(), value))
+      await atOnce(200, () => db.get(scene.anyKey()))
+    }
+    await delay(setup.restMs)
+    await meter.calibrate(setup.restMs / 4)
+  },
+
+  async open(name: string, n: number): Promise<void> {
+    const { use, baseline } = ROWS[name]!
+    const scene = new Scene(systems, n, cleanups)
+    jobs.use = await jobOf(use, scene)
+    if (jobs.use !== undefined) jobs.baseline = await jobOf(baseline[1], scene)
+  },
+
+  async turn(side: Side, durationMs: number): Promise<Cost | undefined> {
+    const job = jobs[side]
+    return job && (await meter.turn(job, durationMs))
+  },
+
+  async close(): Promise<void> {
+    jobs = {}
+    while (cleanups.length > 0) await cleanups.pop()!()
+  }
+}
+
+process.on('message', ([name, ...args]: [keyof Commands, ...unknown[]]) => {
+  const command = commands[name] as (...args: unknown[]) => Promise<unknown>
+  command(...args).then(
+    result => process.send!({ result } satisfies Reply),
+    (error: unknown) => process.send!({ failure: String(error) } satisfies Reply)
+  )
+})
+process.on('disconnect', () => process.exit())
