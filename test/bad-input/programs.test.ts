@@ -25,7 +25,7 @@ test.each([
     ['--only', 'no mutant is called that'],
     /^--only: no mutant has 'no mutant is called that' in its name or file, or as its rule\n$/u
   ],
-  ['bench/main.js', ['nothing'], /^unknown benchmark 'nothing'\nusage: (?:.*\n)+ {2}kv +\S.*\n/u],
+  ['bench/main.js', ['nothing'], /^unknown benchmark 'nothing'\nusage: (?:.*\n)+ {2}matrix +\S.*\n/u],
   ['sim/soak.js', ['--seeds', '0'], /^--seeds must be a positive integer, not '0'\n$/u],
   ['sim/soak.js', ['--seed', ''], /^--seed must be a positive integer, not ''\n$/u],
   ['sim/soak.js', ['--durability', 'none'], /^--durability must be sync or os, not 'none'\n$/u],
@@ -34,6 +34,8 @@ test.each([
   ['sim/mutants/main.js', ['--workers', '1.5'], /^--workers must be a positive integer, not '1.5'\n$/u],
   ['bench/main.js', ['formation', '--n', 'many'], /^--n must be a positive integer, not 'many'\n$/u],
   ['bench/main.js', ['failover', '--only', 'nothing'], /^--only must be one of kill, vanish, .*, not nothing\n$/u],
+  ['bench/main.js', ['matrix', '--only', 'get,gte*'], /^--only must be a list of get, .*, not 'gte\*'\n$/u],
+  ['bench/main.js', ['matrix', '--keys', 'short'], /^--keys must be one of sequential, uuid, long, not 'short'\n$/u],
   ['bench/main.js', ['ycsb', '--only', 'A,G'], /^--only must be a list of load, A, .*, not 'G'\n$/u],
   ['bench/main.js', ['ycsb', '--n', '1000,'], /^--n must be a positive integer, not ''\n$/u],
   ['bench/main.js', ['rebalance', '--gigabytes', '1GB'], /^--gigabytes must be a positive number, not '1GB'\n$/u],
@@ -59,6 +61,6 @@ test('a program whose reader is gone exits silently, and not with 0', async () =
 test('bench --help has a line for each benchmark', () => {
   const { status, stdout, stderr } = run('bench/main.js', ['--help'])
   expect([status, stderr]).toEqual([0, ''])
-  for (const name of ['membership', 'kv', 'limits', 'outage'])
+  for (const name of ['membership', 'matrix', 'cost', 'outage'])
     expect(stdout).toMatch(new RegExp(`^ {2}${name} +\\S`, 'm'))
 })

@@ -20,8 +20,6 @@ import { KEY_BYTES, VALUE_BYTES } from './large/records.ts'
 import { SCALE_PHASES, scaleBench } from './large/scale.ts'
 import { SCAN_PARTS, scansBench } from './large/scans.ts'
 import { PARTS, ycsbBench } from './large/ycsb.ts'
-import { limitsBench } from './limits/limits.ts'
-import { MECHANISM_NAMES, mechanismsBench } from './mechanisms/mechanisms.ts'
 import { KEY_SHAPES } from './matrix/keys.ts'
 import { matrixBench } from './matrix/matrix.ts'
 import { membershipBench } from './membership/bench.ts'
@@ -29,7 +27,6 @@ import { outageBench } from './namespaces/outage.ts'
 import { namespaceBench } from './namespaces/scenarios.ts'
 import { NETWORK_PARTS, networkBench } from './network/network.ts'
 import { PARTITIONS } from './partition-count.ts'
-import { OPERATIONS, peersBench } from './peers/peers.ts'
 import { QUEUE_PARTS, queueBench } from './peers/queue.ts'
 import { TRANSACTION_PARTS, transactionsBench } from './peers/transactions.ts'
 import { placementBench } from './placement.ts'
@@ -42,15 +39,8 @@ import { enginesBench } from './store/engines.ts'
 import { failoverBench } from './store/failover.ts'
 import { sessionsBench } from './store/sessions.ts'
 import { handoverBench } from './store/handover.ts'
-import { accessCostBench } from './store/access-cost.ts'
-import { httpCostBench } from './store/http-cost.ts'
-import { idleBench } from './store/idle.ts'
 import { indexesBench } from './store/indexes.ts'
-import { kvBench } from './store/kv.ts'
 import { largeValuesBench } from './store/large-values.ts'
-import { memoryBench } from './store/memory.ts'
-import { rangesBench } from './store/ranges.ts'
-import { rebalanceBench } from './store/rebalance.ts'
 import { SCALE_OUT_PARTS, scaleOutBench } from './store/scale-out.ts'
 import { snapshotBench } from './store/snapshot.ts'
 import { WATCH_PARTS, watchesBench } from './store/watches.ts'
@@ -134,9 +124,7 @@ async function medianOfRuns(values: Values, run: () => Promise<readonly object[]
 }
 
 async function rebalance(values: Values): Promise<readonly object[]> {
-  if (values.gigabytes === undefined) return await rebalanceBench({ keys: integerOption(values, 'n', undefined) })
-  if (values.n !== undefined) throw new UsageError('--n and --gigabytes both set the size: give one of them')
-  const bytes = positiveNumber('gigabytes', values.gigabytes) * 1e9
+  const bytes = positiveNumber('gigabytes', values.gigabytes ?? '1') * 1e9
   return await inScratchDirectory(() =>
     growthBench({
       bytes,
@@ -200,11 +188,6 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     summary: `the cost of every feature at two sizes (--against DIRECTORY, --only ROW,PREFIX*,..., --n RECORDS, --keys ${KEY_SHAPES.join('|')}, --value-bytes N, --runs TURNS, --seconds S)`,
     run: matrix
   },
-  kv: {
-    partitions: PARTITIONS,
-    summary: 'throughput, latency and CPU of puts and gets on a cluster of processes',
-    run: () => kvBench({ progress })
-  },
   compare: {
     partitions: PARTITIONS,
     summary:
@@ -229,21 +212,6 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     summary:
       'exact counts of the work per operation, or its CPU time (--against DIRECTORY, --only WORKLOAD,..., --functions N, --check, --record, --cpu, --runs N)',
     run: cost
-  },
-  peers: {
-    partitions: PARTITIONS,
-    summary:
-      'small puts and gets compared with etcd and Redis Cluster, if installed (--n CONCURRENCY,..., --only put|get, --runs WINDOWS, --seconds S)',
-    run: values =>
-      inScratchDirectory(() =>
-        peersBench({
-          concurrencies: listOption(values),
-          operations: choicesOption(values, OPERATIONS),
-          windows: integerOption(values, 'runs', undefined),
-          windowMs: durationOption(values, 'seconds'),
-          progress
-        })
-      )
   },
   ycsb: {
     partitions: PARTITIONS,
@@ -339,11 +307,6 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     summary: 'CPU time of imports, short commands and first programs (--against DIRECTORY, --runs N)',
     run: values => startupBench({ against: values.against, runs: integerOption(values, 'runs', undefined), progress })
   },
-  idle: {
-    partitions: PARTITIONS,
-    summary: 'CPU and memory of an idle node (--seconds S)',
-    run: values => idleBench(integerOption(values, 'seconds', undefined))
-  },
   aging: {
     partitions: PARTITIONS,
     summary:
@@ -367,16 +330,6 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
       'event-loop delay and memory of a host with a node in a thread, on its main thread, or none (--n RECORDS, --runs N)',
     run: values =>
       medianOfRuns(values, () => inScratchDirectory(() => embeddingBench(integerOption(values, 'n', undefined))))
-  },
-  http: {
-    partitions: PARTITIONS,
-    summary: 'puts and gets with and without the HTTP server (--runs TURNS)',
-    run: values => httpCostBench(integerOption(values, 'runs', undefined))
-  },
-  access: {
-    partitions: PARTITIONS,
-    summary: 'puts and gets with and without access control (--runs TURNS)',
-    run: values => accessCostBench(integerOption(values, 'runs', undefined))
   },
   indexes: {
     partitions: PARTITIONS,
@@ -405,7 +358,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   },
   rebalance: {
     partitions: PARTITIONS,
-    summary: 'how long data takes to move when nodes join (--n KEYS; or --gigabytes PER_NODE, --seconds S, --runs N)',
+    summary: 'how long data takes to move when nodes join (--gigabytes PER_NODE, --seconds S, --runs N)',
     run: rebalance
   },
   scale: {
@@ -457,20 +410,6 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
         })
       )
   },
-  mechanisms: {
-    partitions: PARTITIONS,
-    summary:
-      'the same scenario with and without a mechanism (--only prefetch|load-gate|bit-correction, --n RECORDS, --runs N)',
-    run: values =>
-      inScratchDirectory(() =>
-        mechanismsBench({
-          names: choicesOption(values, MECHANISM_NAMES),
-          records: integerOption(values, 'n', undefined),
-          runs: integerOption(values, 'runs', undefined),
-          progress
-        })
-      )
-  },
   handover: {
     summary: 'memory use while one large partition moves (--n MEBIBYTES)',
     run: values => handoverBench(integerOption(values, 'n', undefined))
@@ -480,19 +419,10 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     summary: 'how 8 MiB values affect the latency of small operations (--n ROUNDS)',
     run: values => largeValuesBench(integerOption(values, 'n', undefined))
   },
-  memory: {
-    summary: 'memory of a node with many keys, and after millions of writes (--only TEXT)',
-    run: values => memoryBench(values.only)
-  },
   snapshot: {
     summary: 'the longest wait of a write while a snapshot is taken (--n NODES,..., --runs SNAPSHOTS)',
     run: values => snapshotBench(listOption(values), integerOption(values, 'runs', undefined))
   },
-  ranges: {
-    summary: 'time per key of scans, clear and batches (--n KEYS, --only TEXT)',
-    run: values => rangesBench({ keys: integerOption(values, 'n', undefined), only: values.only, progress })
-  },
-  limits: { summary: 'raw ws, level and fsync on this machine, as a baseline', run: limitsBench },
   placement: { summary: 'balance and data movement of the placement strategies', run: placementBench },
   membership: {
     summary:
@@ -587,7 +517,7 @@ async function main(): Promise<number> {
   const { partitions } = benchmark
   if (values.json) process.stdout.write(`${JSON.stringify({ name, machine, partitions, rows })}\n`)
   else printTables(rows, partitions)
-  return values.check && rows.some(row => 'failure' in row) ? 1 : 0
+  return rows.some(row => 'failure' in row) ? 1 : 0
 }
 
 await runProgram(main)

@@ -14,7 +14,6 @@ import { untilIdle } from '../bench/large/usage.ts'
 import { ycsbBench } from '../bench/large/ycsb.ts'
 import { EtcdCluster } from '../bench/peers/etcd-cluster.ts'
 import { EtcdDriver } from '../bench/peers/etcd-driver.ts'
-import { mechanismsBench } from '../bench/mechanisms/mechanisms.ts'
 import { cpuTimeMs } from '../bench/store/cpu-time.ts'
 import { LINUX } from '../platform.ts'
 
@@ -94,18 +93,6 @@ test('scale runs every phase, also in several parts, and verifies the restored r
   for (const { phase, failed = 0, allocatedMib, openFiles } of rows)
     expect([failed, Number(allocatedMib) > 0, Number(openFiles) > 0], String(phase)).toEqual([0, true, true])
   expect(rows.at(-1)).toMatchObject({ usPerRecord: expect.any(Number), diskOverLive: expect.any(Number) })
-}, 600_000)
-
-test('mechanisms measures each scenario with and without its mechanism', async () => {
-  const rows = await mechanismsBench({ records: 2000, runs: 1 })
-  expect(rows).toMatchObject([
-    { table: 'prefetch', mechanism: 'on', ms: expect.any(Number) },
-    { table: 'prefetch', mechanism: 'off', ms: expect.any(Number) },
-    { table: 'load-gate', mechanism: 'on', blockedMs: expect.any(Number), errors: 0 },
-    { table: 'load-gate', mechanism: 'off', blockedMs: expect.any(Number) },
-    { table: 'bit-correction', mechanism: 'on', readableRecords: 2000 },
-    { table: 'bit-correction', mechanism: 'off', readableRecords: 0 }
-  ])
 }, 600_000)
 
 // The first build of the Go driver takes about a minute.

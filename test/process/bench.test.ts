@@ -4,23 +4,27 @@ import { THIS_CHECKOUT } from '../bench/compare/checkout.ts'
 import { compareBench } from '../bench/compare/compare.ts'
 import type { CountRow } from '../bench/compare/counts.ts'
 import type { TimingRow } from '../bench/compare/rows.ts'
-import { peersBench } from '../bench/peers/peers.ts'
+import { matrixBench } from '../bench/matrix/matrix.ts'
 import { queueBench } from '../bench/peers/queue.ts'
 import { enginesBench } from '../bench/store/engines.ts'
 import { failoverBench } from '../bench/store/failover.ts'
-import { idleBench } from '../bench/store/idle.ts'
-import { kvBench } from '../bench/store/kv.ts'
-import { rebalanceBench } from '../bench/store/rebalance.ts'
 import { scaleOutBench } from '../bench/store/scale-out.ts'
 import { sessionsBench } from '../bench/store/sessions.ts'
 import { startupBench } from '../bench/store/startup.ts'
 import { LINUX, POSIX } from '../platform.ts'
 
-const KEYS = 2000
-/** Size of one key and value in the rebalance benchmark. */
-const ENTRY_BYTES = 112
-
 describe('benchmarks', () => {
+  test.runIf(LINUX)('matrix: every row passes its checks, and the meter sees sends and reads', async () => {
+    const rows = await matrixBench({ records: 100, keyShape: 'uuid', turns: 1, turnMs: 1, restMs: 400 })
+    expect(rows.filter(({ failure, cpuUs }) => failure !== undefined || cpuUs === null)).toEqual([])
+    const [small, large] = rows.filter(({ row }) => row === 'count-all')
+    expect([small!.n, large!.n]).toEqual([100, 1000])
+    expect(large!.reads).toBeGreaterThanOrEqual(1000)
+    expect(large!.sends).toBeGreaterThan(0)
+    expect(large!.growth! / (large!.cpuUs! / small!.cpuUs!)).toBeCloseTo(0.1, 1)
+    expect(rows.findLast(({ row }) => row === 'large-get')!.bytes).toBeGreaterThan(19_000)
+  })
+
   test('startup: measures the peers and every program', async () => {
     const rows = await startupBench({ runs: 1 })
     expect(rows.map(({ program }) => program)).toEqual(
@@ -57,48 +61,12 @@ describe('benchmarks', () => {
     expect(row!.files).toBeGreaterThan(row!.serverFiles!)
   })
 
-  test('peers: measures puts and gets for each installed system, with ratios if etcd is installed', async () => {
-    const rows = await peersBench({ concurrencies: [16], warmUpMs: 0, windows: 1, windowMs: 1000 })
-    expect(rows.filter(({ system }) => system === 'coterie').map(({ operation }) => operation)).toEqual(['put', 'get'])
-    for (const { operation, opsPerSecond, ratioToEtcd } of rows) {
-      const etcd = rows.find(row => row.system === 'etcd' && row.operation === operation)
-      if (etcd === undefined) expect(ratioToEtcd).toBeUndefined()
-      else expect(ratioToEtcd).toBeCloseTo(opsPerSecond / etcd.opsPerSecond, 2)
-    }
-  })
-
   test('queue: has a row for each part, and says that Redis is not replicated', async () => {
     const rows = await queueBench({ backlog: 1000, runs: 1, windowMs: 200 })
     const ours = rows.filter(({ system }) => system === 'coterie')
     expect(ours.map(({ table }) => table)).toEqual(['workers', 'empty', 'latency', 'backlog'])
     expect(ours[0]!['sixteenWorkersPerSecond']).toBeGreaterThan(0)
     for (const row of rows) if (row['system'] === 'bullmq') expect(row['promise']).toContain('not replicated')
-  })
-
-  test.runIf(LINUX)('idle: a node uses more memory than an empty process', async () => {
-    const [node, empty] = await idleBench(2)
-    expect(node!.allocatedMiB).toBeGreaterThan(empty!.allocatedMiB)
-    expect(node!.residentMiB).toBeGreaterThan(node!.allocatedMiB)
-  })
-
-  test('kv: has one row per case, and separates leader and follower CPU for a single partition', async () => {
-    const rows = await kvBench({ durabilities: ['sync'], concurrencies: [16], valueBytes: [100], compileMs: 0 })
-    expect(rows.map(({ operation, concurrency, keys }) => [operation, concurrency, keys])).toEqual([
-      ['put', 16, 'all partitions'],
-      ['put', 64, 'one partition'],
-      ['get', 16, 'all partitions'],
-      ['get', 64, 'one partition']
-    ])
-    for (const row of rows) {
-      expect(row.p50Ms).toBeGreaterThan(0)
-      expect(row.p99Ms).toBeGreaterThanOrEqual(row.p50Ms)
-      expect(row.p999Ms).toBeGreaterThanOrEqual(row.p99Ms)
-      expect(row.ratioToLimit).toBeGreaterThan(0)
-      expect(row.ratioToLimit).toBeLessThan(1)
-    }
-    // The leader serves reads by itself under its lease.
-    const [, , , read] = rows
-    if (LINUX) expect(read!.leaderCpuUs).toBeGreaterThan(read!.followerCpuUs!)
   })
 
   test.runIf(LINUX)('scale-out: compares a cluster with the smallest one, its control and its variants', async () => {
@@ -154,16 +122,5 @@ describe('benchmarks', () => {
     expect(row).toMatchObject({ clients: 20, scenario: 'kill', lostKeys: 0 })
     expect(row!.deletedAfterMs).toBeGreaterThan(0)
     await expect(sessionsBench(20, 'nothing')).rejects.toMatchObject({ code: 'USAGE' })
-  })
-
-  test('rebalance: moves the lower bound, with no duplicate moves', async () => {
-    const [row] = await rebalanceBench({ keys: KEYS, joins: [2], warmUpMs: 0 })
-    expect(row).toMatchObject({ joined: 2, duplicates: 0, failed: 0 })
-    // On a busy machine the processes may join one at a time.
-    expect(row!.viewChanges).toBeLessThanOrEqual(2)
-    expect(row!.moves).toBe(row!.lowerBound)
-    expect(row!.done).toBeLessThanOrEqual(row!.moves)
-    expect(row!.bytesLowerBound).toBe(Math.round(((row!.moves * KEYS) / 256) * ENTRY_BYTES))
-    expect(row!.bytes).toBeGreaterThan(row!.bytesLowerBound / 2)
   })
 })

@@ -1,10 +1,9 @@
 /**
  * Decides whether to read on the event loop or on the thread pool.
  *
- * A cached read takes a few microseconds, and handing it to a thread costs ten times as much (`npm run bench -- limits`
- * measures both). A read that waits for the device, however, would block the event loop. Reads therefore run on the
- * event loop while they are fast on average. Otherwise they move to the thread pool, and the event loop is retried
- * periodically.
+ * A cached read takes a few microseconds, and handing it to a thread costs ten times as much. A read that waits for
+ * the device, however, would block the event loop. Reads therefore run on the event loop while they are fast on average.
+ * Otherwise they move to the thread pool, and the event loop is retried periodically.
  *
  * Pure.
  */

@@ -2,7 +2,7 @@
  * Benchmark: what light, steady work costs a cluster over time.
  *
  * The table `costs` has the writes of each kind of work, on a new cluster each. The table `growth` samples the files
- * and the memory of one cluster that does all kinds at once. All figures are per node.
+ * and the memory of one cluster that does all kinds at once, or puts without a pause. All figures are per node.
  */
 import { setTimeout as delay } from 'node:timers/promises'
 import { UsageError } from '../../program.ts'
@@ -17,7 +17,7 @@ const GROWTH_SAMPLES = 12
 /** Work whose cost depends on its pace, because it leaves deleted records behind. */
 const ALSO_IN_BURSTS: readonly WorkloadName[] = ['expiring-key', 'delete', 'job']
 
-export const AGING_PARTS = [...(Object.keys(WORKLOADS) as WorkloadName[]), 'growth'] as const
+export const AGING_PARTS = [...(Object.keys(WORKLOADS) as WorkloadName[]), 'growth', 'full-logs'] as const
 
 export interface AgingOptions {
   readonly against?: readonly string[] | undefined
@@ -50,6 +50,7 @@ export interface CostRow {
 export type GrowthRow = Sizes & {
   readonly table: 'growth'
   readonly system: string
+  readonly workload: 'growth' | 'full-logs'
   readonly seconds: number
   /** Since the start. */
   readonly diskMb: number
@@ -89,23 +90,25 @@ async function measureCost(
 
 async function measureGrowth(
   cluster: MeteredCluster,
-  system: string,
+  { system, workload }: Pick<GrowthRow, 'system' | 'workload'>,
   durationMs: number,
   report: (row: GrowthRow) => void
 ): Promise<void> {
   const works: Work[] = []
+  if (workload === 'full-logs') works.push(await WORKLOADS.put(cluster))
   // Overwrites would bring back the records that `delete` has deleted.
-  for (const [name, setUp] of Object.entries(WORKLOADS)) if (name !== 'put') works.push(await setUp(cluster))
+  else for (const [name, setUp] of Object.entries(WORKLOADS)) if (name !== 'put') works.push(await setUp(cluster))
+  const pace = workload === 'full-logs' ? 'steady' : 'trickle'
   const [before, beganMs] = [await cluster.counters(), performance.now()]
   const sample = async (): Promise<void> => {
     for (let taken = 0; taken <= GROWTH_SAMPLES; taken++) {
       await delay(Math.max(0, beganMs + (taken * durationMs) / GROWTH_SAMPLES - performance.now()))
       const seconds = Math.round((performance.now() - beganMs) / 1000)
       const diskMb = rounded(((await cluster.counters()).diskBytes - before.diskBytes) / 1e6)
-      report({ table: 'growth', system, seconds, diskMb, ...(await cluster.sizes()) })
+      report({ table: 'growth', system, workload, seconds, diskMb, ...(await cluster.sizes()) })
     }
   }
-  await Promise.all([sample(), ...works.map(work => drive(work, 'trickle', durationMs))])
+  await Promise.all([sample(), ...works.map(work => drive(work, pace, durationMs))])
   for (const work of works) await work.end?.()
 }
 
@@ -127,7 +130,8 @@ export async function agingBench(options: AgingOptions = {}): Promise<(CostRow |
     for (const pace of paces) {
       for (const { system, root } of checkouts) {
         await MeteredCluster.run(root, megabytes * 1e6, async cluster => {
-          if (part === 'growth') await measureGrowth(cluster, system, durationMs, report)
+          if (part === 'growth' || part === 'full-logs')
+            await measureGrowth(cluster, { system, workload: part }, durationMs, report)
           else report(await measureCost(cluster, { system, workload: part, pace }, durationMs))
         })
       }

@@ -6,7 +6,8 @@ import { keyOf, type MeteredCluster, newValue } from './metered-cluster.ts'
 /** How many operations start together, and the pause after them. */
 export const PACES = Object.freeze({
   trickle: { operations: 1, pauseMs: 200 },
-  bursts: { operations: 300, pauseMs: 3000 }
+  bursts: { operations: 300, pauseMs: 3000 },
+  steady: { operations: 256, pauseMs: 0 }
 })
 export type Pace = keyof typeof PACES
 

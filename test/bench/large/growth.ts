@@ -9,7 +9,6 @@ import type { Client } from '../../../store/index.ts'
 import type { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { measureLevelCopy } from '../limits/level-copy.ts'
 import { ratio } from '../samples.ts'
-import { totals } from '../store/rebalance.ts'
 import { Traffic, WARM_UP_MS } from '../store/traffic.ts'
 import { keyOf, randomBelow, randomValue, RECORD_BYTES } from './records.ts'
 import { repeat, type Row } from './report.ts'
@@ -96,7 +95,9 @@ async function move(subject: CoterieSubject, limitMbPerSecond: number, waitMs: n
     const ms = performance.now() - beganMs
     await traffic.stop()
     const during = traffic.take()
-    const { viewChanges, bytes } = totals(statuses, epoch)
+    const rebalances = statuses.flatMap(status => status.rebalances).filter(rebalance => rebalance.epoch > epoch)
+    const viewChanges = new Set(rebalances.map(rebalance => rebalance.epoch)).size
+    const bytes = sum(rebalances.map(rebalance => rebalance.bytes))
     // The rate counts the live data that has to move, so that sending more than that does not raise it.
     const movedMb = (MOVED_SHARE * data.records * RECORD_BYTES) / 1e6
     const mbPerSecond = (movedMb / ms) * 1000

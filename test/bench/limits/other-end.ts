@@ -12,7 +12,7 @@ export interface OtherEnd<Where> {
  * @throws {Error} if the process exits before it is ready
  */
 export async function startOtherEnd<Where>(
-  program: 'echo-process' | 'ws-echo-process' | 'level-sender-process',
+  program: 'level-sender-process',
   args: readonly string[] = []
 ): Promise<OtherEnd<Where>> {
   const folder = import.meta.url.endsWith('.ts') ? '../../../dist/test/bench/limits' : '.'

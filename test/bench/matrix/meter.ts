@@ -16,6 +16,14 @@ export const V8_FLAGS = ['--v8-pool-size=1', '--single-threaded-gc']
 export const costOf = (figure: (name: keyof Cost) => number): Cost =>
   Object.fromEntries(FIGURES.map(name => [name, figure(name)])) as Cost
 
+/** Ends the turn of a job that mostly waits. */
+const ELAPSED_FACTOR_MAX = 5
+
+function ownUs(): number {
+  const { user, system } = process.cpuUsage()
+  return user + system
+}
+
 const threadUs = (pid: number, thread: string): number =>
   parseInt(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, 'utf8')) / 1000
 
@@ -74,9 +82,10 @@ export class Meter {
     this.#idle = costOf(name => (name === 'ms' ? 0 : idle[name] / idle.ms))
   }
 
-  /** Runs a job at least once, and until `durationMs` have passed. Returns the cost of one run. */
+  /** Runs a job at least once, and until this process has used `durationMs` of CPU time. Returns the cost of one run. */
   async turn({ arrange, run, runs = 1, pids = [] }: Job, durationMs: number): Promise<Cost> {
-    const endMs = performance.now() + durationMs
+    const [endUs, endMs] = [ownUs() + 1000 * durationMs, performance.now() + ELAPSED_FACTOR_MAX * durationMs]
+    const hasTime = (): boolean => ownUs() < endUs && performance.now() < endMs
     let [total, count] = [costOf(() => 0), 0]
     do {
       await arrange?.()
@@ -84,10 +93,10 @@ export class Meter {
       do {
         await run()
         count += runs
-      } while (arrange === undefined && performance.now() < endMs)
+      } while (arrange === undefined && hasTime())
       const [after, sum] = [this.#read(pids), total]
       total = costOf(name => sum[name] + after[name] - before[name])
-    } while (performance.now() < endMs)
+    } while (hasTime())
     return costOf(name => Math.max(0, total[name] - this.#idle[name] * total.ms) / count)
   }
 
@@ -95,7 +104,6 @@ export class Meter {
     const { pid } = process
     const exitedUs = 1000 * exitedChildrenCpuMs(pid)
     const othersUs = pids.reduce((sum, other) => sum + processUs(other), exitedUs) - threadUs(pid, this.#compiler)
-    const { user, system } = process.cpuUsage()
-    return { ...this.#counts, cpuUs: user + system + othersUs, ms: performance.now() }
+    return { ...this.#counts, cpuUs: ownUs() + othersUs, ms: performance.now() }
   }
 }

@@ -10,6 +10,8 @@ export type Side = 'use' | 'baseline'
 export type Commands = typeof commands
 export type Reply = { readonly result: unknown } | { readonly failure: string }
 
+const WARM_UP_ROUNDS_MAX = 40
+
 let meter: Meter
 let systems: Systems
 let jobs: Partial<Record<Side, Job | undefined>> = {}
@@ -19,12 +21,14 @@ const commands = {
   async start(setup: Setup): Promise<void> {
     meter = new Meter(setup.root)
     systems = await startSystems(setup)
-    // Most baselines are gets and puts, so their code must be warm from the first row on.
+    // Warms up the code that most rows share, so that the first rows are not the dearest.
     const scene = new Scene(systems, 1, cleanups)
     const { db, value } = scene
-    for (let left = 20; left > 0; left--) {
+    for (let left = Math.min(WARM_UP_ROUNDS_MAX, setup.records / 50); left > 0; left--) {
       await atOnce(50, () => db.put(scene.anyKey(), value))
-      await atOnce(200, () => db.get(scene.anyKey()))
+      await atOnce(100, () => db.get(scene.anyKey()))
+      await atOnce(10, () => db.iterator(scene.someRange(20)).all())
+      await db.getMany(scene.someKeys(100))
     }
     await delay(setup.restMs)
     await meter.calibrate(setup.restMs / 4)
@@ -39,7 +43,10 @@ const commands = {
 
   async turn(side: Side, durationMs: number): Promise<Cost | undefined> {
     const job = jobs[side]
-    return job && (await meter.turn(job, durationMs))
+    if (job === undefined) return undefined
+    // Read leases may have expired while the other processes had their turns.
+    await systems.cluster.db.keys({ limit: 1 }).all()
+    return await meter.turn(job, durationMs)
   },
 
   async close(): Promise<void> {

@@ -1,7 +1,0 @@
-/** The rows of `npm run bench -- limits`. */
-
-export interface LimitRow {
-  readonly limit: string
-  readonly unit: string
-  readonly value: number
-}
