@@ -40,6 +40,7 @@ const withCache =
       equal(stored.filter(Boolean).length, s.n)
     }
     await setAll()
+    if (s.n > 1) await s.rest(0.5)
     return await use(s, { cache, keys, setAll })
   }
 
@@ -67,6 +68,7 @@ const withSessions =
       prefix: s.newPrefix()
     }) as unknown as SessionStore
     await atOnce(s.n, id => store.set(String(id), { cookie: newCookie(), user: s.value }))
+    if (s.n > 1) await s.rest(0.5)
     return () => run(s, store)
   }
 

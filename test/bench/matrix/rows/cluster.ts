@@ -2,18 +2,20 @@
 import { equal } from 'node:assert/strict'
 import type { Service } from '../../../../store/index.ts'
 import { connectToEtcd, onEtcd } from '../etcd.ts'
-import { ALL_RECORDS, GET, repeated, type Rows, type Use } from '../row.ts'
+import { ALL_RECORDS, GET, type Rows, type Use } from '../row.ts'
 import type { Scene } from '../scene.ts'
 import { LOG } from '../systems.ts'
 
+const SERVICE_PARTITIONS = 64
+
 /** A service on all nodes that returns its message. */
 const withEcho =
-  (partitionsOf: (scene: Scene) => number, run: (scene: Scene, service: Service) => Promise<unknown>): Use =>
+  (run: (scene: Scene, service: Service) => Promise<unknown>): Use =>
   async s => {
     const { coterie, cluster } = s.systems
     const options = {
       name: s.newName(),
-      partitions: partitionsOf(s),
+      partitions: SERVICE_PARTITIONS,
       acquire: () => ({}),
       release() {},
       call: (message: unknown) => message
@@ -48,19 +50,11 @@ export const CLUSTER_ROWS: Rows = {
   'status-healthy': { baseline: GET, use: s => () => s.db.waitFor('healthy') },
   'service-call': {
     baseline: GET,
-    use: withEcho(
-      () => 64,
-      async (s, service) => equal(await service.call(s.anyKey(), s.value), s.value)
-    )
+    use: withEcho(async (s, service) => equal(await service.call(s.anyKey(), s.value), s.value))
   },
   'service-callAll': {
-    size: 12,
-    sizeMax: 250,
-    baseline: repeated(GET),
-    use: withEcho(
-      s => s.n,
-      (s, service) => service.callAll(s.value)
-    )
+    baseline: GET,
+    use: withEcho(async (s, service) => equal((await service.callAll(s.value)).length, SERVICE_PARTITIONS))
   },
   'node-restart': {
     size: ALL_RECORDS,

@@ -18,6 +18,7 @@ const addJobs = (s: Scene, queue: Queue<string>): Promise<unknown> => atOnce(s.n
 const withBacklog = (run: (scene: Scene, queue: Queue<string>) => Promise<unknown>): Use =>
   withQueue(async (s, queue) => {
     await addJobs(s, queue)
+    await s.rest(0.5)
     return () => run(s, queue)
   })
 

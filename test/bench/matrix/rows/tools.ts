@@ -16,7 +16,7 @@ async function runNode(...args: string[]): Promise<string> {
 }
 
 const runCli = ({ systems }: Scene, args: readonly string[], { addresses } = systems.cluster): Promise<string> =>
-  runNode(cliOf(systems.root), '--node', addresses[0]!, ...args)
+  runNode(cliOf(systems.root), ...args, '--node', addresses[0]!)
 
 const EMPTY_PROGRAM: Baseline = ['empty program', () => () => runNode('--eval', '')]
 
