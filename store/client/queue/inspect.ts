@@ -19,23 +19,19 @@ import { type ShardState, shardState } from '../../protocol/queue-state.ts'
 import { entriesOf } from '../../protocol/scan-messages.ts'
 import { decodeUserValue } from '../../protocol/user-values.ts'
 import type { CallOptions } from '../options.ts'
-import { countFitting, type RequestWindow } from '../pace.ts'
+import type { RequestWindow } from '../pace.ts'
 import { recordPages, windowFor } from '../records.ts'
-import { readMany } from '../requests.ts'
+import { BYTES_MAX, readMany } from '../requests.ts'
 import { type PerformOptions, RECORDS } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import type { JobInfo, JobState, QueueCounts } from './job-info.ts'
+import { type Found, LISTED_JOBS_MAX, type ListingSteps } from './listing-steps.ts'
 
 const PAGE_RECORDS = 1024
-/** A listing holds the values of at most this many jobs at a time. */
-const LISTED_JOBS = 32
-/** It looks up the sizes of this many at once. A record with an error has up to 10 KB, so they fit into any window. */
-const SIZED_JOBS = 2 * LISTED_JOBS
+/** The record of a worker may list `batchMax` IDs. */
+const PAGE_WORKERS = 32
 
 const parse = <Value>(bytes: Buffer): Value => JSON.parse(bytes.toString()) as Value
-
-export const bytesOf = (found: readonly (Buffer | undefined)[]): number =>
-  found.reduce((sum, bytes) => sum + (bytes?.length ?? 0), 0)
 
 const rangeOf = (prefix: string, from = ''): KeyRange => ({
   from: Buffer.from(prefix + from),
@@ -132,7 +128,7 @@ export class ShardReader {
 
   async *#workers(): AsyncGenerator<[worker: string, record: WorkerRecord], void> {
     const prefix = this.#prefix + PATHS.worker('')
-    for await (const page of this.#pages(rangeOf(prefix), 'entries', LISTED_JOBS))
+    for await (const page of this.#pages(rangeOf(prefix), 'entries', PAGE_WORKERS))
       for (const [key, record] of entriesOf(page)) yield [key.toString().slice(prefix.length), parse(record)]
   }
 
@@ -145,34 +141,33 @@ export class ShardReader {
     return undefined
   }
 
-  /** Returns the jobs in the order of their list. Those in the inbox come last. */
-  async *list(list: JobState): AsyncGenerator<JobInfo, void> {
-    const { expired } = await this.#expired(await this.state(0))
-    const read = async (ids: readonly string[]): Promise<Iterable<JobInfo>> =>
-      decodeJobs(ids, await this.#window.send(0, () => this.#readJobs(ids), bytesOf), expired, list)
+  /**
+   * Returns the jobs in the order of their list. Those in the inbox come last. The inbox is read before the list, so that
+   * a job that moves from one to the other is not missed.
+   */
+  async *list(list: JobState, steps: ListingSteps): AsyncGenerator<JobInfo, void> {
+    const hasInbox = list === 'waiting' || list === 'delayed'
+    const state = await this.state(hasInbox ? Infinity : 0)
+    const { expired } = await this.#expired(state)
+    for await (const ids of this.#listedIds(list, hasInbox ? state.inbox : [], expired))
+      for await (const [step, found] of steps.read(ids, this.#window, (...args) => this.#readJobs(...args)))
+        yield* decodeJobs(step, found, expired, list)
+  }
+
+  async *#listedIds(list: JobState, inbox: ShardState['inbox'], expired: Expired): AsyncGenerator<string[], void> {
     if (list === 'running') {
-      for await (const [, { jobs }] of this.#workers()) for (const [id] of Object.values(jobs)) yield* await read([id])
+      for await (const [, { jobs }] of this.#workers()) yield Object.values(jobs).map(([id]) => id)
       return
     }
     const moved = new Set([...expired].filter(([, { job }]) => job.state === list).map(([id]) => id))
-    for (const id of moved) yield* await read([id])
-    for await (const page of this.#pages(rangeOf(`${this.#prefix}${list}/`), 'entries', SIZED_JOBS)) {
+    yield [...moved]
+    const unlisted = new Set(inbox.map(([id]) => id))
+    for await (const page of this.#pages(rangeOf(`${this.#prefix}${list}/`), 'entries', LISTED_JOBS_MAX)) {
       const ids = entriesOf(page).map(([, item]) => parse<ListItem>(item)[0])
-      for await (const step of this.#steps(ids.filter(id => !moved.has(id)))) yield* await read(step)
+      for (const id of ids) unlisted.delete(id)
+      yield ids.filter(id => !moved.has(id))
     }
-    if (list === 'dead') return
-    for (const [id] of (await this.state()).inbox) yield* await read([id])
-  }
-
-  /** Splits IDs into groups whose jobs fit into the window. A record is read again with its value, to match it. */
-  async *#steps(ids: string[]): AsyncGenerator<string[], void> {
-    const records = ids.length > 1 ? await this.#read(ids.map(PATHS.job)) : []
-    const sizeOf = (record: Buffer | undefined): number => (record ? record.length + parse<JobRecord>(record).bytes : 0)
-    for (const sizes = ids.map((_, index) => sizeOf(records[index])); ids.length > 0; ) {
-      const count = countFitting(sizes.slice(0, LISTED_JOBS), this.#window.shareBytes, bytes => bytes)
-      sizes.splice(0, count)
-      yield ids.splice(0, count)
-    }
+    yield [...unlisted]
   }
 
   async job(id: string): Promise<JobInfo | undefined> {
@@ -192,17 +187,24 @@ export class ShardReader {
     return reportedState(expired.get(id)?.job ?? job)
   }
 
-  #readJobs(ids: readonly string[]): Promise<(Buffer | undefined)[]> {
-    return this.#read(ids.flatMap(id => [PATHS.job(id), PATHS.value(id)]))
+  #readJobs(ids: readonly string[], bytesMax?: number): Promise<Found> {
+    return this.#read(
+      ids.flatMap(id => [PATHS.job(id), PATHS.value(id)]),
+      bytesMax
+    )
   }
 
-  values(ids: readonly string[]): Promise<(Buffer | undefined)[]> {
+  values(ids: readonly string[]): Promise<Found> {
     return this.#read(ids.map(PATHS.value))
   }
 
-  #read(paths: readonly string[]): Promise<(Buffer | undefined)[]> {
+  #read(paths: readonly string[], bytesMax?: number): Promise<Found> {
     const keys = paths.map(path => Buffer.from(this.#prefix + path))
-    return readMany(this.#runner, keys, { ...RECORDS, ...this.#options })
+    return readMany(this.#runner, keys, {
+      ...RECORDS,
+      ...this.#options,
+      ...(bytesMax !== undefined && { [BYTES_MAX]: bytesMax })
+    })
   }
 
   #pages(range: KeyRange, returns: 'entries' | 'count', limit: number): ReturnType<typeof recordPages> {
@@ -211,12 +213,7 @@ export class ShardReader {
 }
 
 /** Decodes one job at a time, because a value can take 100 times its size. @param found each record and its value */
-function* decodeJobs(
-  ids: readonly string[],
-  found: readonly (Buffer | undefined)[],
-  expired: Expired,
-  only?: JobState
-): Generator<JobInfo> {
+function* decodeJobs(ids: readonly string[], found: Found, expired: Expired, only?: JobState): Generator<JobInfo> {
   for (const [index, id] of ids.entries()) {
     const [record, value] = [found[2 * index], found[2 * index + 1]]
     if (record === undefined || value === undefined) continue

@@ -1,16 +1,48 @@
 /** The commands and reads that jobs cost, and how busy a worker stays, in virtual time. */
 import { afterEach, describe, expect, test, vi } from 'vitest'
+import { INTERNALS } from '../../../../../store/client/internals.ts'
 import { ShardReader } from '../../../../../store/client/queue/inspect.ts'
 import { ShardLink } from '../../../../../store/client/queue/shard-link.ts'
 import { Distances } from '../../../../../store/client/routing/distances.ts'
 import { Shard } from '../../../../../store/commands/queue/shard.ts'
 import { QUEUE_LIMITS, shardOfJob, SHARDS } from '../../../../../store/protocol/queue-records.ts'
-import { inWorld, range } from './world.ts'
+import { inWorld, list, range } from './world.ts'
 
 afterEach(() => void vi.restoreAllMocks())
 
 const perShard = (ids: readonly string[]): number[] =>
   range(SHARDS).map(shard => ids.filter(id => shardOfJob(id) === shard).length)
+
+describe('listing jobs', () => {
+  /** Lists jobs with values of these sizes from one shard. Returns the number of requests, and of keys in its reads. */
+  async function listingCost(sizes: readonly number[]): Promise<{ requests: number; keys: number }> {
+    const cost = { requests: 0, keys: 0 }
+    await inWorld(async ({ db }) => {
+      const queue = db.queue('jobs')
+      await Promise.all(sizes.map((bytes, index) => queue.add('x'.repeat(bytes), { id: `{one}${index}` })))
+      const perform = vi.spyOn(db[INTERNALS]().runner, 'perform')
+      const jobs = await list(queue, 'waiting')
+      expect(jobs.map(({ id, value }) => `${id} ${(value as string).length}`).sort()).toEqual(
+        sizes.map((bytes, index) => `{one}${index} ${bytes}`).sort()
+      )
+      cost.requests = perform.mock.calls.length
+      for (const [payload] of perform.mock.calls) if (payload.kind === 'read') cost.keys += payload.keys.length
+    })
+    return cost
+  }
+
+  test('reads each small job once, and 256 of them in two requests', async () => {
+    const { requests, keys } = await listingCost(range(1024).map(() => 10))
+    expect(keys).toBe(2 * 1024)
+    // Each shard's state and first page, and the steps that double from 32 jobs.
+    expect(requests).toBeLessThanOrEqual(2 * SHARDS + 2 * 4 + 3)
+  })
+
+  test('jobs of very uneven sizes waste a bounded share of the reads', async () => {
+    const sizes = range(400).map(index => (index % 100 > 97 ? 2_500_000 : 10))
+    expect((await listingCost(sizes)).keys).toBeLessThanOrEqual(3 * 2 * sizes.length)
+  })
+})
 
 describe('adding jobs without IDs', () => {
   test('64 at a time takes at most one command per 32 jobs, in each queue', () =>

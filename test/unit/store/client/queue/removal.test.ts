@@ -1,17 +1,20 @@
 /** Purging and removing queues, and the rule that a queue with jobs is always listed. */
 import { describe, expect, test } from 'vitest'
+import { RECORDS } from '../../../../../store/client/calls/call.ts'
+import { runCommand } from '../../../../../store/client/commands.ts'
 import { INTERNALS } from '../../../../../store/client/internals.ts'
+import { ShardReader } from '../../../../../store/client/queue/inspect.ts'
 import { occupiedQueues } from '../../../../../store/client/queue/occupancy.ts'
 import { recordPages } from '../../../../../store/client/records.ts'
 import type { Client, Job, Queue } from '../../../../../store/index.ts'
 import { prefixEnd } from '../../../../../store/protocol/key-range.ts'
-import { nameKey, shardOfJob, shardPrefix, SHARDS } from '../../../../../store/protocol/queue-records.ts'
+import { nameKey, QUEUE_COMMAND, shardOfJob, shardPrefix, SHARDS } from '../../../../../store/protocol/queue-records.ts'
 import { PURGE_STATES, PURGED_JOBS_MAX, SEAL_PATH } from '../../../../../store/protocol/queue-removal.ts'
 import { entriesOf } from '../../../../../store/protocol/scan-messages.ts'
 import { WIRE_LIMITS } from '../../../../../store/protocol/wire-limits.ts'
 import { createTestWorld } from '../../../../../store/testing/index.ts'
 import { seedsToRun } from '../../../../effort.ts'
-import { inWorld, never, range } from './world.ts'
+import { inWorld, list, never, range } from './world.ts'
 
 const NONE = { waiting: 0, delayed: 0, running: 0, dead: 0 }
 const HOUR = 3_600_000
@@ -26,6 +29,29 @@ async function enqueueAndDie(client: Client, delays: Record<string, number>): Pr
     for (const [id, delayMs] of Object.entries(delays)) await tx.enqueue('jobs', null, { id, delayMs })
   })
 }
+
+test.each(['before', 'after'] as const)(
+  'a job that leaves the inbox %s a listing has read the list is listed once',
+  when =>
+    inWorld(async ({ world, db, connect }) => {
+      const queue = db.queue('jobs')
+      await queue.add(null, { id: '{one}listed' })
+      await enqueueAndDie(await connect(), { '{one}inbox': 0 })
+      await world.sleep(1000)
+      const { runner } = db[INTERNALS]()
+      const [perform, tag] = [runner.perform.bind(runner), shardPrefix('jobs', shardOfJob('{one}inbox'))]
+      const move = () => runCommand(runner, QUEUE_COMMAND, { inbox: ['{one}inbox'] }, { tag, ...RECORDS })
+      runner.perform = async (payload, ...rest) => {
+        const isList = payload.kind === 'scan' && Buffer.from(payload.scan.from).toString() === `${tag}waiting/`
+        if (isList && when === 'before') await move()
+        const response = await perform(payload, ...rest)
+        if (isList && when === 'after') await move()
+        return response
+      }
+      expect((await list(queue, 'waiting')).map(({ id }) => id)).toEqual(['{one}listed', '{one}inbox'])
+      expect((await new ShardReader(runner, tag).state()).inbox).toEqual([])
+    })
+)
 
 /** The paths of the records of the queue `jobs`. A TTL is marked, because it keeps its partition from idling. */
 async function leftovers(db: Client): Promise<string[]> {
