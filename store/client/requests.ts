@@ -32,6 +32,9 @@ export const LOG_INDEXES = Symbol('logIndexes')
 /** With this option a read fails with STORE_INVALID_VALUE instead of transferring more than this many bytes. */
 export const BYTES_MAX = Symbol('bytesMax')
 
+/** With this option the keys of a read may show different moments, which saves their validation. */
+export const PER_KEY = Symbol('perKey')
+
 /** The client's method that requests the hot keys of a node. */
 export const HOT_KEYS = Symbol('hotKeys')
 
@@ -40,6 +43,7 @@ export type ByteReadOptions = ReadOptions &
   PerformOptions & {
     readonly snapshot?: unknown
     readonly [KEYS_ONLY]?: true
+    readonly [PER_KEY]?: true
     readonly [BYTES_MAX]?: number
     readonly [LENGTHS]?: number[]
     readonly [LOG_INDEXES]?: number[]

@@ -62,14 +62,20 @@ export async function scanPage(
   const entries: Entry[] = []
   const unfinished = (): JsonEntryList => ({ entries, next: cursorOf(prefix, entries.at(-1)!.key) })
   let bytes = 0
-  for await (const item of client.iterator(options)) {
-    if (entries.length === limit) return unfinished()
-    const [key, value, ttlMs] = item as ScanItem
-    entries.push({ key, value: value!, ttlMs })
-    bytes += sizeOfEntry(entries.at(-1)!)
-    if (bytes >= PAGE_BYTES) return unfinished()
+  const iterator = client.iterator(options)
+  try {
+    // `next` would begin with a short round, as if the caller might stop early.
+    for (let items; (items = await iterator.nextv(limit + 1)).length > 0; )
+      for (const [key, value, ttlMs] of items as ScanItem[]) {
+        if (entries.length === limit) return unfinished()
+        entries.push({ key, value: value!, ttlMs })
+        bytes += sizeOfEntry(entries.at(-1)!)
+        if (bytes >= PAGE_BYTES) return unfinished()
+      }
+    return { entries }
+  } finally {
+    await iterator.close()
   }
-  return { entries }
 }
 
 /**

@@ -7,7 +7,7 @@
 import { jsonField } from '../../membership/base/index.ts'
 import { partitionOf } from '../../ring/index.ts'
 import type { Client } from '../client/client.ts'
-import { KEYS_ONLY } from '../client/requests.ts'
+import { KEYS_ONLY, PER_KEY } from '../client/requests.ts'
 import { decodeAgreedState } from '../protocol/agreed-state.ts'
 import { bytesParameter, HttpError, requireParameters } from './responses.ts'
 
@@ -92,7 +92,7 @@ export async function listKeys(client: Client<Buffer, Buffer>, query: KeyQuery, 
   // One more key shows whether there is a next page.
   const found = await client.keys({ prefix, ...(after && { gt: after }), limit: limit + 1, signal }).all()
   const keys = found.slice(0, limit)
-  const withoutValues = { [KEYS_ONLY]: true, signal }
+  const withoutValues = { [KEYS_ONLY]: true, [PER_KEY]: true, signal }
   const entries = await client.getEntries(keys, withoutValues)
   return {
     // A key may have been deleted since the scan.

@@ -12,7 +12,7 @@ import { AGE_RANKS } from '../../protocol/transaction-parts.ts'
 import { PURPOSE } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import { callConsistency, type CallOptions } from '../options.ts'
-import { type ByteReadOptions, LOG_INDEXES, readMany } from '../requests.ts'
+import { type ByteReadOptions, LOG_INDEXES, PER_KEY, readMany } from '../requests.ts'
 import { VERSIONS } from '../versions.ts'
 import { areCurrent, startTime } from './commit.ts'
 import { ReadLocker } from './read-locker.ts'
@@ -31,7 +31,7 @@ export function readAtomically(
   options: ByteReadOptions | undefined
 ): Promise<(Buffer | undefined)[]> {
   const isPerKey = keys.length < 2 || options?.[PURPOSE] !== undefined || callConsistency(options) !== 'linearizable'
-  return isPerKey ? readMany(runner, keys, options) : readUntilCurrent(runner, keys, options)
+  return isPerKey || options?.[PER_KEY] ? readMany(runner, keys, options) : readUntilCurrent(runner, keys, options)
 }
 
 /** @throws {StoreError} as `readMany` */

@@ -2,6 +2,8 @@
 import { afterEach, expect, test, vi } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
 import { CoterieRateLimitStore } from '../../../store/adapters/express-rate-limit.ts'
+import { scanPage } from '../../../store/http/entry-lists.ts'
+import { listKeys } from '../../../store/http/key-browser.ts'
 import { type ByteClient, KeyRoutes } from '../../../store/http/keys.ts'
 import type { Transfer } from '../../../store/http/transfer.ts'
 import type { Client } from '../../../store/index.ts'
@@ -145,6 +147,19 @@ test.each(['directly', 'through a relay'])('HEAD moves no value when it reaches 
     expect((await traffic(() => serve(routes, 'HEAD'))).bytes).toBeLessThan(10_000)
   })
 )
+
+test('a page of /scan takes one request per node, and a page of /keys one more per partition', () =>
+  inCluster(async ({ world, db, traffic }) => {
+    await db.batch(range(500).map(key => ({ type: 'put', key: `page/${key}`, value: '' })))
+    await world.sleep(10_000)
+    const client = (await world.connect({ keyEncoding: 'buffer', valueEncoding: 'buffer' })) as unknown as ByteClient
+    const [query, { signal }] = [{ prefix: Buffer.from('page/'), after: undefined, limit: 200 }, new AbortController()]
+    const scan = async () => expect((await scanPage(client, query, signal)).entries).toHaveLength(200)
+    const list = async () => expect((await listKeys(client, query, signal)).keys).toHaveLength(200)
+    await list()
+    expect((await traffic(scan)).messages).toBeLessThanOrEqual(2 * NODES.length)
+    expect((await traffic(list)).messages).toBeLessThanOrEqual(2 * (NODES.length + PARTITIONS))
+  }))
 
 test('at level 5, HEAD reads the value for its length', async () => {
   const cluster = await UpgradingCluster.of([OLD, OLD, OLD])
