@@ -27,7 +27,8 @@ export async function checkFiles(
     })
   )
   if (found.some(({ state }) => state === 'unrepairable')) return found
-  const hidden = await inspector.repairLookups(pace)
+  const keyIndex = inspector.keyIndexCheck(pace)
+  const hidden = await inspector.repairLookups(pace, keyIndex.records)
   if (hidden > 0)
     found.push({
       kind: 'table',
@@ -38,7 +39,7 @@ export async function checkFiles(
     const message = `${segmentName(segment)} has an invalid frame at offset ${offset}`
     found.push({ kind: 'segment', message, state: (await rewrite(segment)) ? 'repaired' : 'repairing' })
   }
-  const keys = await inspector.repairKeyIndex(pace)
+  const keys = await keyIndex.run()
   if (keys > 0)
     found.push({ kind: 'index', message: `the key index was wrong for ${count(keys, 'key')}`, state: 'repaired' })
   return found

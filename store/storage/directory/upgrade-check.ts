@@ -159,7 +159,9 @@ export class UpgradeCheck {
       )
       if (dangling.length > 0) await this.#deleteDangling(engine, partitions, dangling)
     }
-    await engine.inspector.repairKeyIndex(this.step('checking the key index'), keys => this.#list('undeleted', keys))
+    await engine.inspector
+      .keyIndexCheck(this.step('checking the key index'), keys => this.#list('undeleted', keys))
+      .run()
     // Even an empty update writes the recounted segments.
     await engine.update(() => {})
     if (!this.#hasCheckedTables) {

@@ -7,7 +7,7 @@ import { frameAt } from '../wal/frames.ts'
 import type { Pace, TableDamage, VerifiesTables } from '../leveldb/level-tables.ts'
 import { type FingerprintSpec, type ItemFingerprints, readFingerprints } from './fingerprints.ts'
 import { KeyIndexCheck, type Unindexed } from './key-index-check.ts'
-import { repairLookups } from './lookup-check.ts'
+import { type IndexedRecords, repairLookups } from './lookup-check.ts'
 import type { SegmentReader } from './segment-reader.ts'
 import type { SegmentStore } from '../segments/segment-store.ts'
 import type { StoreIndex } from '../database/store-index.ts'
@@ -65,12 +65,11 @@ export class Inspector {
   }
 
   /** See `repairLookups`. */
-  repairLookups(pace: Pace): Promise<number> {
-    return repairLookups(this.#components, pace)
+  repairLookups(pace: Pace, records?: IndexedRecords): Promise<number> {
+    return repairLookups(this.#components, pace, records)
   }
 
-  /** Corrects the key index, and returns the number of keys whose record was wrong. */
-  repairKeyIndex(pace: Pace, unindexed?: Unindexed): Promise<number> {
-    return new KeyIndexCheck(this.#components, pace, unindexed).run()
+  keyIndexCheck(pace: Pace, unindexed?: Unindexed): KeyIndexCheck {
+    return new KeyIndexCheck(this.#components, pace, unindexed)
   }
 }

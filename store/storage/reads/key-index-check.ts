@@ -47,6 +47,11 @@ export class KeyIndexCheck {
   /** By bucket, the digests of the data records minus those of the index entries. */
   readonly #sums: Int32Array
   #repaired = 0
+  /**
+   * The first pass: the steps of the data records and of the index records. Another check may consume them before `run`,
+   * so that both share one read.
+   */
+  readonly records: AsyncGenerator<DatabaseRecord[]> = this.#sum()
 
   constructor(components: KeyIndexCheckComponents, pace: Pace, unindexed?: Unindexed) {
     this.#unindexed = unindexed
@@ -58,14 +63,24 @@ export class KeyIndexCheck {
 
   /** Returns the number of keys whose index record was wrong. A key in two replicas may count twice. */
   async run(): Promise<number> {
-    for await (const page of this.#steps(ranges.data)) this.#addData(page)
-    for await (const page of this.#steps(ranges.index)) this.#subtractIndex(page)
+    while (!(await this.records.next()).done);
     if (this.#sums.every(sum => sum === 0)) return 0
     for await (const page of this.#steps(ranges.data))
       await this.#lookUpData(page.filter(([key]) => isIndexed(key) && this.#differs(hashOfData(key))))
     for await (const page of this.#steps(ranges.index))
       await this.#lookUpIndex(page.filter(([key]) => this.#differs(hashOfIndex(key))))
     return this.#repaired
+  }
+
+  async *#sum(): AsyncGenerator<DatabaseRecord[]> {
+    for await (const page of this.#steps(ranges.data)) {
+      this.#addData(page)
+      yield page
+    }
+    for await (const page of this.#steps(ranges.index)) {
+      this.#subtractIndex(page)
+      yield page
+    }
   }
 
   #addData(records: readonly DatabaseRecord[]): void {

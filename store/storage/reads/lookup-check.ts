@@ -8,6 +8,7 @@
  * Owns: the iterators that it opens. None stays open while the caller's `pace` waits.
  */
 import type { Database } from '../../../membership/environment/index.ts'
+import type { DatabaseRecord } from '../database/batches.ts'
 import { BINARY, isDataKey, isExpiryKey, isIndexKey, ranges } from '../database/layout.ts'
 import { type LevelDb, levelDbOf } from '../leveldb/closed-database.ts'
 import { type Pace, tablesOf, unlessDeleted } from '../leveldb/level-tables.ts'
@@ -39,8 +40,21 @@ async function* deletionsIn({ root, prefix }: LevelDb, pace: Pace): AsyncGenerat
   }
 }
 
-async function* expectations(database: Database, level: LevelDb, pace: Pace): AsyncGenerator<readonly Expected[]> {
-  for (const range of [ranges.data, ranges.expiries, ranges.index]) yield* stepsOf(database, range, pace)
+/** The steps of all data records and index records. */
+export type IndexedRecords = AsyncIterable<readonly DatabaseRecord[]>
+
+async function* indexedRecords(database: Database, pace: Pace): IndexedRecords {
+  for (const range of [ranges.data, ranges.index]) yield* stepsOf(database, range, pace)
+}
+
+async function* expectations(
+  database: Database,
+  level: LevelDb,
+  pace: Pace,
+  records: IndexedRecords
+): AsyncGenerator<readonly Expected[]> {
+  yield* records
+  yield* stepsOf(database, ranges.expiries, pace)
   yield* deletionsIn(level, pace)
 }
 
@@ -48,12 +62,16 @@ const byIterator = async (database: Database, key: Uint8Array): Promise<Uint8Arr
   (await database.values<Uint8Array, Uint8Array>({ gte: key, lte: key, limit: 1, ...BINARY }).all())[0]
 
 /** Returns the number of records that a lookup got wrong. Other engines than LevelDB are not checked. */
-export async function repairLookups({ database, index }: KeyIndexCheckComponents, pace: Pace): Promise<number> {
+export async function repairLookups(
+  { database, index }: KeyIndexCheckComponents,
+  pace: Pace,
+  records: IndexedRecords = indexedRecords(database, pace)
+): Promise<number> {
   const level = levelDbOf(database)
   if (level === undefined) return 0
   const options = { ...BINARY, fillCache: false }
   let repaired = 0
-  for await (const expected of expectations(database, level, pace)) {
+  for await (const expected of expectations(database, level, pace, records)) {
     const found = await database.getMany<Uint8Array, Uint8Array>(
       expected.map(([key]) => key),
       options

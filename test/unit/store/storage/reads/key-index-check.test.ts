@@ -1,11 +1,17 @@
 /** The check of the key index, against random damage. */
-import { expect, test, vi } from 'vitest'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { ClassicLevel } from 'classic-level'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import type { Database } from '../../../../../membership/environment/index.ts'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
+import { checkFiles } from '../../../../../store/scrub/file-check.ts'
 import { type DatabaseChange, writeBatch } from '../../../../../store/storage/database/batches.ts'
 import { encodeIndexRecord, type IndexEntry } from '../../../../../store/storage/database/key-index.ts'
 import { dataKey, encodeValue, indexKey } from '../../../../../store/storage/database/layout.ts'
 import type { DatabaseUpdate } from '../../../../../store/storage/database/store-index.ts'
+import { Inspector } from '../../../../../store/storage/reads/inspector.ts'
 import { KeyIndexCheck } from '../../../../../store/storage/reads/key-index-check.ts'
 import { memoryDatabase, STILL } from '../store-harness.ts'
 import { keyIndexProblem } from './page-harness.ts'
@@ -13,8 +19,7 @@ import { keyIndexProblem } from './page-harness.ts'
 const KEYS = 1500
 
 /** A database in which every tenth key is in two replicas. */
-async function indexed() {
-  const database = memoryDatabase()
+async function indexed(database = memoryDatabase()) {
   const keys = Array.from({ length: KEYS }, (_, number) => {
     const key = Buffer.from(`key ${number}`)
     const entries = (number % 10 === 0 ? [1, 2] : [1]).map(dataId => ({ partition: number % 7, dataId, sizeClass: 0 }))
@@ -33,10 +38,10 @@ async function indexed() {
     await writeBatch(database, STILL, changes, false)
   }
   const getMany = vi.spyOn(database, 'getMany')
-  const check = (pace = async () => {}) =>
-    new KeyIndexCheck({ database, index: { recordBytes: 200 * KEYS, update } as never }, pace).run()
+  const index = { recordBytes: 200 * KEYS, update, segments: { all: [] } } as never
+  const check = (pace = async () => {}) => new KeyIndexCheck({ database, index }, pace).run()
   const lookups = () => getMany.mock.calls.flatMap(([names]) => names).length
-  return { database, keys, check, lookups }
+  return { database, index, keys, check, lookups }
 }
 
 type Damage = (database: Database, key: Buffer, entries: IndexEntry[]) => Promise<void>
@@ -60,6 +65,30 @@ test('an intact index needs no lookup', async () => {
   const { check, lookups } = await indexed()
   expect(await check()).toBe(0)
   expect(lookups()).toBe(0)
+})
+
+test('on LevelDB, the checks of lookups and of the key index share one pass over the records', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'coterie-index-check-'))
+  const level = new ClassicLevel<Uint8Array, Uint8Array>(directory, { keyEncoding: 'view', valueEncoding: 'view' })
+  onTestFinished(async () => {
+    await level.close()
+    rmSync(directory, { recursive: true })
+  })
+  const { database, index, keys, lookups } = await indexed(level as Database)
+  const records = await level.iterator().all()
+  let bytesRead = 0
+  const scrub = () =>
+    checkFiles(
+      { inspector: new Inspector({ database, index } as never) },
+      vi.fn(),
+      async bytes => void (bytesRead += bytes)
+    )
+  expect(await scrub()).toEqual([])
+  expect(bytesRead).toBe(records.reduce((sum, [key, record]) => sum + key.length + record.length, 0))
+  expect(lookups()).toBe(records.length)
+  await level.del(indexKey(keys[1]!.key))
+  expect(await scrub()).toMatchObject([{ kind: 'index', state: 'repaired' }])
+  expect(await level.iterator().all()).toEqual(records)
 })
 
 test('deletes a corrupt index record of a key that has no data', async () => {
