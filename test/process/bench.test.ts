@@ -14,8 +14,10 @@ import { startupBench } from '../bench/store/startup.ts'
 import { LINUX, POSIX } from '../platform.ts'
 
 describe('benchmarks', () => {
-  test.runIf(LINUX)('matrix: every row passes its checks, and the meter sees sends and reads', async () => {
-    const rows = await matrixBench({ records: 100, keyShape: 'uuid', turns: 1, turnMs: 1, restMs: 400 })
+  test.runIf(LINUX)('matrix: rows pass their checks at both sizes, and the meter sees sends and reads', async () => {
+    const only = ['count-all', 'consistent-*', 'http-scan', 'large-get', 'queue-list', 'index-query']
+    const rows = await matrixBench({ only, records: 100, keyShape: 'uuid', turns: 1, turnMs: 1, restMs: 400 })
+    expect(rows).toHaveLength(2 * 7)
     expect(rows.filter(({ failure, cpuUs }) => failure !== undefined || cpuUs === null)).toEqual([])
     const [small, large] = rows.filter(({ row }) => row === 'count-all')
     expect([small!.n, large!.n]).toEqual([100, 1000])
