@@ -1,6 +1,6 @@
 /** Baselines on etcd. Their CPU time is that of its three servers and its Node.js client. */
 import { Etcd3 } from 'etcd3'
-import { type Baseline, type Job } from './row.ts'
+import type { Baseline, Job } from './row.ts'
 import type { Scene } from './scene.ts'
 
 /** Opens a client with a connection of its own, which gRPC would otherwise share. */

@@ -1,6 +1,6 @@
 /** What a row of the matrix consists of, and the parts that rows of several subjects share. */
 import { equal } from 'node:assert/strict'
-import type { Client } from '../../../store/index.ts'
+import { putsOf } from './load.ts'
 import type { Scene } from './scene.ts'
 
 export interface Job {
@@ -70,18 +70,8 @@ export async function expectItems(items: AsyncIterable<unknown> | Promise<unknow
   equal(found, count)
 }
 
-export const putsOf = (keys: readonly string[], value: string): { type: 'put'; key: string; value: string }[] =>
-  keys.map(key => ({ type: 'put', key, value }))
-
 /** The range of a prefix, in a form that `level` accepts too. */
 export const within = (prefix: string): { gte: string; lt: string } => ({ gte: prefix, lt: `${prefix}\x7f` })
-
-/** Keeps batches of any value size below the limits. */
-export async function load(db: Pick<Client, 'batch'>, keys: readonly string[], value: string): Promise<void> {
-  const step = Math.min(2000, Math.ceil(2e6 / value.length))
-  for (let from = 0; from < keys.length; from += step)
-    await db.batch(putsOf(keys.slice(from, from + step), value), { atomic: false })
-}
 
 export const GET: Baseline = ['get', s => async () => equal(await s.db.get(s.anyKey()), s.value)]
 export const PUT: Baseline = ['put', s => () => s.db.put(s.anyKey(), s.value, s.durably)]

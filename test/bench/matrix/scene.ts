@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Client } from '../../../store/index.ts'
 import { keysOf } from './keys.ts'
-import { load } from './row.ts'
+import { load } from './load.ts'
 import type { Systems } from './systems.ts'
 
 export type Cleanup = () => unknown

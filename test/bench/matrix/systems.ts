@@ -10,7 +10,7 @@ import type * as Store from '../../../store/index.ts'
 import { PARTITIONS } from '../partition-count.ts'
 import { freePorts } from '../peers/server.ts'
 import { type KeyShape, keysOf } from './keys.ts'
-import { load } from './row.ts'
+import { load } from './load.ts'
 
 export interface Setup {
   readonly root: string

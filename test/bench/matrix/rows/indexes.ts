@@ -2,7 +2,8 @@
 import { equal } from 'node:assert/strict'
 import type { Client, QueryOptions } from '../../../../store/index.ts'
 import { prefix } from '../counting-index.ts'
-import { GET, type Job, load, LOOSE_BATCH, PUT, putsOf, type Rows, SHORT_SCAN, type Use } from '../row.ts'
+import { load, putsOf } from '../load.ts'
+import { GET, type Job, LOOSE_BATCH, PUT, type Rows, SHORT_SCAN, type Use } from '../row.ts'
 import type { Scene } from '../scene.ts'
 import { startCluster } from '../systems.ts'
 

@@ -1,6 +1,7 @@
 /** Reads that show one moment: snapshots, and reads of several keys, at rest and under writes. */
 import { equal } from 'node:assert/strict'
 import type { Snapshot } from '../../../../store/index.ts'
+import { putsOf } from '../load.ts'
 import {
   type Baseline,
   expectItems,
@@ -8,7 +9,6 @@ import {
   GET_MANY,
   type Job,
   LOOSE_BATCH,
-  putsOf,
   type Row,
   type Rows,
   SCAN,

@@ -2,6 +2,7 @@
 import { deepEqual, equal } from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { onEtcd, ETCD_OPERATIONS_MAX, etcdPuts } from '../etcd.ts'
+import { load, putsOf } from '../load.ts'
 import {
   atOnce,
   besideLevel,
@@ -10,11 +11,9 @@ import {
   GET,
   HOUR_MS,
   jobOf,
-  load,
   LOOSE_BATCH,
   PUT,
   PUTS_AT_ONCE,
-  putsOf,
   type Row,
   type Rows,
   SHORT_SCAN,
