@@ -16,7 +16,7 @@ import { LINUX, POSIX } from '../platform.ts'
 describe('benchmarks', () => {
   test.runIf(LINUX)('matrix: rows pass their checks at both sizes, and the meter sees sends and reads', async () => {
     const only = ['count-all', 'consistent-*', 'http-scan', 'large-get', 'queue-list', 'index-query']
-    const rows = await matrixBench({ only, records: 100, keyShape: 'uuid', turns: 1, turnMs: 1, restMs: 400 })
+    const rows = await matrixBench({ only, records: 100, keyShape: 'uuid', turns: 1, turnMs: 1, restMs: 0 })
     expect(rows).toHaveLength(2 * 7)
     expect(rows.filter(({ failure, cpuUs }) => failure !== undefined || cpuUs === null)).toEqual([])
     const [small, large] = rows.filter(({ row }) => row === 'count-all')

@@ -30,7 +30,7 @@ export interface MatrixOptions {
   readonly turns?: number | undefined
   /** @default 60 */
   readonly turnMs?: number | undefined
-  /** How long the nodes need for the work that they defer after writes. @default 8000 */
+  /** How long the nodes need for their deferred work. With 0, CPU times include the idle cluster's. @default 8000 */
   readonly restMs?: number
   readonly progress?: (text: string) => void
 }

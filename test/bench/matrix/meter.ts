@@ -13,11 +13,12 @@ export type Cost = Record<(typeof FIGURES)[number], number>
 /** These flags leave V8 one background thread, which only compiles. The meter does not count it. */
 export const V8_FLAGS = ['--v8-pool-size=1', '--single-threaded-gc']
 
-export const costOf = (figure: (name: keyof Cost) => number): Cost =>
+const costOf = (figure: (name: keyof Cost) => number): Cost =>
   Object.fromEntries(FIGURES.map(name => [name, figure(name)])) as Cost
 
 /** Ends the turn of a job that mostly waits. */
 const ELAPSED_FACTOR_MAX = 5
+const IDLE_WINDOWS = 3
 
 function ownUs(): number {
   const { user, system } = process.cpuUsage()
@@ -42,8 +43,8 @@ function findCompilerThread(): string {
 export class Meter {
   readonly #counts = { sends: 0, bytes: 0, reads: 0 }
   readonly #compiler = findCompilerThread()
-  /** What the process spends per millisecond without a job. */
-  #idle = costOf(() => 0)
+  /** The CPU time that the process spends without a job. */
+  #idleUsPerMs = 0
 
   constructor(root: string) {
     const counts = this.#counts
@@ -76,10 +77,12 @@ export class Meter {
     }
   }
 
-  /** Measures the idle cluster. Later turns leave that much out. */
+  /** Measures the idle cluster in its quietest window. Later turns leave that much CPU time out. */
   async calibrate(durationMs: number): Promise<void> {
-    const idle = await this.turn({ run: () => delay(durationMs) }, 0)
-    this.#idle = costOf(name => (name === 'ms' ? 0 : idle[name] / idle.ms))
+    const windows: Cost[] = []
+    while (windows.length < IDLE_WINDOWS)
+      windows.push(await this.turn({ run: () => delay(durationMs / IDLE_WINDOWS) }, 0))
+    this.#idleUsPerMs = Math.min(...windows.map(({ cpuUs, ms }) => cpuUs / ms))
   }
 
   /** Runs a job at least once, and until this process has used `durationMs` of CPU time. Returns the cost of one run. */
@@ -97,7 +100,8 @@ export class Meter {
       const [after, sum] = [this.#read(pids), total]
       total = costOf(name => sum[name] + after[name] - before[name])
     } while (hasTime())
-    return costOf(name => Math.max(0, total[name] - this.#idle[name] * total.ms) / count)
+    total.cpuUs = Math.max(0, total.cpuUs - this.#idleUsPerMs * total.ms)
+    return costOf(name => total[name] / count)
   }
 
   #read(pids: readonly number[]): Cost {

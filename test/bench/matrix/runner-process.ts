@@ -30,8 +30,9 @@ const commands = {
       await atOnce(10, () => db.iterator(scene.someRange(20)).all())
       await db.getMany(scene.someKeys(100))
     }
+    if (setup.restMs === 0) return
     await delay(setup.restMs)
-    await meter.calibrate(setup.restMs / 4)
+    await meter.calibrate(setup.restMs / 2)
   },
 
   async open(name: string, n: number): Promise<void> {

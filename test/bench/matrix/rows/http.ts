@@ -5,7 +5,7 @@ import { createServer, type IncomingMessage, request } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { putsOf } from '../load.ts'
-import { type Baseline, type Row, type Rows, type Use } from '../row.ts'
+import type { Baseline, Row, Rows, Use } from '../row.ts'
 import type { Scene } from '../scene.ts'
 import { RECORD_PREFIX } from '../systems.ts'
 
