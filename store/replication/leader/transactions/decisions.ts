@@ -25,7 +25,7 @@ import { indefiniteError } from '../../state/rejections.ts'
 import type { LeaderModule } from '../../state/term.ts'
 import type { TransactionContext } from './context.ts'
 
-/** A finished record is erased after this long, unless a later decision has overwritten it. That saves a log entry. */
+/** A finished record is erased after this long, unless another record has overwritten it. That saves a log entry. */
 const ERASE_AFTER_MS = 3000
 /**
  * A request waits this long for the finishes. Its client then gets an indefinite error, and sends it again. A large
@@ -81,10 +81,15 @@ export class Decisions implements LeaderModule {
     return parts
   }
 
+  /** Like `TransactionRecords.freeSlot`, but prefers the slot of a finished decision, which then needs no erasure. */
+  takeSlot(): number | undefined {
+    return this.#spareSlots.shift()?.slot ?? this.#context.records.freeSlot()
+  }
+
   /** Logs a decision together with the home's writes. @returns its log index, or undefined if no slot is free */
   log(id: OperationId, operations: readonly Operation[], record: CommitRecord): number | undefined {
     const { records } = this.#context
-    const slot = this.#spareSlots.shift()?.slot ?? records.freeSlot()
+    const slot = this.takeSlot()
     if (slot === undefined) return undefined
     const seq = records.append({ id, operations, store: { slot, record } })
     this.#start(this.add(record, slot, seq))

@@ -20,6 +20,7 @@ import type { TwoPhaseRequest } from '../../state/host.ts'
 import { conditionFailed, definiteError } from '../../state/rejections.ts'
 import type { LeaderModule } from '../../state/term.ts'
 import type { TransactionContext } from './context.ts'
+import type { Decisions } from './decisions.ts'
 import type { GateVerdict } from './gate.ts'
 import { Access, type TransactionLock } from './locks.ts'
 import { SLOTS_MAX } from '../../../protocol/transaction-records.ts'
@@ -53,6 +54,7 @@ interface Prepared extends TransactionLock, LockedPart {
 
 export class Participant implements LeaderModule {
   readonly #context: TransactionContext
+  readonly #slots: Pick<Decisions, 'takeSlot'>
   /** By attempt. */
   readonly #prepared = new Map<string, Prepared>()
   /** Prepares that wait at the gate, by attempt. */
@@ -60,8 +62,9 @@ export class Participant implements LeaderModule {
   /** Requests without a response. All are idempotent, so any of them can be handed to the next leader. */
   readonly #requests = new Set<TwoPhaseRequest>()
 
-  constructor(context: TransactionContext) {
+  constructor(context: TransactionContext, slots: Pick<Decisions, 'takeSlot'>) {
     this.#context = context
+    this.#slots = slots
   }
 
   /** Takes the lock of a record that is in the log. */
@@ -117,14 +120,15 @@ export class Participant implements LeaderModule {
       const response = conditionFailed(state, verdict.failed)
       return commits.after(term.data.log.last, () => term.confirm(() => this.#respond(request, response)))
     }
-    const slot = records.freeSlot()
-    if (verdict.kind === 'backOff' || slot === undefined) return this.#reject(request, 'TRANSACTION_CONFLICT')
+    if (verdict.kind === 'backOff') return this.#reject(request, 'TRANSACTION_CONFLICT')
     const { attempt, home, age } = message
     const steps = gate.effective(message.steps)
     // The writes are logged twice, and the finish cannot be refused.
     const writes = steps.filter(isWrite)
     const rejection = state.quotas.admit(term.group.members, [...writes, ...writes])
     if (rejection !== undefined) return this.#respond(request, definiteError(term, rejection.code, rejection.message))
+    const slot = this.#slots.takeSlot()
+    if (slot === undefined) return this.#reject(request, 'TRANSACTION_CONFLICT')
     const record: PreparedRecord = { kind: 'prepared', attempt, home, age, steps }
     const seq = records.append({ store: { slot, record } })
     this.hold(record, slot, seq, access)

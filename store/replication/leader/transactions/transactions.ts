@@ -71,7 +71,7 @@ export class Transactions implements LeaderModule {
     this.#lease = lease
     this.#decisions = new Decisions(context)
     this.#coordinator = new Coordinator(context, this.#decisions, respondOnCommit)
-    this.#participant = new Participant(context)
+    this.#participant = new Participant(context, this.#decisions)
     this.#readLocks = new ReadLocks(context)
     this.modules = [this, calls, this.#coordinator, this.#decisions, this.#participant, reservations, this.#readLocks]
   }
