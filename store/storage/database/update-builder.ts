@@ -85,7 +85,7 @@ export class UpdateBuilder implements ChangeVisitor {
   }
 
   item(replica: number, name: string, source: Uint8Array, start: number, end: number): void {
-    const isNew = this.#isNew(replica, name)
+    const isNew = this.#isNew(replica, name, start === end)
     if (start === end) {
       if (!isNew) this.#awaitRead(dataKeyOfText(replica, name), DELETION)
       return
@@ -104,7 +104,7 @@ export class UpdateBuilder implements ChangeVisitor {
   }
 
   dataRecord(replica: number, name: string, [key, record]: DatabaseChange): void {
-    if (this.#isNew(replica, name)) return this.replace(key, undefined, record)
+    if (this.#isNew(replica, name, record === null)) return this.replace(key, undefined, record)
     if (record !== null) this.#put(key, record)
     this.#awaitRead(key, record?.length ?? DELETION)
   }
@@ -125,8 +125,8 @@ export class UpdateBuilder implements ChangeVisitor {
     for (let index = 0; index < keys.length; index++) this.#supersede(keys[index]!, records[index], lengths[index]!)
   }
 
-  #isNew(replica: number, name: string): boolean {
-    return this.#components.stored.add(replica % 0x1_0000, Math.floor(replica / 0x1_0000), name)
+  #isNew(replica: number, name: string, isDeletion: boolean): boolean {
+    return this.#components.stored.add(replica % 0x1_0000, Math.floor(replica / 0x1_0000), name, isDeletion)
   }
 
   #awaitRead(key: Uint8Array, length: number): void {
