@@ -4,7 +4,7 @@
  *
  *     { kind: 'calls', cluster, items }      `items` is a sequence of <tag:1> <call number:8> <body>
  *
- *     prepare    <call> <home:2> <age:8> <step count:2> { <step> }
+ *     prepare    <call> <home:2> <age:8> <steps>
  *     finish     <call> <seq:8> [<operation>]
  *     abort      <call>
  *     resolve    <call> <participant:2> <seq:8>
@@ -12,10 +12,9 @@
  *     packed     <length:4> <any other response, as MessagePack>
  *
  *     call       <partition:2> [<store to relay to> <wait ms:4>] <attempt>
- *     step       <tag:1> <key> [<ifVersion:8>] [<since:8>] [<ttlMs:8>] [<session:8>] [<value length:4> <value>] [<to>]
  *
- * The low bits of a tag are the kind, and its other bits are flags or mark the optional fields. Keys and strings start
- * with their length in two bytes. Integers are big-endian.
+ * The low bits of a tag are the kind, and its other bits are flags or mark the optional fields. Strings start with their
+ * length in two bytes. Integers are big-endian. ../protocol/packed-steps.ts has the layout of the steps.
  *
  * Pure.
  */
@@ -24,12 +23,12 @@ import type { StoreId } from '../../membership/model/index.ts'
 import { decodeMessage, encodeMessage } from '../../membership/transport/index.ts'
 import { checks } from '../base/validation.ts'
 import { StoreError } from '../base/errors.ts'
-import { read16, read32, read64, write16, write32, write64 } from '../log/big-endian.ts'
-import { Block } from '../log/byte-pool.ts'
+import { write16, write32, write64 } from '../log/big-endian.ts'
 import { ByteWriter, copyBytes } from '../log/byte-writer.ts'
 import { decodeResponse, encodeResponse } from '../protocol/client-codec.ts'
-import { type TransactionStep, TwoPhaseMessage, WIRE_LIMITS } from '../protocol/client-messages.ts'
+import { TwoPhaseMessage, WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { NO_CLUSTER } from '../protocol/cluster-number.ts'
+import { bit, packedStepsLength, packSteps, StepReader } from '../protocol/packed-steps.ts'
 import type { ReplicaResponse } from '../replication/protocol/effects.ts'
 
 export interface PartitionCall {
@@ -62,17 +61,6 @@ const YIELDS = 32
 const OPERATION = 64
 const INEXACT = 128
 
-const STEP = Object.freeze({ put: 0, del: 1, check: 2, checkRange: 3 })
-const STEP_KIND_BITS = 3
-const SESSION = 4
-const IF_VERSION = 8
-const SINCE = 16
-const TTL = 32
-const KEEP_TTL = 64
-const TO = 128
-
-const bit = (flag: number, field: unknown): number => (field == null ? 0 : flag)
-
 const invalid = (problem: string, cause?: unknown): StoreError =>
   new StoreError('STORE_INVALID_MESSAGE', `invalid block of calls: ${problem}`, { cause })
 const { fail, natural } = checks(invalid)
@@ -101,8 +89,8 @@ export class CallBlockWriter {
     if (message.kind === 'prepare') {
       this.#integer(2, message.home)
       this.#integer(8, message.age)
-      this.#integer(2, message.steps.length)
-      for (const step of message.steps) this.#step(step)
+      const at = this.#out.reserve(packedStepsLength(message.steps))
+      packSteps(this.#out.bytes, at, message.steps)
     } else if (message.kind === 'finish') {
       this.#integer(8, message.seq)
       if (message.operation !== undefined) this.#text(message.operation)
@@ -116,25 +104,11 @@ export class CallBlockWriter {
     this.#tag(response.kind === 'done' ? ITEM.done | bit(INEXACT, response.inexact) : ITEM.packed)
     this.#integer(8, number)
     if (response.kind === 'done') this.#integer(8, response.seq)
-    else this.#bytes(4, encodeMessage(encodeResponse({ request: 0, cluster: NO_CLUSTER, ...response })))
+    else this.#bytes(encodeMessage(encodeResponse({ request: 0, cluster: NO_CLUSTER, ...response })))
   }
 
   build(cluster: number): unknown {
     return { kind: 'calls', cluster, items: this.#out.written }
-  }
-
-  #step(step: TransactionStep): void {
-    const { key, ifVersion, since, ttlMs, keepTtl, session, value, to }: StepFields = step
-    const flags =
-      bit(IF_VERSION, ifVersion) | bit(SINCE, since) | bit(TTL, ttlMs) | bit(KEEP_TTL, keepTtl) | bit(TO, to)
-    this.#tag(STEP[step.kind] | bit(SESSION, session) | flags)
-    this.#bytes(2, key)
-    if (ifVersion !== undefined) this.#integer(8, ifVersion)
-    if (since !== undefined) this.#integer(8, since)
-    if (ttlMs !== undefined) this.#integer(8, ttlMs)
-    if (session !== undefined) this.#integer(8, session)
-    if (value !== undefined) this.#bytes(4, value)
-    if (to != null) this.#bytes(2, to)
   }
 
   #tag(tag: number): void {
@@ -147,8 +121,8 @@ export class CallBlockWriter {
     ;(size === 2 ? write16 : size === 4 ? write32 : write64)(this.#out.bytes, at, number)
   }
 
-  #bytes(lengthSize: 2 | 4, bytes: Uint8Array): void {
-    this.#integer(lengthSize, bytes.length)
+  #bytes(bytes: Uint8Array): void {
+    this.#integer(4, bytes.length)
     const at = this.#out.reserve(bytes.length)
     copyBytes(this.#out.bytes, at, bytes)
   }
@@ -161,19 +135,6 @@ export class CallBlockWriter {
   }
 }
 
-/** The fields of all kinds of steps. */
-interface StepFields {
-  kind: string | undefined
-  key: Uint8Array
-  ifVersion?: number
-  since?: number
-  ttlMs?: number
-  keepTtl?: true
-  session?: number
-  value?: Uint8Array
-  to?: Uint8Array | null
-}
-
 /** The message does not have to be valid. */
 export const isCallBlock = (message: unknown): message is Record<string, unknown> =>
   (message as { readonly kind?: unknown } | null | undefined)?.kind === 'calls'
@@ -184,7 +145,7 @@ export const isCallBlock = (message: unknown): message is Record<string, unknown
  */
 export function decodeCallBlock({ cluster, items: bytes }: Record<string, unknown>): CallBlock {
   if (!(bytes instanceof Uint8Array)) return fail('it has no items')
-  const reader = new ItemReader(bytes)
+  const reader = new ItemReader(bytes, fail)
   const items: CallBlockItem[] = []
   while (reader.position < bytes.length) {
     if (reader.position >= CALL_BLOCK_BYTES) fail('it has too many items')
@@ -193,28 +154,19 @@ export function decodeCallBlock({ cluster, items: bytes }: Record<string, unknow
   return { cluster: natural(cluster, 'its cluster'), items }
 }
 
-const STEP_KINDS = Object.keys(STEP)
-
-class ItemReader {
-  position = 0
-  readonly #block: Block
-
-  constructor(bytes: Uint8Array) {
-    this.#block = new Block(bytes)
-  }
-
+class ItemReader extends StepReader {
   item(): CallBlockItem {
-    const tag = this.#tag()
-    const number = natural(this.#integer(8), 'the number of a call')
+    const tag = this.integer(1)
+    const number = natural(this.integer(8), 'the number of a call')
     const kind = tag & KIND_BITS
-    if (kind === ITEM.packed) return { kind: 'response', number, response: unpackResponse(this.#bytes(4)) }
+    if (kind === ITEM.packed) return { kind: 'response', number, response: unpackResponse(this.bytes(4)) }
     if (kind === ITEM.done) {
-      const seq = natural(this.#integer(8), 'a log index')
+      const seq = natural(this.integer(8), 'a log index')
       const response =
         tag & INEXACT ? ({ kind: 'done', seq, inexact: true } as const) : ({ kind: 'done', seq } as const)
       return { kind: 'response', number, response }
     }
-    const partition = this.#integer(2)
+    const partition = this.integer(2)
     const relay = tag & RELAY ? this.#relay() : undefined
     const fields = this.#message(tag)
     try {
@@ -231,72 +183,34 @@ class ItemReader {
   }
 
   #relay(): NonNullable<PartitionCall['relay']> {
-    return { to: this.#text() as StoreId, waitMs: natural(this.#integer(4), 'a timeout', WIRE_LIMITS.relayWaitMsMax) }
+    return { to: this.text() as StoreId, waitMs: natural(this.integer(4), 'a timeout', WIRE_LIMITS.relayWaitMsMax) }
   }
 
   #message(tag: number): object {
-    const attempt = this.#text()
+    const attempt = this.text()
     switch (tag & KIND_BITS) {
       case ITEM.prepare: {
-        const home = this.#integer(2)
-        const age = this.#integer(8)
-        const steps: StepFields[] = []
-        const count = natural(this.#integer(2), 'the number of steps', WIRE_LIMITS.transactionStepsMax)
-        while (steps.length < count) steps.push(this.#step())
+        const home = this.integer(2)
+        const age = this.integer(8)
+        const steps = this.steps()
         const prepare: Record<string, unknown> = { kind: 'prepare', attempt, home, age, steps }
         if (tag & ALONE) prepare['alone'] = true
         if (tag & YIELDS) prepare['yields'] = true
         return prepare
       }
       case ITEM.finish: {
-        const seq = this.#integer(8)
+        const seq = this.integer(8)
         return tag & OPERATION
-          ? { kind: 'finish', attempt, seq, operation: this.#text() }
+          ? { kind: 'finish', attempt, seq, operation: this.text() }
           : { kind: 'finish', attempt, seq }
       }
       case ITEM.abort:
         return { kind: 'abort', attempt }
       case ITEM.resolve:
-        return { kind: 'resolve', attempt, participant: this.#integer(2), seq: this.#integer(8) }
+        return { kind: 'resolve', attempt, participant: this.integer(2), seq: this.integer(8) }
       default:
         return fail('an item is of an unknown kind')
     }
-  }
-
-  #step(): StepFields {
-    const tag = this.#tag()
-    const kind = tag & STEP_KIND_BITS
-    const step: StepFields = { kind: STEP_KINDS[kind], key: this.#bytes(2) }
-    if (tag & IF_VERSION) step.ifVersion = this.#integer(8)
-    if (tag & SINCE) step.since = this.#integer(8)
-    if (tag & TTL) step.ttlMs = this.#integer(8)
-    if (tag & SESSION) step.session = this.#integer(8)
-    if (tag & KEEP_TTL) step.keepTtl = true
-    if (kind === STEP.put) step.value = this.#bytes(4)
-    if (kind === STEP.checkRange) step.to = tag & TO ? this.#bytes(2) : null
-    return step
-  }
-
-  /** Advances by `count` bytes, and returns their offset. */
-  #take(count: number): number {
-    if (this.position + count > this.#block.bytes.length) fail('it is truncated')
-    return (this.position += count) - count
-  }
-
-  #tag(): number {
-    return this.#block.bytes[this.#take(1)]!
-  }
-
-  #integer(size: 2 | 4 | 8): number {
-    return (size === 2 ? read16 : size === 4 ? read32 : read64)(this.#block.bytes, this.#take(size))
-  }
-
-  #bytes(lengthSize: 2 | 4): Uint8Array {
-    return this.#block.view(this.#take(this.#integer(lengthSize)), this.position)
-  }
-
-  #text(): string {
-    return this.#block.bytes.toString('utf8', this.#take(this.#integer(2)), this.position)
   }
 }
 

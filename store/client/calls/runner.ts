@@ -493,7 +493,7 @@ export class Runner {
   /** Never throws. It may run in a timer, or for another call than those that it sends. */
   #send(to: Address, requests: readonly OutgoingRequest[]): void {
     this.#connect(to)
-    bundleRequests(requests, (message, stream, start, end) => {
+    const send = (message: unknown, stream: number, start: number, end: number): void => {
       try {
         this.#transport.send(to, CHANNELS.client, message, stream)
       } catch (error) {
@@ -506,7 +506,8 @@ export class Runner {
             this.#apply({ kind: 'unsendable', request: refused[0]!.message.request, reason: error.message })
           )
       }
-    })
+    }
+    bundleRequests(requests, send, this.router.level)
   }
 
   /** After a failure, the transport backs off and drops messages until it reconnects. So connect explicitly. */

@@ -38,9 +38,10 @@ import {
   encodeResponse,
   type WriteRequest
 } from '../../../store/protocol/client-codec.ts'
-import type { NodeResponse, TwoPhaseMessage } from '../../../store/protocol/client-messages.ts'
+import type { ClientRequest, NodeResponse, TwoPhaseMessage } from '../../../store/protocol/client-messages.ts'
 import { clusterNumber } from '../../../store/protocol/cluster-number.ts'
 import { decodeOutcome, encodeFailure, encodeResult } from '../../../store/protocol/command-outcome.ts'
+import { PACKED_STEPS_LEVEL } from '../../../store/protocol/levels.ts'
 import type { LockRefusal, TakeInput } from '../../../store/protocol/lock-records.ts'
 import { ChangeReader, packEntry } from '../../../store/protocol/packed-changes.ts'
 import { decodeUserValue, encodeUserValue } from '../../../store/protocol/user-values.ts'
@@ -147,6 +148,25 @@ export const MESSAGES: Readonly<Record<string, Sample>> = {
     decodeResponse
   ),
   written: message(written, short, decodeResponse),
+  'short transaction': message<ClientRequest>(
+    {
+      kind: 'transaction',
+      ...header,
+      partition: 13,
+      id,
+      startedAt: 14,
+      rank: 15,
+      steps: [
+        { ...put, ifVersion: 16, ttlMs: 17, keepTtl: true },
+        { ...del, session: 18 },
+        { kind: 'check', key, ifVersion: 0, since: 2 ** 40 + 19 },
+        { kind: 'checkRange', key, to: value, since: 20 },
+        { kind: 'checkRange', key, to: null, since: 21 }
+      ]
+    },
+    request => encodeRequest(request, PACKED_STEPS_LEVEL),
+    decodeRequest
+  ),
   'bundled writes': message(
     [write, { ...write, request: 18, operations: [del, { ...put, ttlMs: 17 }] }],
     bundle,
