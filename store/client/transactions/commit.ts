@@ -5,7 +5,9 @@
  */
 import type { Clock } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../base/errors.ts'
-import { stepsBytes, type TransactionStep } from '../../protocol/client-messages.ts'
+import { type Operation, stepsBytes, type TransactionStep } from '../../protocol/client-messages.ts'
+import { isInternalKey } from '../../protocol/internal-keys.ts'
+import { keyText } from '../../protocol/key-range.ts'
 import { splitTransaction, type TransactionPart } from '../../protocol/transaction-parts.ts'
 import { WIRE_LIMITS } from '../../protocol/wire-limits.ts'
 import type { CallOptions } from '../options.ts'
@@ -53,6 +55,29 @@ export async function commit(
   const { seq, partitions, seqs, inexact } = await runner.perform(payload, home, stepsBytes(steps), options)
   if (inexact === true) return undefined
   return new Map(partitions.map((partition, index) => [partition, seqs[index]!])).set(home, seq)
+}
+
+/**
+ * Returns the checks and the writes of a run as steps. If the run has found a key and then writes it, the write carries
+ * the version instead of a check, which halves the steps of most transactions.
+ */
+export function joinChecks(checks: readonly TransactionStep[], writes: readonly Operation[]): TransactionStep[] {
+  const versions = new Map<string, TransactionStep & { readonly kind: 'check' }>()
+  const steps: TransactionStep[] = []
+  for (const step of checks) {
+    if (step.kind === 'check' && step.since === undefined && !isInternalKey(step.key))
+      versions.set(keyText(step.key), step)
+    else steps.push(step)
+  }
+  const joined = writes.map((write): Operation => {
+    const text = keyText(write.key)
+    const ifVersion = versions.get(text)?.ifVersion
+    // The leader does not take the version of a write with `keepTtl` for a read.
+    if (ifVersion === undefined || 'keepTtl' in write) return write
+    versions.delete(text)
+    return Object.assign({ ifVersion }, write)
+  })
+  return steps.concat([...versions.values()], joined)
 }
 
 /** Divides checks into the parts that one request can carry. */

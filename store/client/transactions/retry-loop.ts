@@ -22,6 +22,7 @@ import { hasTrait } from '../../base/error-traits.ts'
 import { StoreError } from '../../base/errors.ts'
 import type { Operation, TransactionStep } from '../../protocol/client-messages.ts'
 import { isInternalKey } from '../../protocol/internal-keys.ts'
+import { PACKED_STEPS_LEVEL } from '../../protocol/levels.ts'
 import { AGE_RANKS, ageOf, splitTransaction } from '../../protocol/transaction-parts.ts'
 import type { EphemeralKeys } from '../writes/ephemeral-keys.ts'
 import type { Fence } from '../writes/fence.ts'
@@ -30,7 +31,7 @@ import { callDeadlineMs, type CallOptions } from '../options.ts'
 import type { Producer } from '../queue/producer.ts'
 import type { Runner } from '../calls/runner.ts'
 import { CallTracker } from './call-tracker.ts'
-import { areCurrent, commit, sizeProblem, startTime } from './commit.ts'
+import { areCurrent, commit, joinChecks, sizeProblem, startTime } from './commit.ts'
 import { commitGuarded, isGuarded } from './guarded-commit.ts'
 import { ReadLocker } from './read-locker.ts'
 import { Reserver } from './reserver.ts'
@@ -239,18 +240,18 @@ export class RetryLoop<T> {
 
     // The commit must not wait for the run's own read locks.
     if (writes.length > 0) this.#locker.release()
-    const steps = [...checks, ...writes, ...run.conditions]
-    const problem = sizeProblem(steps)
+    const problem = sizeProblem([...checks, ...writes, ...run.conditions])
     if (problem !== undefined)
       return await ifCurrent({
         error: new StoreError('TRANSACTION_TOO_LARGE', `the transaction is too large: ${problem}`)
       })
+    const steps = runner.router.level >= PACKED_STEPS_LEVEL ? joinChecks(checks, writes) : checks.concat(writes)
     try {
-      await this.#commitRun(run, steps, isGuarded(writes, run.fences))
+      await this.#commitRun(run, steps.concat(run.conditions), isGuarded(writes, run.fences))
       return outcome
     } catch (error) {
       if (!(error instanceof StoreError) || error.code !== 'CONDITION_FAILED') throw error
-      const isOwnCondition = (error.operation ?? 0) >= checks.length + writes.length
+      const isOwnCondition = (error.operation ?? 0) >= steps.length
       return isOwnCondition ? await ifCurrent({ error }) : undefined
     }
   }

@@ -39,12 +39,12 @@ interface GateRequest extends LockClaim {
   readonly locks: boolean
   /** True if the part fails when an older transaction has reserved one of its keys. */
   readonly yields?: boolean
-  /** True if the checks of users' keys stand for reads, which have looked for overdue values themselves. */
+  /** True if the versions of users' keys stand for reads, which have looked for overdue values themselves. */
   readonly hasRead?: boolean
 }
 
 /** A transaction that reads keys which keep expiring would never commit if its reads were judged again. */
-const isNoRead = ({ kind, key }: TransactionStep): boolean => kind !== 'check' || isInternalKey(key)
+const isNoRead = (step: TransactionStep): boolean => 'keepTtl' in step || isInternalKey(step.key)
 
 export class TransactionGate {
   readonly #term: Term
