@@ -430,9 +430,17 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     name: 'storage: the highest key of a replica is overwritten without a read',
     rule: 'S8',
     file: 'store/storage/database/stored-replicas.ts',
-    find: 'name <= (replicas',
-    replace: 'name < (replicas',
+    find: 'name <= keys.highest',
+    replace: 'name < keys.highest',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
+  },
+  {
+    name: 'storage: a slot still counts as empty after a record is stored in it',
+    rule: 'S8',
+    file: 'store/storage/database/stored-replicas.ts',
+    find: 'return emptySlots.delete(name)',
+    replace: 'return emptySlots.has(name)',
+    test: 'test/unit/store/storage/database/stored-replicas.test.ts'
   },
   {
     name: 'storage: the key index forgets the other replica of a partition',
@@ -446,8 +454,8 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     name: 'storage: a restart takes the stored replicas for empty',
     rule: 'S8',
     file: 'store/storage/database/stored-replicas.ts',
-    find: '[[dataId, UNKNOWN]]',
-    replace: '[[dataId, UNKNOWN.slice(1)]]',
+    find: 'highest: UNKNOWN',
+    replace: 'highest: UNKNOWN.slice(1)',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
   }
 ]

@@ -52,6 +52,22 @@ const MUTANTS: readonly Mutant[] = [
     replace: 'this.#erase(prepared); locks.release(prepared)'
   },
   {
+    name: 'a record is erased with the decision whose slot it has taken',
+    rule: 'X2',
+    file: DECISIONS,
+    find: 'this.#spareSlots.shift()?.slot',
+    replace: 'this.#spareSlots[0]?.slot',
+    test: STAGED
+  },
+  {
+    name: 'a write takes the place of a check, but not its version',
+    rule: 'X8',
+    file: 'store/client/transactions/commit.ts',
+    find: 'Object.assign({ ifVersion }, write)',
+    replace: 'write',
+    test: 'test/sim/store/transaction-costs.test.ts'
+  },
+  {
     name: '2: a checked key is not locked',
     rule: 'X2',
     file: LOCKS,

@@ -1,4 +1,4 @@
-/** The short forms of gets and puts lose nothing, and are validated as strictly as the long forms. */
+/** The short forms of gets, puts and transactions lose nothing, and are validated as strictly as the long forms. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
@@ -7,7 +7,8 @@ import {
   encodeRequest,
   encodeResponse
 } from '../../../../store/protocol/client-codec.ts'
-import type { ClientRequest, NodeResponse } from '../../../../store/protocol/client-messages.ts'
+import { type ClientRequest, type NodeResponse, WIRE_LIMITS } from '../../../../store/protocol/client-messages.ts'
+import { PACKED_STEPS_LEVEL } from '../../../../store/protocol/levels.ts'
 
 const [key, value] = [Uint8Array.of(1), Uint8Array.of(2)]
 const head = { request: 11, cluster: 12 }
@@ -64,4 +65,49 @@ test('rejects a short form that is truncated or has a value of the wrong type', 
       }
     })
   )
+})
+
+const transaction = {
+  kind: 'transaction',
+  ...head,
+  partition: 13,
+  id: put.id,
+  startedAt: 15,
+  steps: [
+    { ...change, ifVersion: Number.MAX_SAFE_INTEGER, ttlMs: 2 ** 32, keepTtl: true },
+    { kind: 'del', key, session: 16 },
+    { kind: 'check', key, ifVersion: 0, since: 0 },
+    { kind: 'checkRange', key, to: value, since: 17 },
+    { kind: 'checkRange', key, to: null, since: 2 ** 31 }
+  ]
+} as const
+
+test.each<[ClientRequest, number, boolean]>([
+  [transaction, PACKED_STEPS_LEVEL, true],
+  [{ ...transaction, rank: 0 }, PACKED_STEPS_LEVEL, true],
+  [{ ...transaction, steps: [] }, PACKED_STEPS_LEVEL, true],
+  [{ ...transaction, relay }, PACKED_STEPS_LEVEL, false],
+  [transaction, PACKED_STEPS_LEVEL - 1, false]
+])('transaction %# arrives unchanged', (request, level, isShort) => {
+  expect(Array.isArray(encodeRequest(request, level))).toBe(isShort)
+  expect(decodeRequest(encodeRequest(request, level))).toEqual(request)
+})
+
+test('rejects a short transaction that is malformed or exceeds a limit', () => {
+  const encode = (fields: object): unknown[] =>
+    encodeRequest({ ...transaction, ...fields }, PACKED_STEPS_LEVEL) as unknown[]
+  const list = encode({})
+  const bytes = list[4] as Uint8Array
+  for (const message of [
+    ...Array.from(bytes, (_, length) => list.with(4, bytes.subarray(0, length))),
+    ...list.map((_, index) => list.with(index, 0.5)),
+    list.with(4, Uint8Array.of(...bytes, 0)),
+    encode({ steps: Array.from({ length: WIRE_LIMITS.transactionStepsMax + 1 }, () => change) }),
+    encode({ steps: [{ ...change, key: new Uint8Array(WIRE_LIMITS.keyBytesMax + 1) }] }),
+    encode({ steps: [{ ...change, ttlMs: 0 }] }),
+    encode({ steps: [{ ...change, ifVersion: 2 ** 53 }] }),
+    encode({ steps: [{ kind: 'check', key }] }),
+    encode({ steps: [], id: { ...put.id, base: 0 } })
+  ])
+    expect(() => decodeRequest(message)).toThrow(expect.objectContaining({ code: 'STORE_INVALID_MESSAGE' }) as Error)
 })

@@ -76,6 +76,44 @@ test('a busy home overwrites its finished decisions instead of erasing them', ()
   expect(world.records()).toEqual([])
 })
 
+describe('a part that is prepared in the slot of a finished decision', () => {
+  /** The partition of `b` has been a home, and is now a participant. */
+  function reused(): Partitions {
+    const world = formed()
+    world.commit([put('a', 'first'), put('b', 'first')], { home: world.participant })
+    world.settle()
+    return decided(BOTH, world)[0]
+  }
+
+  test('saves the entry that would erase the decision', () => {
+    const world = reused()
+    release(world, CLEANUP_MS)
+    expect([world.participant.replica('A').data!.log.last - OLD, world.records()]).toEqual([3, []])
+  })
+
+  test('outlasts the time of that erasure, and a failover', () => {
+    const world = reused()
+    world.pass(CLEANUP_MS)
+    world.failOver(world.participant)
+    release(world, CLEANUP_MS)
+    expect([values(world), world.records()]).toEqual([NEW, []])
+  })
+})
+
+test.each([
+  { sender: 'a function', rank: 0, response: { kind: 'committed' } },
+  { sender: 'a batch', rank: undefined, response: { code: 'CONDITION_FAILED' } }
+])('the version in a write of $sender meets an overdue value: $response', ({ rank, response }) => {
+  const world = formed()
+  world.commit([{ ...put('b', 'brief'), ttlMs: 1000 } as TransactionStep], { home: world.participant })
+  world.settle()
+  world.participant.now += 2000
+  const steps = [put('a', 'new'), { ...put('b', 'new'), ifVersion: OLD + 1 }]
+  const ticket = world.commit(steps, rank === undefined ? {} : { rank })
+  world.settle()
+  expect(world.home.answers.get(ticket)).toMatchObject(response)
+})
+
 test('a transaction takes one prepare and one finish, and leaves no record', () => {
   const world = formed()
   const ticket = world.commit(BOTH)
