@@ -89,11 +89,16 @@ export class ArchivedLog {
     const { seq, ballot, body } = entry
     this.addWrite(seq, ballot, fingerprintOf(entry), writerOf(body), bytes, lostValues)
     if (isKeyless(body)) this.#numbers[this.#at(seq)]! += KEYLESS
-    this.#time = timeOf(entry) ?? this.#time
+    this.advanceTime(timeOf(entry))
     if (body.kind === 'write' && body.swept !== undefined) this.#swept = Math.max(this.#swept, body.swept)
   }
 
-  /** Like `add`, for an ordinary write that has not been decoded. */
+  /** Notes the partition time of the latest entry that has one. */
+  advanceTime(time: number | undefined): void {
+    this.#time = time ?? this.#time
+  }
+
+  /** Like `add`, for an ordinary write that has not been decoded. Pass its time to `advanceTime`. */
   addWrite(seq: number, ballot: Ballot, fingerprint: number, writer: number, bytes: number, lostValues: boolean): void {
     if (seq !== this.#last + 1) throw new Error(`invariant: entry ${seq} archived after ${this.#last}`)
     const at = this.#reserve()

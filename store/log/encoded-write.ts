@@ -1,6 +1,6 @@
 /**
- * Encodes ordinary writes: entries that put or delete keys, with no TTL or failed condition. They have the same bytes
- * on the wire, on disk and in memory:
+ * Encodes ordinary writes: entries that put or delete keys, and neither sweep nor record a failed condition. They
+ * have the same bytes on the wire, on disk and in memory:
  *
  *     1 <client length:2> <client> <number:8> <base:8> <change count:4>
  *       { <kind:1> <key length:2> <key> [<value length:4> <value>] }
@@ -8,8 +8,11 @@
  * The leading 1 is `ORDINARY`. Client, number and base are the `OperationId`. Kind 1 is a put. Kind 2 is a deletion and
  * has no value. Sizes are in bytes, and integers are big-endian.
  *
- * The write of a command is ordinary too. It starts with 3 (`WITH_OUTCOME`), and its changes are followed
+ * The write of a command is ordinary too. Its first byte has the flag `HAS_OUTCOME`, and its changes are followed
  * by `<outcome length:4> <outcome>`.
+ *
+ * From level 6, a write may have times. `TIMED` in its first byte says that `<partition time:8>` follows the base, and
+ * in the kind of a put that `<expires:8>` follows the value.
  *
  * Nearly all entries are ordinary writes, and the log keeps only their bytes (entry-list.ts). `EncodedWrite` is a
  * short-lived view of them, whose getters decode on every access. Spread syntax and MessagePack do not see getters, so
@@ -25,7 +28,7 @@ import type { Block, BytePool } from './byte-pool.ts'
 import { encodedClientHash } from './fingerprint.ts'
 
 export type OrdinaryChange =
-  | { readonly kind: 'put'; readonly key: Uint8Array; readonly value: Uint8Array }
+  | { readonly kind: 'put'; readonly key: Uint8Array; readonly value: Uint8Array; readonly expires?: number }
   | { readonly kind: 'del'; readonly key: Uint8Array }
 
 export interface OrdinaryWrite {
@@ -33,17 +36,21 @@ export interface OrdinaryWrite {
   readonly id: OperationId
   readonly operations: readonly OrdinaryChange[]
   readonly outcome?: Uint8Array | undefined
+  readonly time?: number | undefined
 }
 
 /** The first byte of an ordinary write. 2 and 4 are the first bytes of their summaries (entry-summary.ts). */
 const ORDINARY = 1
-const WITH_OUTCOME = 3
+const HAS_OUTCOME = 2
+/** The flag equals the size of a time, so `kind & TIMED` is the number of bytes that it adds. */
+export const TIMED = 8
 
 /** True if a body with this first byte is an ordinary write. */
-export const isOrdinaryKind = (kind: number | undefined): boolean => kind === ORDINARY || kind === WITH_OUTCOME
+export const isOrdinaryKind = (kind: number | undefined): boolean => (kind! & ~(HAS_OUTCOME | TIMED)) === ORDINARY
 
 const PUT = 1
 const DELETION = 2
+const EXPIRING_PUT = PUT | TIMED
 
 /**
  * Header sizes: before the client id, between the client id and the changes, before a key, and before a value or
@@ -54,6 +61,12 @@ const ID_AND_COUNT_BYTES = 20
 const CHANGE_BYTES = 3
 const VALUE_BYTES = 4
 
+/**
+ * The highest log index, epoch, attempt or time. They are stored in 6 bytes, two bits of which are flags
+ * (../storage/database/layout.ts).
+ */
+export const NUMBER_MAX = 2 ** 46 - 1
+
 export const entryChecks = checks(
   (problem, cause) => new StoreError('STORE_INVALID_MESSAGE', `not a valid entry: ${problem}`, { cause })
 )
@@ -61,6 +74,11 @@ const { fail, natural } = entryChecks
 
 /** Returns `offset`, or throws if it is past `end`. */
 const within = (offset: number, end: number): number => (offset <= end ? offset : fail('cut off'))
+
+/** @throws {StoreError} STORE_INVALID_MESSAGE */
+export function checkTime(bytes: Uint8Array, at: number): void {
+  if (read64(bytes, at) > NUMBER_MAX) fail('a time')
+}
 
 /**
  * Validates the ordinary write in `bytes[start..end)`. All other functions assume a valid write.
@@ -70,13 +88,14 @@ export function checkWrite(bytes: Buffer, start: number, end: number): void {
   const clientStart = within(start + HEAD_BYTES, end)
   if (!isOrdinaryKind(bytes[start])) fail('its kind')
   const clientEnd = clientStart + read16(bytes, start + 1)
-  let position = within(clientEnd + ID_AND_COUNT_BYTES, end)
+  let position = within(clientEnd + ID_AND_COUNT_BYTES + (bytes[start]! & TIMED), end)
   const { textMax } = WIRE_LIMITS
   if (clientEnd - clientStart > textMax && bytes.toString('utf8', clientStart, clientEnd).length > textMax)
     fail('a client id')
   natural(read64(bytes, clientEnd), 'an operation number')
   natural(read64(bytes, clientEnd + 8), 'a base')
-  const count = read32(bytes, clientEnd + 16)
+  if ((bytes[start]! & TIMED) !== 0) checkTime(bytes, clientEnd + 16)
+  const count = read32(bytes, position - 4)
   if (count < 1 || count > WIRE_LIMITS.operationsPerWriteMax) fail('the number of its changes')
   for (let left = count; left > 0; left--) {
     const keyStart = within(position + CHANGE_BYTES, end)
@@ -85,13 +104,14 @@ export function checkWrite(bytes: Buffer, start: number, end: number): void {
     if (keyBytes > WIRE_LIMITS.keyBytesMax) fail('a key')
     position = within(keyStart + keyBytes, end)
     if (kind === DELETION) continue
-    if (kind !== PUT) fail('the kind of a change')
+    if ((kind & ~TIMED) !== PUT) fail('the kind of a change')
     const valueStart = within(position + VALUE_BYTES, end)
     const valueBytes = read32(bytes, position)
     if (valueBytes > WIRE_LIMITS.valueBytesMax) fail('a value')
-    position = within(valueStart + valueBytes, end)
+    position = within(valueStart + valueBytes + (kind & TIMED), end)
+    if (kind === EXPIRING_PUT) checkTime(bytes, position - TIMED)
   }
-  if (bytes[start] === WITH_OUTCOME) {
+  if ((bytes[start]! & HAS_OUTCOME) !== 0) {
     const lengthEnd = within(position + VALUE_BYTES, end)
     const outcomeBytes = read32(bytes, position)
     if (outcomeBytes > WIRE_LIMITS.commandOutcomeBytesMax) fail('an outcome')
@@ -102,7 +122,7 @@ export function checkWrite(bytes: Buffer, start: number, end: number): void {
 
 /** The offset of a write's first change. */
 const changesStart = (bytes: Uint8Array, start: number): number =>
-  start + HEAD_BYTES + read16(bytes, start + 1) + ID_AND_COUNT_BYTES
+  start + HEAD_BYTES + read16(bytes, start + 1) + ID_AND_COUNT_BYTES + (bytes[start]! & TIMED)
 
 /** The number of a write's changes. */
 export const changeCount = (bytes: Uint8Array, start: number): number => read32(bytes, changesStart(bytes, start) - 4)
@@ -113,22 +133,27 @@ export function payloadBytes(bytes: Uint8Array, start: number): number {
   let payload = 0
   for (let left = read32(bytes, position - 4); left > 0; left--) {
     const keyBytes = read16(bytes, position + 1)
-    const isPut = bytes[position] === PUT
+    const kind = bytes[position]!
+    const isPut = kind !== DELETION
     position += CHANGE_BYTES + keyBytes
     const valueBytes = isPut ? read32(bytes, position) : 0
-    if (isPut) position += VALUE_BYTES + valueBytes
+    if (isPut) position += VALUE_BYTES + valueBytes + (kind & TIMED)
     payload += keyBytes + valueBytes
   }
-  return bytes[start] === WITH_OUTCOME ? payload + read32(bytes, position) : payload
+  return (bytes[start]! & HAS_OUTCOME) !== 0 ? payload + read32(bytes, position) : payload
 }
 
 /** The number in a write's operation id. */
 export const writeNumber = (bytes: Uint8Array, start: number): number =>
   read64(bytes, start + HEAD_BYTES + read16(bytes, start + 1))
 
+/** The partition time in a write or in its summary, if it has one. */
+export const writeTime = (bytes: Uint8Array, start: number): number | undefined =>
+  (bytes[start]! & TIMED) === 0 ? undefined : read64(bytes, start + HEAD_BYTES + read16(bytes, start + 1) + 16)
+
 /** The offset of a write's outcome, which extends to the end of the write. Undefined if it has none. */
 export const outcomeStart = (bytes: Uint8Array, start: number): number | undefined =>
-  bytes[start] === WITH_OUTCOME ? forEachChange(bytes, start, () => {}) + VALUE_BYTES : undefined
+  (bytes[start]! & HAS_OUTCOME) !== 0 ? forEachChange(bytes, start, () => {}) + VALUE_BYTES : undefined
 
 /** The hash of a write's client id. */
 export const writeClientHash = (bytes: Uint8Array, start: number): number =>
@@ -199,13 +224,23 @@ export class EncodedWrite implements OrdinaryWrite {
     for (let index = 0; index < operations.length; index++) {
       const keyEnd = position + CHANGE_BYTES + read16(bytes, position + 1)
       const key = block.view(position + CHANGE_BYTES, keyEnd)
-      const isPut = bytes[position] === PUT
-      position = isPut ? keyEnd + VALUE_BYTES + read32(bytes, keyEnd) : keyEnd
-      operations[index] = isPut
-        ? { kind: 'put', key, value: block.view(keyEnd + VALUE_BYTES, position) }
-        : { kind: 'del', key }
+      const kind = bytes[position]!
+      if (kind === DELETION) {
+        operations[index] = { kind: 'del', key }
+        position = keyEnd
+        continue
+      }
+      const valueEnd = keyEnd + VALUE_BYTES + read32(bytes, keyEnd)
+      const value = block.view(keyEnd + VALUE_BYTES, valueEnd)
+      operations[index] =
+        kind === PUT ? { kind: 'put', key, value } : { kind: 'put', key, value, expires: read64(bytes, valueEnd) }
+      position = valueEnd + (kind & TIMED)
     }
     return operations
+  }
+
+  get time(): number | undefined {
+    return writeTime(this.#block.bytes, this.#start)
   }
 
   /** A view of the encoded bytes. */
@@ -216,36 +251,47 @@ export class EncodedWrite implements OrdinaryWrite {
 
   /** Returns the write as a plain object. */
   decoded(): OrdinaryWrite {
-    const { kind, id, operations, outcome } = this
-    return outcome === undefined ? { kind, id, operations } : { kind, id, operations, outcome }
+    const { kind, id, operations, outcome, time } = this
+    if (time === undefined) return outcome === undefined ? { kind, id, operations } : { kind, id, operations, outcome }
+    return outcome === undefined ? { kind, id, operations, time } : { kind, id, operations, outcome, time }
   }
 }
 
 /**
- * Calls `visit` with the offsets of each key and value in a valid encoded write. The value of a deletion is empty, and
- * starts where the key ends.
+ * Calls `visit` with the offsets of each key and value in a valid encoded write, and with the value's expiry time. The
+ * value of a deletion is empty, and starts where the key ends.
  * @returns the offset after the last change
  */
 export function forEachChange(
   bytes: Uint8Array,
   start: number,
-  visit: (keyStart: number, keyEnd: number, valueStart: number, valueEnd: number) => void
+  visit: (keyStart: number, keyEnd: number, valueStart: number, valueEnd: number, expires: number | undefined) => void
 ): number {
   let position = changesStart(bytes, start)
   for (let left = read32(bytes, position - 4); left > 0; left--) {
     const keyStart = position + CHANGE_BYTES
     const keyEnd = keyStart + read16(bytes, position + 1)
-    const isPut = bytes[position] === PUT
-    position = isPut ? keyEnd + VALUE_BYTES + read32(bytes, keyEnd) : keyEnd
-    visit(keyStart, keyEnd, isPut ? keyEnd + VALUE_BYTES : keyEnd, position)
+    const kind = bytes[position]!
+    if (kind === DELETION) {
+      visit(keyStart, keyEnd, keyEnd, (position = keyEnd), undefined)
+      continue
+    }
+    const valueEnd = keyEnd + VALUE_BYTES + read32(bytes, keyEnd)
+    visit(keyStart, keyEnd, keyEnd + VALUE_BYTES, valueEnd, kind === PUT ? undefined : read64(bytes, valueEnd))
+    position = valueEnd + (kind & TIMED)
   }
   return position
 }
 
-export function encodedLength({ id, operations, outcome }: OrdinaryWrite): number {
+export function encodedLength({ id, operations, outcome, time }: OrdinaryWrite): number {
   let length = HEAD_BYTES + Buffer.byteLength(id.client) + ID_AND_COUNT_BYTES
-  for (const change of operations)
-    length += CHANGE_BYTES + change.key.length + (change.kind === 'put' ? VALUE_BYTES + change.value.length : 0)
+  if (time !== undefined) length += TIMED
+  for (const change of operations) {
+    length += CHANGE_BYTES + change.key.length
+    if (change.kind === 'del') continue
+    length += VALUE_BYTES + change.value.length
+    if (change.expires !== undefined) length += TIMED
+  }
   return outcome === undefined ? length : length + VALUE_BYTES + outcome.length
 }
 
@@ -253,23 +299,31 @@ export function encodedLength({ id, operations, outcome }: OrdinaryWrite): numbe
 export function encodeInto(
   bytes: Buffer,
   start: number,
-  { id: { client, number, base }, operations, outcome }: OrdinaryWrite
+  { id: { client, number, base }, operations, outcome, time }: OrdinaryWrite
 ): number {
-  bytes[start] = outcome === undefined ? ORDINARY : WITH_OUTCOME
+  bytes[start] = outcome === undefined ? ORDINARY : ORDINARY | HAS_OUTCOME
   const clientBytes = bytes.write(client, start + HEAD_BYTES)
   let position = write16(bytes, start + 1, clientBytes) + clientBytes
   position = write64(bytes, position, number)
   position = write64(bytes, position, base)
+  if (time !== undefined) {
+    bytes[start] |= TIMED
+    position = write64(bytes, position, time)
+  }
   position = write32(bytes, position, operations.length)
   for (const change of operations) {
-    bytes[position++] = change.kind === 'put' ? PUT : DELETION
-    position = write16(bytes, position, change.key.length)
+    const kindAt = position
+    bytes[kindAt] = change.kind === 'put' ? PUT : DELETION
+    position = write16(bytes, kindAt + 1, change.key.length)
     bytes.set(change.key, position)
     position += change.key.length
     if (change.kind === 'del') continue
     position = write32(bytes, position, change.value.length)
     bytes.set(change.value, position)
     position += change.value.length
+    if (change.expires === undefined) continue
+    bytes[kindAt] = EXPIRING_PUT
+    position = write64(bytes, position, change.expires)
   }
   if (outcome === undefined) return position
   position = write32(bytes, position, outcome.length)

@@ -11,7 +11,7 @@
 import type { StoreId } from '../../membership/model/index.ts'
 import type { OperationId } from '../protocol/client-messages.ts'
 import type { FailedCondition } from '../base/errors.ts'
-import { changeCount, EncodedWrite, payloadBytes } from './encoded-write.ts'
+import { changeCount, EncodedWrite, NUMBER_MAX, payloadBytes } from './encoded-write.ts'
 import { clientHash, operationFingerprint } from './fingerprint.ts'
 import { CLOCK_KEY } from '../protocol/clock-record.ts'
 import { ERA_NUMBERS } from '../protocol/force-order.ts'
@@ -122,7 +122,7 @@ export type EntryBody =
        * results are dropped with the values.
        */
       readonly outcome?: Uint8Array | undefined
-      readonly time?: number
+      readonly time?: number | undefined
       /**
        * Set on entries that remove expired values. After this entry, every earlier value that expires by this time is
        * gone.
@@ -316,8 +316,4 @@ export { ERA_NUMBERS }
 
 export const eraOf = (seq: number): number => Math.floor(seq / ERA_NUMBERS)
 
-/**
- * The highest log index, epoch, attempt or time. They are stored in 6 bytes, two bits of which are flags
- * (../storage/database/layout.ts).
- */
-export const NUMBER_MAX = 2 ** 46 - 1
+export { NUMBER_MAX }

@@ -11,7 +11,7 @@
 import type { OperationId } from '../protocol/client-messages.ts'
 import type { ArchivedLog } from './archived-log.ts'
 import { Block } from './byte-pool.ts'
-import { EncodedWrite, forEachChange, writeClientHash, writeNumber } from './encoded-write.ts'
+import { EncodedWrite, forEachChange, TIMED, writeClientHash, writeNumber } from './encoded-write.ts'
 import {
   type Ballot,
   changedKeysOf,
@@ -102,6 +102,7 @@ export class EntryList {
   /** Like `add`, for the ordinary write in `block[start..end)`. */
   addWrite(ballot: Ballot, block: Block, start: number, end: number): number {
     const { bytes } = block
+    if ((bytes[start]! & TIMED) !== 0) this.#lastTimed = this.#last + 1
     const writer = writeClientHash(bytes, start)
     const fingerprint = fingerprintFrom(writer, writeNumber(bytes, start))
     return this.#addRow(block, start, end, ballot, fingerprint, writer, writeBytes(bytes, start))
@@ -189,9 +190,8 @@ export class EntryList {
 
   /** The latest partition time in the entries up to `seq`, if any of them has one. */
   timeAt(seq: number): number | undefined {
-    for (let earlier = Math.min(seq, this.#lastTimed); earlier > this.#before; earlier--) {
-      const body = this.decodedBody(earlier)
-      const time = body === undefined ? undefined : timeOf({ body })
+    for (let earlier = Math.min(seq, this.#lastTimed, this.#last); earlier > this.#before; earlier--) {
+      const time = timeOf({ body: this.decodedBody(earlier) ?? this.entry(earlier)!.body })
       if (time !== undefined) return time
     }
     return undefined
@@ -252,6 +252,7 @@ export class EntryList {
           false
         )
     }
+    archive.advanceTime(this.timeAt(to))
   }
 
   /** Removes the entries up to `to`. */

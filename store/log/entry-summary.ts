@@ -15,7 +15,7 @@
  *
  * This form can be built from an encoded write, and read at startup, without decoding. A key count of 0 means that the
  * keys were too large to keep. A summary that keeps the outcome of its write starts with 4, and ends with
- * `<outcome length:2> <outcome>`.
+ * `<outcome length:2> <outcome>`. The flag `TIMED` and the partition time are as in the write (encoded-write.ts).
  *
  * Pure.
  */
@@ -24,7 +24,15 @@ import { WIRE_LIMITS } from '../protocol/client-messages.ts'
 import { ArchivedLog } from './archived-log.ts'
 import { read16, read32, read64, write16, write32, write64 } from './big-endian.ts'
 import { ByteWriter, copyBytes } from './byte-writer.ts'
-import { entryChecks, forEachChange, isOrdinaryKind, outcomeStart } from './encoded-write.ts'
+import {
+  checkTime,
+  entryChecks,
+  forEachChange,
+  isOrdinaryKind,
+  outcomeStart,
+  TIMED,
+  writeTime
+} from './encoded-write.ts'
 import {
   type Ballot,
   CHANGED_KEYS_BYTES_MAX,
@@ -89,7 +97,10 @@ export function readBallot(bytes: Buffer, at: number): Ballot {
 /** The offset after the operation id of the ordinary write, or its summary, that starts at `start`. */
 const idEnd = (bytes: Uint8Array, start: number): number => start + 3 + read16(bytes, start + 1) + 16
 
-const isOrdinarySummary = (body: Buffer): boolean => body[0] === ORDINARY_SUMMARY || body[0] === SUMMARY_WITH_OUTCOME
+function isOrdinarySummary(body: Buffer): boolean {
+  const kind = body[0]! & ~TIMED
+  return kind === ORDINARY_SUMMARY || kind === SUMMARY_WITH_OUTCOME
+}
 
 /** Builds a block of summaries. */
 export class SummaryWriter {
@@ -121,13 +132,14 @@ export class SummaryWriter {
       payloadBytes += keyEnd - keyStart + valueEnd - valueStart
     })
     const hasKeys = keysBytes <= CHANGED_KEYS_BYTES_MAX && count <= CHANGED_KEYS_BYTES_MAX
-    const head = idEnd(write, start)
+    const timed = write[start]! & TIMED
+    const head = idEnd(write, start) + timed
     const outcome = outcomeStart(write, start)
     const hasOutcome = outcome !== undefined && end - outcome <= OUTCOME_KEPT_BYTES_MAX
     const length = head - start + 8 + (hasKeys ? 2 * count + keysBytes : 0) + (hasOutcome ? 2 + end - outcome : 0)
     let at = this.#begin(ballot, outcome !== undefined && !hasOutcome, offset, end - start, length)
     const { bytes } = this.#out
-    bytes[at] = hasOutcome ? SUMMARY_WITH_OUTCOME : ORDINARY_SUMMARY
+    bytes[at] = (hasOutcome ? SUMMARY_WITH_OUTCOME : ORDINARY_SUMMARY) | timed
     at = write32(
       bytes,
       write32(bytes, copyBytes(bytes, at + 1, write, start + 1, head), payloadBytes),
@@ -218,13 +230,15 @@ export function storedForm(entry: Entry, encoded: Uint8Array): StoredForm {
 /** Validates the summary of an ordinary write, passes its keys to `visit`, and returns a view of its outcome. */
 function checkOrdinary(body: Buffer, visit?: (key: Uint8Array) => void): Uint8Array | undefined {
   const head = body.length < 3 ? Infinity : idEnd(body, 0)
-  if (head + 8 > body.length) fail('a summary is truncated')
+  const timed = body[0]! & TIMED
+  let at = head + timed + 8
+  if (at > body.length) fail('a summary is truncated')
   const { textMax, keyBytesMax } = WIRE_LIMITS
   if (head - 19 > textMax && body.toString('utf8', 3, head - 16).length > textMax) fail('a client id')
   natural(read64(body, head - 16), 'an operation number')
   natural(read64(body, head - 8), 'a base')
-  let at = head + 8
-  const count = read32(body, head + 4)
+  if (timed !== 0) checkTime(body, head)
+  const count = read32(body, at - 4)
   if (count > CHANGED_KEYS_BYTES_MAX) fail('the number of its keys')
   for (let left = count; left > 0; left--) {
     const end = at + 2 > body.length ? Infinity : at + 2 + read16(body, at)
@@ -232,7 +246,7 @@ function checkOrdinary(body: Buffer, visit?: (key: Uint8Array) => void): Uint8Ar
     visit?.(new Uint8Array(body.subarray(at + 2, end)))
     at = end
   }
-  if (body[0] === ORDINARY_SUMMARY) return at === body.length ? undefined : fail('trailing bytes')
+  if (body[0] === (ORDINARY_SUMMARY | timed)) return at === body.length ? undefined : fail('trailing bytes')
   const length = body.length - at - 2
   if (length < 0 || length > OUTCOME_KEPT_BYTES_MAX || length !== read16(body, at)) fail('an outcome')
   return body.subarray(at + 2)
@@ -250,6 +264,7 @@ export function entryOf({ seq, ballot, body }: EntrySummary): Entry {
   const keys: Uint8Array[] = []
   const outcome = checkOrdinary(body, key => keys.push(key))
   const head = idEnd(body, 0)
+  const time = writeTime(body, 0)
   const id = {
     client: body.toString('utf8', 3, head - 16),
     number: read64(body, head - 16),
@@ -262,8 +277,9 @@ export function entryOf({ seq, ballot, body }: EntrySummary): Entry {
       kind: 'write',
       id,
       operations: null,
-      ...(keys.length === 0 ? {} : { changed: { keys, bytes: read32(body, head) } }),
-      ...(outcome !== undefined && { outcome: new Uint8Array(outcome) })
+      ...(keys.length === 0 ? {} : { changed: { keys, bytes: read32(body, head + (body[0]! & TIMED)) } }),
+      ...(outcome !== undefined && { outcome: new Uint8Array(outcome) }),
+      ...(time !== undefined && { time })
     }
   }
 }
@@ -285,6 +301,7 @@ export function archiveSummary(archive: ArchivedLog, summary: EntrySummary, isCo
   const writer = encodedClientHash(body, 3, clientEnd)
   const fingerprint = fingerprintFrom(writer, read64(body, clientEnd))
   archive.addWrite(seq, ballot, fingerprint, writer, 64 + (isComplete ? length : body.length), !isComplete)
+  archive.advanceTime(writeTime(body, 0))
 }
 
 /**

@@ -37,7 +37,15 @@ import { read16, read32, read48, write16, write32, write48 } from '../../log/big
 import { copyBytes } from '../../log/byte-writer.ts'
 import { checksumOfRange } from '../../log/item-hashes.ts'
 import { validateBallot, validateGroup } from '../../log/entry-validation.ts'
-import { CHECKSUM_BYTES, checksumError, damaged, matchesChecksum, verifyChecksum, writeChecksum } from '../checksum.ts'
+import {
+  CHECKSUM_BYTES,
+  checksumError,
+  damaged,
+  matchesChecksum,
+  verifyChecksum,
+  writeChecksum,
+  writeChecksumAt
+} from '../checksum.ts'
 import { FORMAT_VERSIONS } from '../../protocol/versions.ts'
 
 export const LAYOUT_VERSION: number = FORMAT_VERSIONS.layout
@@ -361,8 +369,8 @@ export const valueLengthIn = (bytes: Uint8Array, start = 0, end = bytes.length):
 /** The segment that the record's pointer points to. */
 export const segmentIn = (bytes: Uint8Array, start: number): number => read32(bytes, valueStartIn(bytes, start))
 
-export const seqIn = (record: Uint8Array): number =>
-  read48(record, 0) - (record[0]! & (EXPIRES_BIT | POINTER_BIT)) * 2 ** 40
+export const seqIn = (record: Uint8Array, start = 0): number =>
+  read48(record, start) - (record[start]! & (EXPIRES_BIT | POINTER_BIT)) * 2 ** 40
 
 /** The checksum of the value, which a pointer states. */
 export const valueChecksumIn = (record: Uint8Array): number =>
@@ -421,6 +429,25 @@ export function encodeExpiring(key: Uint8Array, seq: number): Uint8Array {
   const record = Buffer.allocUnsafe(SEQ_BYTES + CHECKSUM_BYTES)
   record.writeUIntBE(seq, 0, SEQ_BYTES)
   return writeChecksum(key, record)
+}
+
+/** How much longer a key of the expiry index is than its data key, and the length of its record. */
+export const EXPIRING_BYTES = Object.freeze({ extraKey: 6, record: SEQ_BYTES + CHECKSUM_BYTES })
+
+/** Writes what `expiryKey` and `encodeExpiring` return, one after the other. `name` is as in `writeDataKey`. */
+export function writeExpiring(
+  bytes: Uint8Array,
+  start: number,
+  replica: number,
+  name: string,
+  expires: number,
+  seq: number
+): void {
+  writeDataKey(bytes, start, replica, '')
+  bytes[start] = TAG.expiry
+  let at = write48(bytes, start + USER_KEY_START, expires)
+  for (let index = 0; index < name.length; index++) bytes[at++] = name.charCodeAt(index)
+  writeChecksumAt(bytes, start, at, write48(bytes, at, seq) + CHECKSUM_BYTES)
 }
 
 /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */

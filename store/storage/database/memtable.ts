@@ -2,7 +2,8 @@
  * Holds the records that are in the write-ahead log but not yet in the database. Only the latest change to each key is
  * kept.
  *
- * Data and expiry records are grouped by replica. A checkpoint therefore reads and writes neighboring keys together.
+ * Data records are grouped by replica. A checkpoint therefore reads and writes neighboring keys together. It derives the
+ * records of the key index and of the expiry index from them (update-builder.ts).
  *
  * Applied items wait here for seconds, and many are overwritten before anything reads them. So they are packed into one
  * buffer, which the garbage collector need not move, and become records with keys and checksums only on demand.
@@ -12,15 +13,11 @@
 import { asBuffer } from '../../../membership/base/index.ts'
 import { read16, read32, write32 } from '../../log/big-endian.ts'
 import { ByteWriter } from '../../log/byte-writer.ts'
-import { isExpiring } from '../../protocol/ephemeral-records.ts'
 import { type KeyRange, keyText } from '../../protocol/key-range.ts'
 import type { DatabaseChange } from './batches.ts'
 import { CHECKSUM_BYTES, writeChecksum } from '../checksum.ts'
 import {
   dataKeyOfText,
-  encodeExpiring,
-  expiresIn,
-  expiryKey,
   isDataKey,
   isExpiryKey,
   type Pointer,
@@ -31,7 +28,7 @@ import {
 } from './layout.ts'
 
 /**
- * The changes of one kind and replica, by `nameOf` their keys. A number is the offset of a packed item:
+ * The changes of one replica, by `nameOf` their keys. A number is the offset of a packed item:
  * `<length:4> <data record without its checksum>`, with a length of 0 for a deletion.
  */
 type Group = Map<string, DatabaseChange | number>
@@ -49,14 +46,9 @@ const LENGTH_BYTES = 4
 
 /** The group of the records that belong to no replica's data. */
 const OTHERS = -1
-/** A replica's data records are in the group with its `replicaKey`. */
-const expiryGroup = (replica: number): number => OTHERS - 1 - replica
 
-function groupOf(key: Uint8Array): number {
-  if (!isDataKey(key) && !isExpiryKey(key)) return OTHERS
-  const replica = replicaKey(read16(key, 1), read32(key, 3))
-  return isDataKey(key) ? replica : expiryGroup(replica)
-}
+/** A replica's data records are in the group with its `replicaKey`. */
+const groupOf = (key: Uint8Array): number => (isDataKey(key) ? replicaKey(read16(key, 1), read32(key, 3)) : OTHERS)
 
 const nameOf = (key: Uint8Array): string => asBuffer(key).toString('latin1', isDataKey(key) ? USER_KEY_START : 0)
 
@@ -77,6 +69,8 @@ export class Memtable {
 
   /** Takes ownership of `key` and `record`, which must not be modified afterwards. A null record deletes the key. */
   set(key: Uint8Array, record: Uint8Array | null): void {
+    // The log has such a record only beside its data record. Kept here, it could replace that of a later version.
+    if (isExpiryKey(key)) return
     const [group, name] = [this.#group(groupOf(key)), nameOf(key)]
     this.#replacing(group.get(name), key.length)
     this.#otherBytes += record?.length ?? 0
@@ -84,7 +78,7 @@ export class Memtable {
   }
 
   /**
-   * Copies an item and, if it expires, adds a record of the expiry index. Null deletes the item.
+   * Copies an item. Null deletes it.
    * @param name the user's key, as `keyText` returns it
    */
   setItem(
@@ -98,7 +92,6 @@ export class Memtable {
     const group = this.#group(replicaKey(partition, dataId))
     const packed = this.#packed
     const before = group.get(name)
-    const expiredBefore = before === undefined ? undefined : this.#expiryOf(before)
     const length = value === null ? 0 : valueBytes(value, expires)
     const fits = typeof before === 'number' && read32(packed.bytes, before) >= length
     const at = fits ? before : packed.reserve(LENGTH_BYTES + length)
@@ -106,13 +99,6 @@ export class Memtable {
     if (value !== null) writeValue(packed.bytes, at + LENGTH_BYTES, seq, value, expires)
     this.#replacing(before, USER_KEY_START + name.length)
     if (!fits) group.set(name, at)
-    if (expiredBefore === undefined && expires === undefined) return
-    const userKey = Buffer.from(name, 'latin1')
-    // Readers would ignore the index record of the replaced value, so the database need not get it.
-    if (expiredBefore !== undefined) this.#forget(expiryKey(partition, dataId, expiredBefore, userKey))
-    if (!isExpiring(expires)) return
-    const expiring = expiryKey(partition, dataId, expires, userKey)
-    this.set(expiring, encodeExpiring(expiring, seq))
   }
 
   #group(id: number): Group {
@@ -128,20 +114,6 @@ export class Memtable {
       this.size++
       this.#otherBytes += keyBytes
     } else if (typeof before !== 'number') this.#otherBytes -= before[1]?.length ?? 0
-  }
-
-  #expiryOf(change: DatabaseChange | number): number | undefined {
-    if (typeof change !== 'number') return change[1] === null ? undefined : expiresIn(change[1])
-    const { bytes } = this.#packed
-    return read32(bytes, change) === 0 ? undefined : expiresIn(bytes, change + LENGTH_BYTES)
-  }
-
-  #forget(key: Uint8Array): void {
-    const change = this.get(key)
-    if (change === undefined) return
-    this.#groups.get(groupOf(key))!.delete(nameOf(key))
-    this.size--
-    this.#otherBytes -= key.length + (change[1]?.length ?? 0)
   }
 
   get(key: Uint8Array): DatabaseChange | undefined {
@@ -171,8 +143,7 @@ export class Memtable {
   }
 
   hasChangesOf(partition: number, dataId: number): boolean {
-    const replica = replicaKey(partition, dataId)
-    return this.#groups.has(replica) || this.#groups.has(expiryGroup(replica))
+    return this.#groups.has(replicaKey(partition, dataId))
   }
 
   /** The `replicaKey` of each replica that has changes to its items. */

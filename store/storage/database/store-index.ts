@@ -257,9 +257,9 @@ export class StoreIndex {
 
   /** Like `#applyEntry`, without decoding the write. */
   #applyWrite(partition: number, dataId: number, seq: number, { block, start }: EncodedWrite): void {
-    forEachChange(block.bytes, start, (keyStart, keyEnd, valueStart, valueEnd) => {
+    forEachChange(block.bytes, start, (keyStart, keyEnd, valueStart, valueEnd, expires) => {
       const value = valueStart === keyEnd ? null : block.view(valueStart, valueEnd)
-      this.#changes.setItem(partition, dataId, block.bytes.toString('latin1', keyStart, keyEnd), seq, value)
+      this.#changes.setItem(partition, dataId, block.bytes.toString('latin1', keyStart, keyEnd), seq, value, expires)
     })
   }
 
@@ -267,10 +267,10 @@ export class StoreIndex {
   #applyLogged(partition: number, dataId: number, seq: number, entry: LoggedBody): void {
     const block = new Block(entry.bytes)
     const { bytes } = block
-    forEachChange(bytes, 0, (keyStart, keyEnd, valueStart, valueEnd) => {
+    forEachChange(bytes, 0, (keyStart, keyEnd, valueStart, valueEnd, expires) => {
       const view = valueStart === keyEnd ? null : block.view(valueStart, valueEnd)
       const value = view !== null && view.length >= this.#components.valueBytesMin ? pointerInto(entry, view) : view
-      this.#changes.setItem(partition, dataId, bytes.toString('latin1', keyStart, keyEnd), seq, value)
+      this.#changes.setItem(partition, dataId, bytes.toString('latin1', keyStart, keyEnd), seq, value, expires)
     })
   }
 

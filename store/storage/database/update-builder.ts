@@ -1,12 +1,14 @@
 /**
  * Builds one update of the database: the changes to its records, and all that follows from a change to a data record.
- * That is the key index (key-index.ts), the totals, the live bytes of the segments, and the compactor's counts.
+ * That is the key index (key-index.ts), the totals, the live bytes of the segments, and the compactor's counts. A
+ * memtable's items also get their records in the expiry index.
  *
  * These depend on the record that a change replaces. The builder lists the keys whose records it does not know, and its
  * caller reads them. Items go from the memtable's buffer into the batch's without becoming objects.
  */
 import { read16, read32 } from '../../log/big-endian.ts'
 import { copyBytes } from '../../log/byte-writer.ts'
+import { isExpiring } from '../../protocol/ephemeral-records.ts'
 import { isInternalKeyAt } from '../../protocol/internal-keys.ts'
 import { CHECKSUM_BYTES, writeChecksumAt } from '../checksum.ts'
 import { type SegmentTable, weightOf } from '../segments/segment-table.ts'
@@ -16,12 +18,16 @@ import { addSoleEntry, type IndexEdit, sizeClassOf, sizeClassOfLength } from './
 import {
   damageOfValue,
   dataKeyOfText,
+  expiresIn,
+  EXPIRING_BYTES,
   hasPointer,
   isDataKey,
   segmentIn,
+  seqIn,
   USER_KEY_START,
   valueLengthIn,
-  writeDataKey
+  writeDataKey,
+  writeExpiring
 } from './layout.ts'
 import type { ChangeVisitor } from './memtable.ts'
 import { DELETION, PackedBatch } from './packed-batch.ts'
@@ -101,9 +107,11 @@ export class UpdateBuilder implements ChangeVisitor {
     this.#count(keyLength, bytes, recordStart, recordStart + length, 1)
     if (isNew) this.#editIndex(bytes, at, recordStart, sizeClassOfLength(length))
     else this.#awaitRead(bytes.subarray(at, recordStart), length)
+    this.#indexExpiry(replica, name, source, start)
   }
 
   dataRecord(replica: number, name: string, [key, record]: DatabaseChange): void {
+    if (record !== null) this.#indexExpiry(replica, name, record, 0)
     if (this.#isNew(replica, name)) return this.replace(key, undefined, record)
     if (record !== null) this.#put(key, record)
     this.#awaitRead(key, record?.length ?? DELETION)
@@ -123,6 +131,14 @@ export class UpdateBuilder implements ChangeVisitor {
     this.#unreadKeys = []
     this.#unreadLengths = []
     for (let index = 0; index < keys.length; index++) this.#supersede(keys[index]!, records[index], lengths[index]!)
+  }
+
+  /** Adds a record to the expiry index if the data record that starts at `source[start]` has a TTL. */
+  #indexExpiry(replica: number, name: string, source: Uint8Array, start: number): void {
+    const expires = expiresIn(source, start)
+    if (expires === undefined || !isExpiring(expires)) return
+    const at = this.batch.reserve(USER_KEY_START + EXPIRING_BYTES.extraKey + name.length, EXPIRING_BYTES.record)
+    writeExpiring(this.batch.bytes, at, replica, name, expires, seqIn(source, start))
   }
 
   #isNew(replica: number, name: string): boolean {

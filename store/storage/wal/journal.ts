@@ -221,6 +221,7 @@ export class Journal {
     }
     const key = dataKey(partition, dataId, userKey)
     frame.change(key, stored === null ? null : encodeValue(key, seq, stored, expires))
+    // A checkpoint derives this record, but 0.7.0 does not, and may replay the frame after a rollback.
     if (!isExpiring(expires)) return
     const expiring = expiryKey(partition, dataId, expires, userKey)
     frame.change(expiring, encodeExpiring(expiring, seq))

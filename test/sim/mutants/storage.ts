@@ -331,11 +331,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/storage/engine-crashes.test.ts'
   },
   {
-    name: 'storage: the memtable drops the expiry record of a value that keeps its expiry time',
+    name: 'storage: a value that was read before its checkpoint gets no expiry record',
     rule: 'S6',
-    file: 'store/storage/database/memtable.ts',
-    find: 'if (!isExpiring(expires)) return',
-    replace: 'if (!isExpiring(expires) || expires === expiredBefore) return',
+    file: 'store/storage/database/update-builder.ts',
+    find: 'if (record !== null) this.#indexExpiry(replica, name, record, 0)',
+    replace: '',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
   },
   {

@@ -8,7 +8,7 @@ import type { Client } from '../../../store/index.ts'
 import { createTestWorld, type TestWorld } from '../../../store/testing/index.ts'
 import { SimulatedNetwork } from '../../../store/testing/world/network.ts'
 import { ManualClock } from '../../unit/store/client/fixture.ts'
-import { OLD, UpgradingCluster } from './upgrading.ts'
+import { NEW, OLD, UpgradingCluster } from './upgrading.ts'
 
 const NODES = ['a', 'b', 'c']
 const PARTITIONS = 16
@@ -145,6 +145,28 @@ test.each(['directly', 'through a relay'])('HEAD moves no value when it reaches 
     expect((await traffic(() => serve(routes, 'HEAD'))).bytes).toBeLessThan(10_000)
   })
 )
+
+test.each([
+  [5, OLD, 1.5, Infinity],
+  [6, NEW, 1, 1.3]
+])('at level %d, a batch with a TTL sends what its layout needs, and expires', async (_, release, min, max) => {
+  const cluster = await UpgradingCluster.of([release, release, release], { partitions: 16 })
+  const db = await cluster.connect()
+  const { simulation } = cluster
+  const bytesOf = async (options: { ttlMs?: number }): Promise<number> => {
+    const { bytes } = simulation.network.statistics
+    const puts = range(48).map(key => ({ type: 'put' as const, key: `key/${key}`, value: 'x'.repeat(50) }))
+    await simulation.settle(db.batch(puts, { atomic: false, ...options }))
+    return simulation.network.statistics.bytes - bytes
+  }
+  await bytesOf({ ttlMs: 60_000 })
+  const ratio = 1 / ((await bytesOf({})) / (await bytesOf({ ttlMs: 1000 })))
+  expect(ratio).toBeGreaterThan(min)
+  expect(ratio).toBeLessThan(max)
+  await simulation.runFor(3000)
+  expect(await simulation.settle(db.keys().all())).toEqual([])
+  await cluster.compareData()
+})
 
 test('at level 5, HEAD reads the value for its length', async () => {
   const cluster = await UpgradingCluster.of([OLD, OLD, OLD])

@@ -34,7 +34,7 @@ import {
 import * as ephemeral from '../../../store/protocol/ephemeral-records.ts'
 import { ordersOf, withOrder } from '../../../store/protocol/force-order.ts'
 import { keyLimitTags } from '../../../store/protocol/key-limit.ts'
-import { levelTags } from '../../../store/protocol/levels.ts'
+import { LEVELS, levelTags } from '../../../store/protocol/levels.ts'
 import * as locks from '../../../store/protocol/lock-records.ts'
 import * as transactions from '../../../store/protocol/transaction-records.ts'
 import { StateStore } from '../../../store/service/state-store.ts'
@@ -187,10 +187,11 @@ const BODIES: { readonly [Kind in EntryBody['kind']]: Required<Omit<BodyOf<Kind>
 const keysOnly: EntryBody = { kind: 'write', id, operations: null, changed: { keys: [key, key], bytes: 3 } }
 
 const command: EntryBody = { ...ordinary, outcome: value }
-const encodeRetained = (body: EntryBody) => encodeBody(retainedBody(body, new BytePool()))
+const times = { operations: [{ ...put, expires: 38 }, put, del], time: 36 }
+const encodeRetained = (body: EntryBody) => encodeBody(retainedBody(body, new BytePool(), LEVELS.max))
 
-function commandSummary(): Uint8Array {
-  const [writer, encoded] = [new SummaryWriter(), Buffer.from(encodeRetained(command))]
+function retainedSummary(body: EntryBody): Uint8Array {
+  const [writer, encoded] = [new SummaryWriter(), Buffer.from(encodeRetained(body))]
   writer.addOrdinary(ballot, 1, encoded, 0, encoded.length)
   return writer.block
 }
@@ -395,7 +396,14 @@ export const RECORDS: Readonly<Record<string, Sample>> = {
   'entry of a command': sample(command, encodeRetained, decodeBody),
   'summary of a command': sample<EntryBody>(
     { ...keysOnly, outcome: value },
-    commandSummary,
+    () => retainedSummary(command),
+    bytes => entryOf(readSummaries(bytes, 1)[0]!).body
+  ),
+  'entry with TTLs': sample({ ...ordinary, ...times }, encodeRetained, decodeBody),
+  'entry of a command with TTLs': sample({ ...command, ...times }, encodeRetained, decodeBody),
+  'summary with a time': sample<EntryBody>(
+    { ...keysOnly, time: 36 },
+    () => retainedSummary({ ...ordinary, time: 36 }),
     bytes => entryOf(readSummaries(bytes, 1)[0]!).body
   ),
   'block of items': sample([item], packItems, unpackItems),

@@ -1,5 +1,5 @@
 /**
- * The binary layout of a command's entry. Its model is the same entry as MessagePack, as older stored logs have it.
+ * The binary layout of an entry with an outcome or times. Its model is the same entry as MessagePack, as older stored logs have it.
  */
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
@@ -14,12 +14,16 @@ import {
   entryBytes,
   fingerprintOf,
   keysOnlyBytes,
+  NUMBER_MAX,
   OUTCOME_KEPT_BYTES_MAX,
   withoutValues
 } from '../../../../store/log/entries.ts'
 import { decodeBody, encodeBody, retainedBody } from '../../../../store/log/entry-codec.ts'
+import { EntryList } from '../../../../store/log/entry-list.ts'
 import { archiveSummary, entryOf, readSummaries, SummaryWriter } from '../../../../store/log/entry-summary.ts'
 import { WIRE_LIMITS } from '../../../../store/protocol/client-messages.ts'
+import { CLOCK_KEY } from '../../../../store/protocol/clock-record.ts'
+import { TIMED_WRITE_LEVEL } from '../../../../store/protocol/levels.ts'
 import { commit, memoryDatabase, opened } from '../storage/store-harness.ts'
 import { blockOf, received, runOf, runsOf, writeOf } from './blocks.ts'
 
@@ -27,8 +31,8 @@ type Write = EntryBody & { readonly kind: 'write' }
 
 const ballot = { epoch: 1, attempt: 0, store: 'A' as StoreId }
 const entryWith = (body: EntryBody, seq = 2): Entry => ({ seq, ballot, body })
-const retained = (body: EntryBody): EntryBody => retainedBody(body, new BytePool())
-const loggedBytes = (body: EntryBody): Buffer => Buffer.from(encodeBody(retained(body)))
+const retained = (body: EntryBody, level = TIMED_WRITE_LEVEL): EntryBody => retainedBody(body, new BytePool(), level)
+const loggedBytes = (body: EntryBody, level?: number): Buffer => Buffer.from(encodeBody(retained(body, level)))
 const withOutcome = (length: number): Write => ({ ...(writeOf('k', 'v') as Write), outcome: new Uint8Array(length) })
 const refused = expect.objectContaining({ code: 'STORE_INVALID_MESSAGE' }) as Error
 
@@ -50,6 +54,7 @@ const bytesOf = (...lengths: number[]) =>
     .tuple(fc.constantFrom(...lengths), fc.nat())
     .map(([length, first]) => Uint8Array.from({ length }, (_, at) => first + at))
 const key = bytesOf(0, 1, 70, 256, 257)
+const time = fc.constantFrom(0, 7, 2 ** 32, NUMBER_MAX)
 const command: fc.Arbitrary<Write> = fc.record(
   {
     kind: fc.constant('write' as const),
@@ -57,28 +62,42 @@ const command: fc.Arbitrary<Write> = fc.record(
     operations: fc.array(
       fc.oneof(
         fc.record({ kind: fc.constant('put' as const), key, value: bytesOf(0, 1, 5000, 33_000) }),
+        fc.record({ kind: fc.constant('put' as const), key, value: bytesOf(0, 1, 33_000), expires: time }),
         fc.record({ kind: fc.constant('del' as const), key })
       ),
       { minLength: 1, maxLength: 3 }
     ),
-    outcome: bytesOf(0, 1, 100, OUTCOME_KEPT_BYTES_MAX, OUTCOME_KEPT_BYTES_MAX + 1, WIRE_LIMITS.commandOutcomeBytesMax)
+    outcome: bytesOf(0, 1, 100, OUTCOME_KEPT_BYTES_MAX, OUTCOME_KEPT_BYTES_MAX + 1, WIRE_LIMITS.commandOutcomeBytesMax),
+    time
   },
-  { noNullPrototype: true }
+  { noNullPrototype: true, requiredKeys: ['kind', 'id', 'operations'] }
 )
-const RUNS = { numRuns: 60, seed: 1 }
+const RUNS = { numRuns: 100, seed: 1 }
 
-describe("a command's entry", () => {
-  test.each<[string, Partial<Write>]>([
-    ['changes no key', { operations: [] }],
-    ['has a time', { time: 7 }],
-    ['has an expiry', { operations: [{ kind: 'put', key: Buffer.of(1), value: Buffer.of(2), expires: 9 }] }]
-  ])('is MessagePack if it %s', (_, fields) => {
+const withTimes: Write = {
+  ...withOutcome(3),
+  operations: [{ kind: 'put', key: Buffer.of(1), value: Buffer.of(2), expires: 9 }],
+  time: 7
+}
+
+describe('an entry with an outcome or times', () => {
+  test.each<[string, number, Partial<Write>]>([
+    ['changes no key', 6, { operations: [] }],
+    [
+      'writes only the clock record',
+      6,
+      { operations: [{ kind: 'put', key: CLOCK_KEY, value: Buffer.of(2) }], time: 7 }
+    ],
+    ['removes expired values', 6, { time: 7, swept: 0 }],
+    ['has a time', 5, { time: 7 }],
+    ['has an expiry', 5, { operations: withTimes.operations }]
+  ])('is MessagePack if it %s at level %d', (_, level, fields) => {
     const body = { ...withOutcome(3), ...fields }
-    expect(inHex(decodeBody(loggedBytes(body)))).toEqual(inHex(body))
-    expect(loggedBytes(body)[0]).toBe(0)
+    expect(inHex(decodeBody(loggedBytes(body, level)))).toEqual(inHex(body))
+    expect(loggedBytes(body, level)[0]).toBe(0)
   })
 
-  test.each<Partial<Write>>([{ operations: [] }, { time: 7 }])(
+  test.each<Partial<Write>>([{ operations: [] }, { swept: 7 }])(
     'does not keep the buffer of its outcome alive with %o',
     fields => {
       const outcome = Uint8Array.from({ length: 1000 }, (_, at) => at).subarray(1, 4)
@@ -99,10 +118,11 @@ describe("a command's entry", () => {
           expect(inHex(view(entry))).toEqual(inHex(view(model)))
         const summary = summaryOf(loggedBytes(body))
         expect(inHex(entryOf(summary))).toEqual(inHex(compacted(model)))
-        expect(summary.lacksOutcome).toBe(body.outcome!.length > OUTCOME_KEPT_BYTES_MAX)
+        expect(summary.lacksOutcome).toBe((body.outcome?.length ?? 0) > OUTCOME_KEPT_BYTES_MAX)
         const archive = new ArchivedLog(1, 0)
         archiveSummary(archive, summary, true)
         expect(archive.findCandidate(body.id, 0)).toBe(2)
+        expect(archive.time).toBe(body.time ?? 0)
         const block = blockOf(runOf({ bodies: [entry.body] }))
         expect(inHex(runsOf(block)[0]!.bodies)).toEqual(inHex([body]))
         expect(received(block).entriesBytes).toBe(entryBytes(model))
@@ -132,6 +152,24 @@ describe("a command's entry", () => {
     expect(inHex(readSummaries(retries.block, 1).map(entryOf))).toEqual(inHex(model.map(withoutValues)))
   })
 
+  test('gives the log its time, in memory and once it is evicted', () => {
+    const [list, archive] = [new EntryList(0), new ArchivedLog(0, 0)]
+    const bodies = [withOutcome(1), withTimes, withOutcome(1), { ...withTimes, time: 8 }]
+    bodies.forEach((body, index) => list.add(entryWith(retained(body), index + 1)))
+    expect([1, 2, 3, 4].map(seq => list.timeAt(seq))).toEqual([undefined, 7, 7, 8])
+    list.copyTo(archive, 3)
+    expect(archive.time).toBe(7)
+    list.truncate(4)
+    expect(list.timeAt(4)).toBe(7)
+  })
+
+  test.each<Partial<Write>>([
+    { time: NUMBER_MAX + 1 },
+    { operations: [{ kind: 'put', key: Buffer.of(1), value: Buffer.of(2), expires: NUMBER_MAX + 1 }] }
+  ])('is refused with a time that no record can hold', fields => {
+    expect(() => retained({ ...withTimes, ...fields })).toThrow('a time')
+  })
+
   test('keeps no view of its bytes once its values are dropped', () => {
     const { body } = withoutValues(entryWith(retained(withOutcome(100))))
     expect((body as Write).outcome!.buffer.byteLength).toBe(100)
@@ -140,6 +178,12 @@ describe("a command's entry", () => {
 
 describe.each<[string, Buffer, (bytes: Buffer) => unknown]>([
   ['entry', loggedBytes(withOutcome(3)), decodeBody],
+  ['entry with times', loggedBytes(withTimes), decodeBody],
+  [
+    'summary with a time',
+    summaryOf(loggedBytes(withTimes)).body,
+    body => entryOf({ ...summaryOf(loggedBytes(withTimes)), body })
+  ],
   [
     'summary',
     summaryOf(loggedBytes(withOutcome(3))).body,

@@ -20,6 +20,7 @@ import {
 import { type BlockWriter, NOT_LOGGED } from '../../../../store/log/entry-block.ts'
 import { retainedBody } from '../../../../store/log/entry-codec.ts'
 import { type Item, packItems } from '../../../../store/log/item-block.ts'
+import { LEVELS } from '../../../../store/protocol/levels.ts'
 import { packDedupRecords, summaryOf } from '../../../../store/log/entry-summary.ts'
 import { HASHED_BYTES_MIN } from '../../../../store/storage/wal/logged-entries.ts'
 
@@ -197,7 +198,7 @@ export class Step {
     return {
       seq,
       ballot: { epoch: 1, attempt: random.below(2), store: LEADER },
-      body: retainedBody(body, this.#pool)
+      body: retainedBody(body, this.#pool, seq % 2 === 0 ? LEVELS.min : LEVELS.max)
     }
   }
 

@@ -8,7 +8,6 @@ import {
   dataKeyOfText,
   encodeExpiring,
   encodeValue,
-  expiresIn,
   expiryKey,
   type Pointer,
   stateKey
@@ -38,13 +37,7 @@ class Twin {
 
   setItem({ partition, dataId, key, value, expires }: Item, seq: number): void {
     const full = dataKey(partition, dataId, key)
-    const before = this.changes.get(hex(full))?.[1] ?? null
-    const expiredBefore = before === null ? undefined : expiresIn(before)
-    if (expiredBefore !== undefined) this.changes.delete(hex(expiryKey(partition, dataId, expiredBefore, key)))
     this.set(full, value === null ? null : encodeValue(full, seq, value, expires))
-    if (expires === undefined) return
-    const expiring = expiryKey(partition, dataId, expires, key)
-    this.set(expiring, encodeExpiring(expiring, seq))
   }
 }
 
@@ -87,6 +80,9 @@ test('a memtable has the latest change to each key, and later writes do not alte
           const target = action === 'set' ? full : stateKey(partition)
           const record = value === null ? null : encodeValue(target, seq, value, expires)
           for (const table of [memtable, twin]) table.set(target, record)
+          // A checkpoint derives the expiry index.
+          const expiring = expiryKey(partition, dataId, 5, key)
+          memtable.set(expiring, encodeExpiring(expiring, seq))
         } else if (action === 'get') {
           for (const wanted of [full, expiryKey(partition, dataId, 5, key), stateKey(partition)]) {
             const [found, expected] = [memtable.get(wanted), twin.changes.get(hex(wanted))]
