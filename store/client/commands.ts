@@ -3,7 +3,7 @@ import { optionChecks } from '../base/validation.ts'
 import { StoreError } from '../base/errors.ts'
 import { BUILT_IN } from '../protocol/built-in-inputs.ts'
 import { WIRE_LIMITS } from '../protocol/client-messages.ts'
-import { decodeOutcome, encodeInput, errorOf } from '../protocol/command-outcome.ts'
+import { type CommandError, decodeOutcome, encodeInput, errorOf } from '../protocol/command-outcome.ts'
 import { blamed } from './calls/blame.ts'
 import type { CallOptions } from './options.ts'
 import { isCommandTimeout } from './outages.ts'
@@ -53,6 +53,12 @@ export type CommandResult<C, Name, Untyped> = unknown extends C
     ? Received<Awaited<Returned>>
     : never
 
+export const commandFailure = (name: string, thrown: CommandError): StoreError =>
+  new StoreError('COMMAND_FAILED', `the command '${name}' failed: ${thrown.message}`, {
+    definite: true,
+    cause: errorOf(thrown)
+  })
+
 /** @throws {StoreError} as `Client.run` */
 export async function runCommand(
   runner: Runner,
@@ -82,11 +88,7 @@ export async function runCommand(
   )
   const outcome = decodeOutcome(response.outcome)
   if ('value' in outcome) return { value: outcome.value, version: response.seq }
-  const cause = errorOf(outcome.error)
-  const error = new StoreError('COMMAND_FAILED', `the command '${name}' failed: ${cause.message}`, {
-    definite: true,
-    cause
-  })
+  const error = commandFailure(name, outcome.error)
   // A built-in command times out only on a node that is slow, or that the caller has overloaded.
   throw isBuiltIn && isCommandTimeout(error) ? blamed(error, 'either', runner.router.cluster) : error
 }

@@ -3,8 +3,8 @@
  * dedicated methods.
  */
 import { captureContext } from '../../membership/environment/index.ts'
-import { StoreError } from '../base/errors.ts'
 import { BUILT_IN, type IncrementInput, type TouchInput } from '../protocol/built-in-inputs.ts'
+import { cannotAdd, type Count, countOf, sumOf } from '../protocol/counter.ts'
 import { QUEUE_COMMAND } from '../protocol/queue-records.ts'
 import { claim } from './claim.ts'
 import type { BuiltInStore, Commands, CommandStore } from './command.ts'
@@ -14,21 +14,21 @@ import { queue } from './queue/queue.ts'
 
 const ttlOf = ({ ttlMs }: { readonly ttlMs?: number | null }): { ttlMs?: number } => (ttlMs == null ? {} : { ttlMs })
 
-/** Adds to an integer that is stored as text. A missing key counts as 0. */
-async function increment(store: CommandStore, input: IncrementInput): Promise<number> {
+/** Adds to an integer that is stored as text. A missing key counts as 0. Of a list, it adds the numbers that it can. */
+async function increment(store: CommandStore, input: IncrementInput): Promise<Count> {
+  const { by } = input
   const stored = await store.get(input.key)
-  const value = stored ?? '0'
-  const sum = Number(value) + input.by
-  if (value.trim() === '' || !Number.isSafeInteger(Number(value)) || !Number.isSafeInteger(sum)) {
-    throw new StoreError(
-      'STORE_INVALID_VALUE',
-      `the key has the value '${value.slice(0, 50)}': ${input.by} cannot be added, because a counter must be an integer below 2^53`
-    )
+  const before = countOf(stored)
+  let sum: number | undefined
+  for (const step of Array.isArray(by) ? (by as number[]) : [by as number]) sum = sumOf(sum ?? before, step) ?? sum
+  if (sum === undefined) {
+    if (Array.isArray(by)) return before
+    throw cannotAdd(before, by as number)
   }
   // A new counter has no lifetime to keep. With `keepTtl`, its TTL is not rounded.
   const keepTtl = input.keepTtl === true && (stored !== undefined || input.ttlMs != null)
   store.put(input.key, sum, { ...ttlOf(input), keepTtl })
-  return sum
+  return Array.isArray(by) ? before : sum
 }
 
 /** Rewrites a value to restart its TTL. */

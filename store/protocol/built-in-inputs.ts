@@ -3,9 +3,13 @@
 /** Command names with this prefix are reserved. */
 export const BUILT_IN = 'coterie.'
 
+/** The most increments that share a command. */
+export const SHARED_INCREMENTS_MAX = 1024
+
 export interface IncrementInput {
   readonly key: Uint8Array
-  readonly by: number
+  /** From level 6, it may be a list. The result is then the `Count` before these increments (counter.ts). */
+  readonly by: number | readonly number[]
   readonly ttlMs?: number
   readonly keepTtl?: true
 }

@@ -132,6 +132,23 @@ export class WriteOrder {
     return this.#run(options, write, turn => this.#enterKeys(turn, this.#claim(turn, keys)))
   }
 
+  /**
+   * Like `run`, for a write of one key with the default deadline, of which `write` gets the rest. A later call may become
+   * part of the write if `join` returns true: the write has not started, and nothing has been ordered after it.
+   */
+  runShared<T>(
+    key: Uint8Array,
+    write: (deadlineMs: number) => Promise<T>
+  ): { readonly result: Promise<T>; readonly join: () => boolean } {
+    let shared: Turn | undefined
+    const result = this.#run(
+      undefined,
+      since => write(Math.max(1, Math.floor(this.#limits.deadlineMs - (this.#clock.now() - since)))),
+      turn => this.#enterKeys((shared = turn), this.#claim(turn, [key]))
+    )
+    return { result, join: () => shared !== undefined && shared.successors === undefined && this.#held.join(shared) }
+  }
+
   /** Like `run`, for the part of a `clear` that a later write has claimed. */
   runClaim(keys: readonly Uint8Array[], options: CallOptions, write: Write<void>): Promise<void> {
     return this.#run(options, write, turn => this.#enterKeys(turn, keys))

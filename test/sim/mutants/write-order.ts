@@ -20,6 +20,13 @@ const mutant = (name: string, file: string, find: string, replace: string, test 
 
 export const WRITE_ORDER_MUTANTS: readonly Mutant[] = [
   mutant('a parked write is overtaken', 'store/node/data-handler.ts', 'this.#order.delayed(request)', 'void 0'),
+  mutant(
+    'an increment joins others across a later write',
+    CLIENT,
+    'shared.successors === undefined && ',
+    '',
+    'test/sim/store/shared-increments.test.ts'
+  ),
   mutant('a parked command is overtaken', 'store/commands/runner.ts', 'else order.delayed(job)', ''),
   mutant('a write that waited too long for a lock loses its place', NODE, "code === 'NOT_READY' ||", ''),
   mutant('a write with an old base takes no place', NODE, 'this.delayed(request)', 'void 0', PLACES),

@@ -189,6 +189,8 @@ describe('a token with prefixes', () => {
 
   test('runs built-in commands on its keys, and user commands by name', async () => {
     expect(await app.increment('a/counter')).toBe(1)
+    const shared = await Promise.all(Array.from({ length: 1100 }, () => app.increment('a/hot', 2 ** 40)))
+    expect(shared.at(-1)).toBe(1100 * 2 ** 40)
     expect(await app.run('peek', null, { tag: 'z/private' })).toBe('hidden')
     for (const refused of [
       () => app.increment('r/counter'),
