@@ -53,14 +53,19 @@ export class CallOrder {
   }
 
   /**
-   * Runs an update, which reads a key and then writes it, with no other change of the key in between. In an outage it
+   * Runs an update, which reads keys and then writes them, with no other change of them in between. In an outage it
    * fails with the update before it, because otherwise each update in the queue would wait for a deadline of its own.
    */
-  update<T>(key: string, call: () => Promise<T>): Promise<T> {
-    const changes = this.#changes.get(key)
-    const result = after(changes && Promise.all([changes, this.#updates.get(key)?.catch(throwIfOutage)]), call)
-    track(this.#updates, [key], result)
-    return this.#change([key], result)
+  update<T>(keys: readonly string[], call: () => Promise<T>): Promise<T> {
+    const changes = pendingOf(this.#changes, keys)
+    const updates = pendingOf(this.#updates, keys)
+    const start =
+      changes.length === 0
+        ? undefined
+        : Promise.all([...changes, ...updates.map(update => update.catch(throwIfOutage))])
+    const result = after(start, call)
+    track(this.#updates, keys, result)
+    return this.#change(keys, result)
   }
 
   /** Resolves when the changes that have been called so far have settled. */

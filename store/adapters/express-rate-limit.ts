@@ -132,13 +132,13 @@ export class CoterieRateLimitStore {
       isOpen = false
       if (this.#waiting.get(key)?.steps === steps) this.#waiting.delete(key)
     }
-    const counted = this.#order.update(key, () => {
+    const counted = this.#order.update([key], () => {
       close()
       return this.#count(key, steps)
     })
     // In an outage, a turn fails without starting.
     counted.catch(close)
-    const refunded = this.#order.update(key, async () => {
+    const refunded = this.#order.update([key], async () => {
       const { refunds } = await counted
       if (refunds > 0) await this.#subtract(key, refunds)
     })

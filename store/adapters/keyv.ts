@@ -1,6 +1,7 @@
 /** `coterie/keyv`: a storage adapter for Keyv 5 and 6. */
 import { EventEmitter } from 'node:events'
 import type { AnyClient } from '../client/client.ts'
+import { INTERNALS } from '../client/internals.ts'
 import { checkStep } from '../client/requests.ts'
 import { CallOrder } from './call-order.ts'
 import { prefixOf, type PrefixOptions, succeeds, TEXT, toTtlMs } from './keyspace.ts'
@@ -24,6 +25,17 @@ async function inPages<Item, Result>(items: Item[], handle: (page: Item[]) => Pr
   for (let start = 0; start < items.length; start += PAGE_KEYS)
     results.push(...(await handle(items.slice(start, start + PAGE_KEYS))))
   return results
+}
+
+/** Like `Promise.all`, but it also waits for the rest if one fails, so that no later call overtakes them. */
+async function allOf(promises: Promise<void>[]): Promise<void> {
+  for (const result of await Promise.allSettled(promises)) if (result.status === 'rejected') throw result.reason
+}
+
+interface Deletion {
+  type: 'del'
+  key: string
+  ifVersion: number
 }
 
 type Operation =
@@ -186,21 +198,56 @@ export class CoterieKeyv extends EventEmitter {
   /** Deletes a key. Of several concurrent calls, only one returns true, so a one-time token is used once. */
   async delete(key: string): Promise<boolean> {
     const stored = this.#stored(key)
-    return await this.#order.update(stored, async () => {
-      // A further round means that another client has changed the key, so some client always makes progress.
-      for (;;) {
-        const entry = await this.#db.getEntry<string, string>(stored, TEXT)
-        if (entry === undefined) return false
-        const wasLive = isLive(entry)
-        if (await succeeds(this.#db.del(stored, { ...TEXT, ifVersion: entry.version }))) return wasLive
-      }
+    return await this.#order.update([stored], () => this.#delete(stored))
+  }
+
+  async #delete(stored: string): Promise<boolean> {
+    // A further round means that another client has changed the key, so some client always makes progress.
+    for (;;) {
+      const entry = await this.#db.getEntry<string, string>(stored, TEXT)
+      if (entry === undefined) return false
+      const wasLive = isLive(entry)
+      if (await succeeds(this.#db.del(stored, { ...TEXT, ifVersion: entry.version }))) return wasLive
+    }
+  }
+
+  /** Deletes distinct keys with one read, and one conditional write for each partition. Returns those that were live. */
+  async #deleteAll(keys: string[]): Promise<Set<string>> {
+    const entries = await this.#db.getEntries<string, string>(keys, TEXT)
+    // A sublevel has its client as `db`.
+    const { router } = ((this.#db as { db?: AnyClient }).db ?? this.#db)[INTERNALS]().runner
+    const live = new Set<string>()
+    const batches = new Map<number, Deletion[]>()
+    keys.forEach((key, index) => {
+      const entry = entries[index]
+      if (entry === undefined) return
+      if (isLive(entry)) live.add(key)
+      const partition = router.partitionOf(Buffer.from(this.#db.prefixKey(key, 'utf8')))
+      if (!batches.has(partition)) batches.set(partition, [])
+      batches.get(partition)!.push({ type: 'del', key, ifVersion: entry.version })
     })
+    const deleteAlone = async ({ key }: Deletion): Promise<void> => {
+      if (await this.#delete(key)) live.add(key)
+      else live.delete(key)
+    }
+    await allOf(
+      [...batches.values()].map(async batch => {
+        if (!(await succeeds(this.#db.batch<string, string>(batch, TEXT)))) await allOf(batch.map(deleteAlone))
+      })
+    )
+    return live
   }
 
   /** Deletes several keys. Returns for each whether it existed, or under Keyv 5 whether all of them did. */
   // eslint-disable-next-line @typescript-eslint/no-explicit-any -- Keyv 5 requires boolean, and Keyv 6 boolean[]
   async deleteMany(keys: string[]): Promise<any> {
-    const existed = await inPages(keys, page => Promise.all(page.map(key => this.delete(key))))
+    const existed = await inPages(keys, async page => {
+      const stored = page.map(key => this.#stored(key))
+      const distinct = [...new Set(stored)]
+      const live = await this.#order.update(distinct, () => this.#deleteAll(distinct))
+      // A repeated key existed only the first time.
+      return stored.map(key => live.delete(key))
+    })
     return this.#isKeyv5 ? existed.every(Boolean) : existed
   }
 

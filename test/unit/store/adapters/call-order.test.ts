@@ -5,9 +5,9 @@ import { StoreError } from '../../../../store/base/errors.ts'
 test('writes start at once, and other keys do not wait for them', () => {
   const order = new CallOrder()
   const call = vi.fn(() => new Promise<never>(() => {}))
-  void [order.write(['a'], call), order.write(['a'], call), order.read(['b'], call), order.update('c', call)]
+  void [order.write(['a'], call), order.write(['a'], call), order.read(['b'], call), order.update(['c'], call)]
   expect(call).toHaveBeenCalledTimes(4)
-  void [order.read(['b', 'a'], call), order.update('a', call), order.write(['c'], call)]
+  void [order.read(['b', 'a'], call), order.update(['a'], call), order.write(['c'], call)]
   expect(call).toHaveBeenCalledTimes(4)
 })
 
@@ -16,7 +16,7 @@ test('a write of several keys that waits for one of them is not overtaken on ano
   const started: string[] = []
   const call = (name: string) => async () => void started.push(name)
   await Promise.all([
-    order.update('a', call('update')),
+    order.update(['a'], call('update')),
     order.write(['a', 'b'], call('both')),
     order.write(['b'], call('b'))
   ])
@@ -36,11 +36,11 @@ test.each([
   const order = new CallOrder()
   const succeed = (): Promise<void> => Promise.resolve()
   const outcomes = await Promise.allSettled([
-    order.update('a', () => Promise.reject(new StoreError(code, 'failed'))),
-    order.update('a', succeed),
+    order.update(['a'], () => Promise.reject(new StoreError(code, 'failed'))),
+    order.update(['a'], succeed),
     order.write(['a'], succeed),
     order.read(['a'], succeed)
   ])
   expect(outcomes.map(outcome => outcome.status)).toEqual(['rejected', status, 'fulfilled', 'fulfilled'])
-  await expect(order.update('a', succeed)).resolves.toBeUndefined()
+  await expect(order.update(['a'], succeed)).resolves.toBeUndefined()
 })

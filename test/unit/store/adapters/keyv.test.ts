@@ -2,6 +2,7 @@ import { serialize } from 'node:v8'
 import { expect, test, vi } from 'vitest'
 import { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import { CoterieKeyv } from '../../../../store/adapters/keyv.ts'
+import { INTERNALS } from '../../../../store/client/internals.ts'
 import { HOUR_MS, startClient, times } from './client.ts'
 
 const db = await startClient()
@@ -94,6 +95,36 @@ test('calls take effect in their order, even if they are not awaited', async () 
 test('only one of several adapters reports that it has deleted a key', async () => {
   await new CoterieKeyv(db).set('token', 'value')
   expect((await times(10, () => new CoterieKeyv(db).delete('token'))).filter(Boolean)).toHaveLength(1)
+})
+
+test('deleteMany reads once, and writes once for each partition', async () => {
+  const store = new CoterieKeyv(db)
+  const keys = Array.from({ length: 200 }, (_, key) => String(key))
+  await store.setMany(keys.map(key => ({ key, value: 'value' })))
+  const calls = (['getEntries', 'getEntry', 'batch', 'del'] as const).map(method => vi.spyOn(db, method))
+  expect(await store.deleteMany([...keys, '0', 'absent'])).toEqual([...keys.map(() => true), false, false])
+  expect(calls.map(({ mock }) => mock.calls.length)).toEqual([1, 0, db[INTERNALS]().runner.router.partitions, 0])
+  for (const spy of calls) spy.mockRestore()
+  expect(await db.count()).toBe(0)
+})
+
+test('deleteMany works on a sublevel', async () => {
+  const store = new CoterieKeyv(db.sublevel('cache') as unknown as typeof db)
+  await store.setMany(['a', 'b', 'c'].map(key => ({ key, value: 'value' })))
+  expect(await store.deleteMany(['a', 'b', 'c', 'd'])).toEqual([true, true, true, false])
+})
+
+test('of several adapters that delete overlapping keys, one reports each', async () => {
+  const keys = Array.from({ length: 60 }, (_, key) => String(key))
+  await new CoterieKeyv(db).setMany(keys.map(key => ({ key, value: 'value' })))
+  const reported = await Promise.all(
+    [keys.slice(0, 40), keys.slice(20), keys].map(async some => {
+      const existed = (await new CoterieKeyv(db).deleteMany(some)) as boolean[]
+      return some.filter((_, index) => existed[index])
+    })
+  )
+  expect(reported.flat().sort()).toEqual([...keys].sort())
+  expect(await db.count()).toBe(0)
 })
 
 test('Keyvs of version 5 that share an adapter keep their own keys, and cannot clear it', async () => {
