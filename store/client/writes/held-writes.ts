@@ -29,9 +29,6 @@ const STILL_WAITING =
   'the write was still waiting for an earlier write of this client to the same key at its deadline. ' +
   'Await that write first, or set a longer deadline'
 
-/** A call that joins a write shares its deadline, and may lose at most this part of its own. */
-const JOIN_SHARE_MAX = 0.1
-
 export class HeldWrites {
   readonly #clock: Clock
   readonly #limits: HoldLimits
@@ -85,15 +82,6 @@ export class HeldWrites {
     }
   }
 
-  /** Counts another call as part of a write. Returns false if that is no longer held, or has waited too long. */
-  join({ hold }: WriteTurn<Call>): boolean {
-    if (hold === undefined || this.isFull) return false
-    if (this.#clock.now() - hold.calledAt > JOIN_SHARE_MAX * hold.deadlineMs) return false
-    hold.calls++
-    this.#size++
-    return true
-  }
-
   /** Lets a write proceed, or fails it if its deadline has passed. */
   start(turn: WriteTurn<Call>): void {
     const hold = this.#unhold(turn)
@@ -125,7 +113,7 @@ export class HeldWrites {
       isDefaultDeadline && turn.isBounded
         ? undefined
         : this.#clock.setTimer(deadlineMs, () => this.#unhold(turn)?.fail(this.#deadlineError(turn)))
-    turn.hold = { calledAt: this.#clock.now(), deadlineMs, isDefaultDeadline, start, fail, cancelTimer, calls: 1 }
+    turn.hold = { calledAt: this.#clock.now(), deadlineMs, isDefaultDeadline, start, fail, cancelTimer }
   }
 
   #unhold(turn: WriteTurn<Call>): Hold | undefined {
@@ -133,7 +121,7 @@ export class HeldWrites {
     if (hold === undefined) return undefined
     turn.hold = undefined
     hold.cancelTimer?.()
-    this.#size -= hold.calls
+    this.#size--
     return hold
   }
 

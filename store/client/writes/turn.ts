@@ -12,8 +12,6 @@ export interface Hold {
   readonly start: (since: number) => void
   readonly fail: (error: StoreError) => void
   cancelTimer: CancelTimer | undefined
-  /** The number of calls that share the write. */
-  calls: number
 }
 
 const NO_SLOTS: readonly never[] = Object.freeze([])

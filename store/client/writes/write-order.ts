@@ -85,6 +85,8 @@ export class WriteOrder {
   readonly #byTag = new Map<string, Set<Turn>>()
   /** Writes whose successors have yet to be told that they have finished. A long queue must not become a recursion. */
   readonly #finished = new Fifo<Turn>()
+  /** By key text, the functions that send deferred writes. */
+  readonly #deferred = new Map<string, () => void>()
   #isAdvancing = false
 
   constructor(clock: Clock, limits: HoldLimits, host: WriteOrderHost) {
@@ -105,6 +107,7 @@ export class WriteOrder {
     let areReady = true
     for (const call of calls) {
       if (!isOrdered(call)) continue
+      if (this.#deferred.size > 0) this.#sendDeferred(call.purpose === 'userCode' ? undefined : keysOf(call))
       if (this.#held.isFull) this.#host.fail(call, overloaded())
       else {
         const turn = this.#enter(call, options)
@@ -115,6 +118,28 @@ export class WriteOrder {
     }
     const ready = areReady ? calls : calls.filter(({ turn, state }) => turn?.hold === undefined && state !== 'settled')
     if (ready.length > 0) this.#host.submit(ready)
+  }
+
+  /**
+   * Keeps the place of a write that its caller has yet to send. `send` is called once: before a later write of the key
+   * enters the order, or else by the returned function.
+   * @param name the key, as `keyText` returns it
+   */
+  defer(name: string, send: () => void): () => void {
+    const sendOnce = (): void => {
+      if (this.#deferred.get(name) !== sendOnce) return
+      this.#deferred.delete(name)
+      send()
+    }
+    this.#deferred.get(name)?.()
+    this.#deferred.set(name, sendOnce)
+    return sendOnce
+  }
+
+  /** @param keys undefined for all */
+  #sendDeferred(keys?: readonly Uint8Array[]): void {
+    if (this.#deferred.size === 0) return
+    for (const name of keys?.map(key => keyText(key)) ?? [...this.#deferred.keys()]) this.#deferred.get(name)?.()
   }
 
   /** Must be called when a call has settled. */
@@ -129,24 +154,8 @@ export class WriteOrder {
    * @throws {StoreError} STORE_DEADLINE_EXCEEDED; STORE_ABORTED; STORE_OVERLOADED; STORE_INVALID_OPTIONS
    */
   run<T>(keys: readonly Uint8Array[], options: CallOptions | undefined, write: Write<T>): Promise<T> {
+    this.#sendDeferred(keys)
     return this.#run(options, write, turn => this.#enterKeys(turn, this.#claim(turn, keys)))
-  }
-
-  /**
-   * Like `run`, for a write of one key with the default deadline, of which `write` gets the rest. A later call may become
-   * part of the write if `join` returns true: the write has not started, and nothing has been ordered after it.
-   */
-  runShared<T>(
-    key: Uint8Array,
-    write: (deadlineMs: number) => Promise<T>
-  ): { readonly result: Promise<T>; readonly join: () => boolean } {
-    let shared: Turn | undefined
-    const result = this.#run(
-      undefined,
-      since => write(Math.max(1, Math.floor(this.#limits.deadlineMs - (this.#clock.now() - since)))),
-      turn => this.#enterKeys((shared = turn), this.#claim(turn, [key]))
-    )
-    return { result, join: () => shared !== undefined && shared.successors === undefined && this.#held.join(shared) }
   }
 
   /** Like `run`, for the part of a `clear` that a later write has claimed. */
@@ -156,6 +165,7 @@ export class WriteOrder {
 
   /** Like `run`, for a `clear`. */
   async runClear(clear: RangeWrite, options: CallOptions, write: Write<void>): Promise<void> {
+    this.#sendDeferred()
     const from = keyText(clear.range.from)
     const equal = this.#equalClears.get(from) ?? 0
     this.#equalClears.set(from, equal + 1)

@@ -21,10 +21,10 @@ const mutant = (name: string, file: string, find: string, replace: string, test 
 export const WRITE_ORDER_MUTANTS: readonly Mutant[] = [
   mutant('a parked write is overtaken', 'store/node/data-handler.ts', 'this.#order.delayed(request)', 'void 0'),
   mutant(
-    'an increment joins others across a later write',
+    'a write overtakes a group of increments',
     CLIENT,
-    'shared.successors === undefined && ',
-    '',
+    'if (this.#deferred.size > 0)',
+    'if (false)',
     'test/sim/store/shared-increments.test.ts'
   ),
   mutant('a parked command is overtaken', 'store/commands/runner.ts', 'else order.delayed(job)', ''),

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
 import type { StoreError } from '../../../store/base/errors.ts'
-import { Client } from '../../../store/client/client.ts'
+import type { Client } from '../../../store/client/client.ts'
 import { NEW, OLD, UpgradingCluster } from './upgrading.ts'
 
 const MAX = Number.MAX_SAFE_INTEGER
@@ -14,7 +14,7 @@ const outcomeOf = (call: Promise<unknown>): Promise<unknown> =>
 
 test.each([
   [5, 20, 20, OLD],
-  [6, 1100, 6, NEW]
+  [6, 1100, 3, NEW]
 ])('at level %d, %d concurrent increments get their own sums in %d entries', async (_, calls, entries, release) => {
   const cluster = await UpgradingCluster.of([release, release, release])
   const db = await cluster.connect()
@@ -37,6 +37,7 @@ test('S19: concurrent calls end as if each had been awaited', async () => {
     return random.pick([
       key => db.put(key, value),
       key => db.del(key),
+      key => db.batch([key, 'other', 'another'].map(name => ({ type: 'put', key: name, value }))),
       key => db.clear({ prefix: key }),
       key => db.increment(key, by, { ttlMs: 3_600_000 }),
       key => db.increment(key, by, { keepTtl: false })
@@ -70,18 +71,10 @@ test('S9: each increment counts once, although the leader crashes', async () => 
   expect((await simulation.settle(Promise.all(sums))).sort((a, b) => a - b)).toEqual(range(800).map(sum => sum + 1))
 })
 
-test("each increment counts toward the client's limits, and fails when the client is closed", async () => {
-  const cluster = await UpgradingCluster.of([NEW, NEW, NEW])
-  const { simulation } = cluster
-  const { transport, clock, random, log } = simulation.client('limited')
-  const limits = { operationsInFlightMax: 10, operationsWaitingMax: 10 }
-  const db = new Client({ transport, clock, random, log }, { seeds: [cluster.addressOf(0)], ...limits })
-  await simulation.settle(db.put('n', '0'))
-  const codesOf = (): Promise<unknown[]> =>
-    Promise.all(range(30).map(() => db.increment('n').catch(({ code }: StoreError) => code)))
-  const overloaded = range(6).map(() => 'STORE_OVERLOADED')
-  expect(await simulation.settle(codesOf())).toEqual([...range(24).map(sum => sum + 1), ...overloaded])
-  const codes = codesOf()
-  await simulation.settle(db.close())
-  expect(await simulation.settle(codes)).toEqual([...range(24).map(() => 'STORE_CLOSED'), ...overloaded])
+test('every increment fails if the client is closed before it is sent', async () => {
+  const cluster = await UpgradingCluster.of([NEW])
+  const db = await cluster.connect()
+  const codes = Promise.all(range(5).map(() => db.increment('n').catch(({ code }: StoreError) => code)))
+  await cluster.simulation.settle(db.close())
+  expect(await cluster.simulation.settle(codes)).toEqual(range(5).map(() => 'STORE_CLOSED'))
 })
