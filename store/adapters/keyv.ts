@@ -211,7 +211,7 @@ export class CoterieKeyv extends EventEmitter {
     }
   }
 
-  /** Deletes distinct keys with one read, and one conditional write for each partition. Returns those that were live. */
+  /** Deletes distinct keys with one read, and one conditional write per partition. Returns those that were live. */
   async #deleteAll(keys: string[]): Promise<Set<string>> {
     const entries = await this.#db.getEntries<string, string>(keys, TEXT)
     // A sublevel has its client as `db`.

@@ -2,8 +2,8 @@
  * Holds the records that are in the write-ahead log but not yet in the database. Only the latest change to each key is
  * kept.
  *
- * Data records are grouped by replica. A checkpoint therefore reads and writes neighboring keys together. It derives the
- * records of the key index and of the expiry index from them (update-builder.ts).
+ * Data records are grouped by replica. A checkpoint therefore reads and writes neighboring keys together. It derives
+ * the records of the key index and of the expiry index from them (update-builder.ts).
  *
  * Applied items wait here for seconds, and many are overwritten before anything reads them. So they are packed into one
  * buffer, which the garbage collector need not move, and become records with keys and checksums only on demand.

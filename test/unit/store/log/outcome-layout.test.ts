@@ -1,5 +1,6 @@
 /**
- * The binary layout of an entry with an outcome or times. Its model is the same entry as MessagePack, as older stored logs have it.
+ * The binary layout of an entry with an outcome or times. Its model is the same entry as MessagePack, as older stored
+ * logs have it.
  */
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
