@@ -5,9 +5,15 @@
  *
  * Pure.
  */
+import { QUEUE_LIMITS } from '../../protocol/queue-records.ts'
+
 export const LOOKAHEAD_MS = 100
 
-const JOBS_MAX = 128
+/**
+ * The limit on the jobs that are claimed ahead grows with the concurrency. At the most it allows four full claims, so
+ * that several leaders can work for the worker while it runs the jobs of another.
+ */
+const JOBS_LIMIT = Object.freeze({ min: 128, perSlot: 16, max: 4 * QUEUE_LIMITS.batchMax })
 /** The weight of the latest sample in a mean. */
 const WEIGHT = 1 / 8
 const PAUSE_MS = 1000
@@ -16,6 +22,7 @@ const IDLE_MS = 2 * LOOKAHEAD_MS
 
 export class Lookahead {
   readonly #concurrency: number
+  readonly #jobsMax: number
   #meanMs: number | undefined
   /** The mean time from sending a claim until its jobs can start. Invariant: at most `LOOKAHEAD_MS`. */
   #claimMs = 0
@@ -24,6 +31,7 @@ export class Lookahead {
 
   constructor(concurrency: number) {
     this.#concurrency = concurrency
+    this.#jobsMax = Math.min(JOBS_LIMIT.max, Math.max(JOBS_LIMIT.min, JOBS_LIMIT.perSlot * concurrency))
   }
 
   /** Records how long a handler took. */
@@ -48,7 +56,7 @@ export class Lookahead {
     if (used < this.#concurrency && now - this.#finishedAt > IDLE_MS) this.#meanMs = undefined
     if (this.#meanMs === undefined || this.#meanMs > LOOKAHEAD_MS || now < this.#pausedUntil) return 0
     const horizonMs = this.#claimMs + LOOKAHEAD_MS
-    const wanted = Math.min(JOBS_MAX, Math.floor((this.#concurrency * horizonMs) / this.#meanMs))
+    const wanted = Math.min(this.#jobsMax, Math.floor((this.#concurrency * horizonMs) / this.#meanMs))
     const spare = Math.max(0, used - this.#concurrency)
     // Waiting until most have started keeps the claims large, but the rest must last until the next ones arrive.
     return spare <= wanted * Math.max(1 / 4, this.#claimMs / horizonMs) ? wanted - spare : 0

@@ -9,6 +9,7 @@ import {
   type HeldJob,
   type JobRecord,
   type LapsedRecord,
+  type ListItem,
   type Notice,
   PATHS,
   QUEUE_LIMITS,
@@ -27,8 +28,12 @@ const CLAIM_BYTES_MAX = QUEUE_LIMITS.valueBytesMax
 
 /** Up to this size, a claim includes the values. That saves an idle worker a round trip. */
 const INLINE = Object.freeze({ jobs: 4, bytes: 2048 })
-/** The same size in total, for `wantsValues`. It fits into a result beside `claimMax` of the longest IDs. */
+/** The same size in total, for `wantsValues`. It fits into a result beside `DELIVERIES_BYTES_MAX`. */
 const INLINE_BYTES_MAX = INLINE.jobs * INLINE.bytes
+
+/** An upper bound for the size of a delivery in a result, without its value. */
+const deliveryBytes = (idLength: number): number => 3 * idLength + 64
+const DELIVERIES_BYTES_MAX = QUEUE_LIMITS.claimedAtLeast * deliveryBytes(QUEUE_LIMITS.idLengthMax)
 
 /** It has a `due` if the shard is not due for this worker, although jobs are waiting. */
 type Claim = Pick<QueueResult, 'deliveries'> & Partial<Pick<QueueResult, 'due'>>
@@ -89,9 +94,7 @@ function atStage(held: HeldJob, stage: Stage | undefined): HeldJob {
 /** Delivers the first waiting jobs, and adds them to `jobs`. */
 async function claim(shard: Shard, input: WorkRound, jobs: Record<string, HeldJob>): Promise<Claim> {
   const { worker, round, limit, ahead, held, stages } = input
-  const items = await shard.firstWaiting(
-    Math.min(limit + ahead, QUEUE_LIMITS.claimMax, QUEUE_LIMITS.batchMax - held.length)
-  )
+  const items = fittingResult(await shard.firstWaiting(Math.min(limit + ahead, QUEUE_LIMITS.batchMax - held.length)))
   const waiting = await shard.jobs(items.map(([id]) => id))
   const waitMs = waiting.length > 0 ? withheldMs(shard, waiting[0]!, input) : 0
   if (waitMs > 0) return { deliveries: [], due: shard.withhold(waitMs) }
@@ -121,6 +124,15 @@ async function claim(shard: Shard, input: WorkRound, jobs: Record<string, HeldJo
     return history === undefined ? delivery : [...delivery, [history.lost, history.overruns, spareAttempts(job)]]
   })
   return { deliveries }
+}
+
+/** Returns the first items, as far as the result of a command has room for their deliveries. */
+function fittingResult(items: readonly ListItem[]): readonly ListItem[] {
+  let bytes = 0
+  const excess = items.findIndex(
+    ([id], index) => (bytes += deliveryBytes(id.length)) > DELIVERIES_BYTES_MAX && index > 0
+  )
+  return excess < 0 ? items : items.slice(0, excess)
 }
 
 function asRunning({ lapse: _, ...job }: JobRecord, delivery: string): JobRecord {

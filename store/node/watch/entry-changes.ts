@@ -61,7 +61,9 @@ export class EntryChanges {
       key: change.key,
       value: change.kind === 'put' ? change.value : null
     }))
-    this.#changes = changes !== undefined && changes.length > 1 ? lastOfEachKey(changes) : changes
+    // A command, which has an outcome, logs only its last write of each key.
+    const mayRepeat = changes !== undefined && changes.length > 1 && body.outcome === undefined
+    this.#changes = mayRepeat ? lastOfEachKey(changes) : changes
   }
 
   /** Undefined if the log has dropped the values. */

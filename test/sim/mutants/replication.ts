@@ -958,8 +958,16 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a command is logged although a key that it read has changed',
     rule: 'S10',
     file: 'store/replication/leader/writes.ts',
-    find: 'this.#conditions.failed(reads) ??',
+    find: 'this.#conditions.failed(this.#readsToCheck(command)) ??',
     replace: ''
+  },
+  {
+    name: 'a command is checked only for changes after its last read',
+    rule: 'S10',
+    file: 'store/commands/run.ts',
+    find: 'Math.min(this.#since, result.since)',
+    replace: 'result.since',
+    test: 'test/unit/store/commands/reruns.test.ts'
   },
   {
     name: 'a command is logged in a later term than its reads',

@@ -6,7 +6,8 @@
  * committed values; its result is lost in a leader change, a full transfer, a delta, a compaction or an eviction
  * from memory.
  */
-import { describe, expect } from 'vitest'
+import { describe, expect, onTestFinished, vi } from 'vitest'
+import { Conditions } from '../../../../store/replication/leader/conditions.ts'
 import type { CommandReadResult } from '../../../../store/replication/protocol/effects.ts'
 import { compacted, type Entry, inheritedBallot, OUTCOME_KEPT_BYTES_MAX } from '../../../../store/log/entries.ts'
 import { encodeBody } from '../../../../store/log/entry-codec.ts'
@@ -36,13 +37,13 @@ function look(
 function write(
   net: ReplicaNet,
   name: string,
-  { ballot, versions }: CommandReadResult,
+  { ballot, since, versions }: CommandReadResult,
   value: string,
   id?: OperationId,
   outcome = `wrote ${value}`
 ): number {
   const ticket = ++tickets
-  const command = { ballot, reads: [{ key: bytes('x'), ifVersion: versions[0]! }], outcome: bytes(outcome) }
+  const command = { ballot, since, reads: [{ key: bytes('x'), ifVersion: versions[0]! }], outcome: bytes(outcome) }
   net.input(name, {
     kind: 'write',
     ticket,
@@ -90,6 +91,23 @@ describe('what a command reads', () => {
     const again = write(net, 'A', look(net, 'A', ['x'])!, '2')
     net.pass(500)
     expect([told(net, again), net.data('B')]).toEqual(['wrote 2 at 3', { x: '2' }])
+  })
+
+  test.each([
+    { between: 'no entry', reads: 0 },
+    { between: 'an entry', reads: 1 }
+  ])('takes $reads more reads from disk if $between is logged meanwhile', ({ between, reads }) => {
+    const net = formNet()
+    const looked = look(net, 'A', ['x'])!
+    if (between === 'an entry')
+      net.input('A', { kind: 'write', ticket: 1, id: net.operation(1), operations: [put('y', '1')] })
+    // A tick clears the leader's cache of versions.
+    net.pass(500)
+    const diskReads = vi.spyOn(Conditions.prototype, 'read')
+    onTestFinished(() => diskReads.mockRestore())
+    const ticket = write(net, 'A', looked, '1')
+    net.settle()
+    expect([told(net, ticket), diskReads.mock.calls.length]).toEqual([`wrote 1 at ${2 + reads}`, reads])
   })
 
   test('S3: is invalid in another term, where the same indexes may refer to other entries', () => {

@@ -2,10 +2,11 @@
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { ShardReader } from '../../../../../store/client/queue/inspect.ts'
 import { ShardLink } from '../../../../../store/client/queue/shard-link.ts'
+import { Slots } from '../../../../../store/client/queue/slots.ts'
 import { Distances } from '../../../../../store/client/routing/distances.ts'
 import { Shard } from '../../../../../store/commands/queue/shard.ts'
 import { QUEUE_LIMITS, shardOfJob, SHARDS } from '../../../../../store/protocol/queue-records.ts'
-import { inWorld, range } from './world.ts'
+import { inWorld, never, range } from './world.ts'
 
 afterEach(() => void vi.restoreAllMocks())
 
@@ -68,6 +69,50 @@ describe('a worker', () => {
       })
   )
 
+  test('with empty handlers shares each round among 100 jobs, and keeps several claims in flight', () =>
+    inWorld(async ({ world, db, work, until }) => {
+      const count = 8192
+      await Promise.all(range(count).map(() => db.queue('jobs').add(null)))
+      world.disturb({ latencyMs: 5, jitterMs: 0 })
+      const rounds = vi.spyOn(ShardLink.prototype, 'nextRound')
+      const startedAt = world.now
+      let done = 0
+      work(() => done++, { concurrency: 64 })
+      await until(() => done === count)
+      expect(count / rounds.mock.calls.length).toBeGreaterThan(100)
+      const roundTrips = (world.now - startedAt) / 10
+      expect(count / roundTrips).toBeGreaterThan(QUEUE_LIMITS.batchMax)
+    }))
+
+  test('with long handlers claims at most 64 jobs from a shard at once', () =>
+    inWorld(async ({ db, work, until }) => {
+      await Promise.all(range(200).map(number => db.queue('jobs').add(null, { id: `{t}${number}` })))
+      const rounds = vi.spyOn(ShardLink.prototype, 'nextRound')
+      let started = 0
+      work(() => (started++, never()), { concurrency: 200 })
+      await until(() => started === 200)
+      expect(Math.max(...rounds.mock.calls.map(([, , { limit, ahead }]) => limit + ahead))).toBe(64)
+    }))
+
+  test.each([
+    { idLength: 32, claimed: QUEUE_LIMITS.batchMax },
+    { idLength: QUEUE_LIMITS.idLengthMax, claimed: QUEUE_LIMITS.claimedAtLeast }
+  ])('gets $claimed jobs and their values in a claim if IDs have $idLength characters', ({ idLength, claimed }) =>
+    inWorld(async ({ db, work, until }) => {
+      const values = range(600).map(number => `${number}`.padEnd(8192 / claimed - 3))
+      await Promise.all(
+        values.map((value, number) => db.queue('jobs').add(value, { id: `{t}${number}`.padEnd(idLength, '語') }))
+      )
+      const [claims, reads] = [vi.spyOn(Slots.prototype, 'accept'), vi.spyOn(ShardReader.prototype, 'values')]
+      const seen: unknown[] = []
+      work(({ value }) => seen.push(value), { concurrency: 64 })
+      await until(() => seen.length === values.length)
+      expect(seen).toEqual(values)
+      expect(Math.max(...claims.mock.calls.map(([, jobs]) => jobs.length))).toBe(claimed)
+      expect(reads).not.toHaveBeenCalled()
+    })
+  )
+
   test('that has been idle leaves the rest of a burst to other workers, however short its earlier jobs were', () =>
     inWorld(async ({ world, db, work, until }) => {
       let started = 0
@@ -114,7 +159,7 @@ describe('a worker', () => {
     { bytes: 130, reads: 1 }
   ])('takes $reads reads for a full claim with the longest IDs and values of $bytes bytes', ({ bytes, reads }) =>
     inWorld(async ({ db, work, until }) => {
-      const { claimMax, idLengthMax } = QUEUE_LIMITS
+      const { claimedAtLeast: claimMax, idLengthMax } = QUEUE_LIMITS
       const values = range(claimMax).map(number => `${number}`.padEnd(bytes))
       const seen: unknown[] = []
       work(({ value }) => seen.push(value), { concurrency: claimMax })
