@@ -585,7 +585,9 @@ export class Connection {
   /** See `FrameExchange.checkStall`. */
   checkStall(now: number, pingsWhenIdle: boolean): boolean {
     return (
-      this.#state === 'open' && this.#socket !== undefined && this.#frames.checkStall(this.#socket, now, pingsWhenIdle)
+      this.#state === 'open' &&
+      this.#socket !== undefined &&
+      this.#frames.checkStall(this.#socket, now, pingsWhenIdle, this.#isClient)
     )
   }
 

@@ -29,6 +29,11 @@ const SEGMENT_BYTES_PER_TURN = 256 * 1024
 export const BYTES_PER_PING = 1024 * 1024
 /** A larger frame always awaits an ack, because it stays in memory until it has one. */
 const RESPONSE_BYTES_MAX = 4096
+/**
+ * Nobody can dial a client, so a ping to it only frees the frames that it has not acknowledged. While these are small,
+ * the ping waits this much longer. By then a client with a watch has sent a heartbeat, which carries the ack.
+ */
+export const CLIENT_GRACE = Object.freeze({ bytesMax: 16 * 1024, ticks: 24 })
 
 /** @param values channel, message, channel, message and so on */
 function hasClientMessage(values: readonly unknown[]): boolean {
@@ -76,6 +81,8 @@ export class FrameExchange {
   #isStalled = false
   /** Set while all frames that await an ack are lone: when the first was sent, by the stall clock. */
   #loneSince: number | undefined
+  /** When the stall clock started, or an ack last arrived. */
+  #waitingSince = 0
   /** True if a request on the client channel has arrived since the last frame was sent. */
   #isPeerWatching = false
   /** The bytes that the socket had to write at the last stall check. */
@@ -146,6 +153,7 @@ export class FrameExchange {
     if (!this.#awaitsAck) this.#loneSince = now
     if (mayBeLone && this.#context.address !== undefined && now - this.#loneSince! < 1) return
     this.#loneSince = undefined
+    this.#waitingSince = now
     this.#stall.progress(now)
     this.#events.onChecksNeeded()
   }
@@ -237,7 +245,8 @@ export class FrameExchange {
   }
 
   #onAck(): void {
-    this.#stall.acked(this.#context.stallClock.now)
+    this.#waitingSince = this.#context.stallClock.now
+    this.#stall.acked(this.#waitingSince)
     this.#recover()
   }
 
@@ -269,11 +278,16 @@ export class FrameExchange {
    * Checks for a stall, and pings the peer if necessary. Must be called again within `ticksUntilCheck`.
    * @param now the time of the stall clock
    * @param pingsWhenIdle whether to ping even if nothing was sent
+   * @param isPeerClient true if the peer does not listen
    * @returns true while the connection is stalled
    */
-  checkStall(socket: ConnectionSocket, now: number, pingsWhenIdle: boolean): boolean {
+  checkStall(socket: ConnectionSocket, now: number, pingsWhenIdle: boolean, isPeerClient = false): boolean {
     const { bufferedBytes } = socket
-    if (bufferedBytes < this.#bufferedBytes) this.#stall.progress(now)
+    const hasGrace =
+      isPeerClient &&
+      this.#resend.unackedBytes <= CLIENT_GRACE.bytesMax &&
+      now - this.#waitingSince < CLIENT_GRACE.ticks
+    if (hasGrace || bufferedBytes < this.#bufferedBytes) this.#stall.progress(now)
     this.#bufferedBytes = bufferedBytes
     const state = this.#stall.check(now, this.#isWatched, pingsWhenIdle)
     if (state === 'ping') this.ping(socket)

@@ -4,9 +4,9 @@ import { type Channel, CHANNELS } from '../../../../../membership/environment/en
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
 import { encodeMessage } from '../../../../../membership/transport/framing/message-codec.ts'
 import type { ConnectionSocket } from '../../../../../membership/transport/websocket/connection-socket.ts'
-import { FrameExchange } from '../../../../../membership/transport/websocket/frame-exchange.ts'
+import { CLIENT_GRACE, FrameExchange } from '../../../../../membership/transport/websocket/frame-exchange.ts'
 import type { StallClock } from '../../../../../membership/transport/websocket/stall-clock.ts'
-import { STALL_TICKS } from '../../../../../membership/transport/websocket/stall-detector.ts'
+import { PING_TICKS, STALL_TICKS } from '../../../../../membership/transport/websocket/stall-detector.ts'
 import { TrafficCounter } from '../../../../../membership/transport/websocket/traffic.ts'
 
 class Side {
@@ -129,6 +129,25 @@ test('a client message that follows a lone frame of the peer is watched by its s
   a.deliver()
   b.send(1, CHANNELS.client)
   expect(b.stalls()).toBe(true)
+})
+
+test.each([
+  { client: 'sends heartbeats', bytes: 200, heartbeatTicks: 21, pingTicks: undefined },
+  { client: 'is silent', bytes: 200, heartbeatTicks: Infinity, pingTicks: CLIENT_GRACE.ticks - 1 + PING_TICKS },
+  { client: 'gets large frames', bytes: CLIENT_GRACE.bytesMax, heartbeatTicks: 21, pingTicks: PING_TICKS }
+])('a client that $client is first pinged after $pingTicks ticks', ({ bytes, heartbeatTicks, pingTicks }) => {
+  const [node, client] = pair()
+  let pingedAt: number | undefined
+  for (let tick = 0; tick < 100 && pingedAt === undefined; tick++) {
+    node.clock.now = client.clock.now = tick
+    node.send(bytes)
+    while (node.inFlight.length > 0) node.deliver()
+    if ((tick + 1) % heartbeatTicks === 0) client.send()
+    while (client.inFlight.length > 0) client.deliver()
+    node.frames.checkStall(node.socket, tick, false, true)
+    if (node.pings > 0) pingedAt = tick
+  }
+  expect(pingedAt).toBe(pingTicks)
 })
 
 test('a frame that arrives slowly stalls neither side, until it stops', () => {
