@@ -16,6 +16,8 @@ import { isNewsPrefix } from '../../protocol/queue-records.ts'
  * records of that lock or queue instead, because its permission covers nothing else.
  */
 export class KeyFilter {
+  /** Filters with the same name match the same keys. */
+  readonly name: string
   readonly #prefix: Uint8Array
   /** The key of the lock, if the prefix is that of its wake keys. Such a watch also sees the lock expire. */
   readonly #lock: Uint8Array | undefined
@@ -25,6 +27,7 @@ export class KeyFilter {
   constructor(prefix: Uint8Array) {
     // A copy, because the prefix may be a view of a much larger frame.
     this.#prefix = new Uint8Array(prefix)
+    this.name = keyText(this.#prefix)
     this.#lock = lockOfGroup(this.#prefix)
     if (isNewsPrefix(prefix)) this.#news = this.#prefix.subarray(prefix.indexOf(CLOSE_BRACE))
   }
@@ -50,7 +53,10 @@ export class EntryChanges {
   readonly #entry: Entry
   readonly #expired: boolean = false
   readonly #changes: readonly KeyChange[] | undefined = []
+  /** All changes. */
   #packed: Uint8Array | undefined
+  /** The selections from several changes, by the name of their filter. */
+  #selections: Map<string, Uint8Array | undefined> | undefined
 
   constructor(entry: Entry) {
     this.#entry = plainEntry(entry)
@@ -77,10 +83,17 @@ export class EntryChanges {
       const keys = changedKeysOf(this.#entry)?.keys
       return keys === undefined || keys.some(key => filter.matches(key, true)) ? VALUES_DROPPED : undefined
     }
+    if (this.#changes.length <= 1) return this.#pack(this.#changes, filter)
+    const selections = (this.#selections ??= new Map<string, Uint8Array | undefined>())
+    if (!selections.has(filter.name)) selections.set(filter.name, this.#pack(this.#changes, filter))
+    return selections.get(filter.name)
+  }
+
+  #pack(changes: readonly KeyChange[], filter: KeyFilter): Uint8Array | undefined {
     const { seq } = this.#entry
-    const selected = this.#changes.filter(({ key }) => filter.matches(key, this.#expired))
+    const selected = changes.filter(({ key }) => filter.matches(key, this.#expired))
     if (selected.length === 0) return undefined
-    if (selected.length < this.#changes.length) return packEntry(seq, this.#expired, selected)
+    if (selected.length < changes.length) return packEntry(seq, this.#expired, selected)
     return (this.#packed ??= packEntry(seq, this.#expired, selected))
   }
 }
