@@ -11,9 +11,10 @@ export const LOOKAHEAD_MS = 100
 
 /**
  * The limit on the jobs that are claimed ahead grows with the concurrency. At the most it allows four full claims, so
- * that several leaders can work for the worker while it runs the jobs of another.
+ * that several leaders can work for the worker while it runs the jobs of another. Beyond `min`, the values must fit
+ * into `bytes`, or a worker on a thin link would keep many jobs from the others.
  */
-const JOBS_LIMIT = Object.freeze({ min: 128, perSlot: 16, max: 4 * QUEUE_LIMITS.batchMax })
+const JOBS_LIMIT = Object.freeze({ min: 128, perSlot: 16, max: 4 * QUEUE_LIMITS.batchMax, bytes: 1024 * 1024 })
 /** The weight of the latest sample in a mean. */
 const WEIGHT = 1 / 8
 const PAUSE_MS = 1000
@@ -22,8 +23,8 @@ const IDLE_MS = 2 * LOOKAHEAD_MS
 
 export class Lookahead {
   readonly #concurrency: number
-  readonly #jobsMax: number
   #meanMs: number | undefined
+  #meanBytes = 0
   /** The mean time from sending a claim until its jobs can start. Invariant: at most `LOOKAHEAD_MS`. */
   #claimMs = 0
   #pausedUntil = -Infinity
@@ -31,12 +32,12 @@ export class Lookahead {
 
   constructor(concurrency: number) {
     this.#concurrency = concurrency
-    this.#jobsMax = Math.min(JOBS_LIMIT.max, Math.max(JOBS_LIMIT.min, JOBS_LIMIT.perSlot * concurrency))
   }
 
-  /** Records how long a handler took. */
-  record(ms: number, now: number): void {
+  /** Records how long a handler took, and the size of its job's value. */
+  record(ms: number, bytes: number, now: number): void {
     this.#finishedAt = now
+    this.#meanBytes = this.#meanMs === undefined ? bytes : this.#meanBytes + WEIGHT * (bytes - this.#meanBytes)
     this.#meanMs = this.#meanMs === undefined ? ms : this.#meanMs + WEIGHT * (ms - this.#meanMs)
   }
 
@@ -49,6 +50,11 @@ export class Lookahead {
   pause(now: number): void {
     this.#meanMs = undefined
     this.#pausedUntil = now + PAUSE_MS
+  }
+
+  get #jobsMax(): number {
+    const { min, perSlot, max, bytes } = JOBS_LIMIT
+    return Math.max(min, Math.min(max, perSlot * this.#concurrency, Math.floor(bytes / this.#meanBytes)))
   }
 
   /** @param used the jobs that the worker holds or is claiming */

@@ -205,7 +205,7 @@ export class Slots implements GateMember {
     const outcome = await run(job, link)
     const now = clock.now()
     this.#running--
-    this.#lookahead.record(now - startedAt, now)
+    this.#lookahead.record(now - startedAt, job.value!.length, now)
     if (outcome[2] === 'refused') this.#pause(now)
     else this.#pauses = 0
     this.#countFailure(job, outcome)

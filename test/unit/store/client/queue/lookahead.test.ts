@@ -1,5 +1,18 @@
 import { expect, test } from 'vitest'
+import { Lookahead } from '../../../../../store/client/queue/lookahead.ts'
 import { inWorld, never, range } from './world.ts'
+
+test.each([
+  { concurrency: 1, bytes: 100, ahead: 128 },
+  { concurrency: 16, bytes: 100, ahead: 256 },
+  { concurrency: 1000, bytes: 100, ahead: 1024 },
+  { concurrency: 1000, bytes: 2048, ahead: 512 },
+  { concurrency: 1000, bytes: 1_000_000, ahead: 128 }
+])('$concurrency empty handlers claim $ahead jobs of $bytes bytes ahead', ({ concurrency, bytes, ahead }) => {
+  const lookahead = new Lookahead(concurrency)
+  lookahead.record(0.01, bytes, 0)
+  expect(lookahead.jobs(concurrency, 0)).toBe(ahead)
+})
 
 test('jobs that were claimed ahead pass to another worker if a handler turns out to be slow', () =>
   inWorld(async ({ world, db, work, connect, until }) => {
