@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { Lookahead } from '../../../../../store/client/queue/lookahead.ts'
+import { QUEUE_LIMITS } from '../../../../../store/protocol/queue-records.ts'
 import { inWorld, never, range } from './world.ts'
 
 test.each([
@@ -46,6 +47,28 @@ test('a crash does not use up the only attempt of a job that has not started', (
     await world.sleep(15_000)
     expect(await queue.counts()).toMatchObject({ waiting: 0, running: 0, dead: 0 })
     expect(started.size).toBe(40)
+  }))
+
+test('the jobs of a full claim survive a crash, and those that had not started keep their attempt', () =>
+  inWorld(async ({ world, db, work, connect, until }) => {
+    const [queue, count, fatal] = [db.queue<number>('jobs'), 600, 70]
+    await Promise.all(range(count).map(number => queue.add(number, { id: `{t}${number}` })))
+    const dying = await connect()
+    let hasCrashed = false
+    const handler = ({ value }: { readonly value: number }): unknown => {
+      if (value === fatal) world.crash(dying)
+      return (hasCrashed ||= value === fatal) ? never() : undefined
+    }
+    work(handler, { concurrency: 64 }, dying)
+    await until(() => hasCrashed)
+    expect(await queue.counts()).toMatchObject({ running: QUEUE_LIMITS.batchMax })
+    const attempts = new Map<number, number>()
+    work<number>(({ value, attempt }) => attempts.set(value, attempt), { concurrency: 64 })
+    await world.sleep(15_000)
+    expect(await queue.counts()).toMatchObject({ waiting: 0, running: 0, dead: 0 })
+    const unstarted = range(count).slice(fatal + 64)
+    expect(unstarted.map(number => attempts.get(number))).toEqual(unstarted.map(() => 1))
+    expect(attempts.has(fatal)).toBe(true)
   }))
 
 test('a crash does not bury a last attempt that has succeeded', () =>
