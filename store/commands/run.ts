@@ -111,7 +111,6 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
   /** The routing key of the last valid key, as text. */
   #validTag: string | undefined
   #ballot: Ballot | undefined
-  #since = Infinity
   /** True if the reads came from two different leader terms, and so may be inconsistent. */
   #spansLeaders = false
 
@@ -145,7 +144,6 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
     const reads = [...this.#reads.values()].map(({ key, version }) => ({ key, ifVersion: version }))
     return {
       ballot: this.#ballot ?? NO_BALLOT,
-      since: this.#since,
       reads,
       outcome,
       ...(this.#ranges.length > 0 && { ranges: this.#ranges })
@@ -193,7 +191,6 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
   async #fetch(keys: readonly Uint8Array[], range?: PageSpec): Promise<CommandReadResult> {
     const result = await this.#readKeys(keys, range)
     this.#ballot ??= result.ballot
-    this.#since = Math.min(this.#since, result.since)
     if (compareBallots(result.ballot, this.#ballot) !== 0) this.#spansLeaders = true
     return result
   }
@@ -243,8 +240,7 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
       bytesMax: PAGE_BYTES_MAX,
       ...(this.#hasInternalKeys && { only: 'records' })
     }
-    const result = await this.#fetch([], spec)
-    const page = result.page!
+    const page = (await this.#fetch([], spec)).page!
     const covered = upTo(range, reverse, page.next)
     const found = new Map<string, RangeEntry>(entriesOf(page).map(entry => [keyText(entry[0]), entry]))
     for (const [name, write] of this.#writes) {
@@ -255,7 +251,7 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
       .sort(([a], [b]) => (reverse ? compareKeys(b, a) : compareKeys(a, b)))
       .slice(0, limit)
     const { from, to } = taken.length < limit ? covered : upTo(range, reverse, after(taken.at(-1)![0], reverse))
-    this.#ranges.push({ kind: 'checkRange', key: from, to, since: result.since })
+    this.#ranges.push({ kind: 'checkRange', key: from, to, since: page.since })
     this.#ranged.keys += Math.max(1, taken.length)
     this.#ranged.bytes += page.bytes.length
     this.#checkCount(0)

@@ -46,9 +46,12 @@ export class CommandReads implements LeaderModule {
     if (request.range !== undefined)
       return this.#readPage(request, request.range, this.#expiry.overdueTime(), null, then)
     const missing = request.keys.filter(key => this.#conditions.latest(key) === undefined)
-    const since = this.#term.data.log.last
     const respond = (found: StoredValues): void => {
-      this.#respond(request, since, new Map(missing.map((key, index) => [key, found[index]!])), then)
+      const stored = new Map(missing.map((key, index) => [key, found[index]!]))
+      // A change may have been applied during the read, and have left memory. Its key would then look absent.
+      if (request.keys.some(key => !stored.has(key) && this.#conditions.latest(key) === undefined))
+        this.read(request, then)
+      else this.#respond(request, stored, then)
     }
     if (missing.length > 0) this.#conditions.read(missing, respond)
     else respond([])
@@ -68,7 +71,7 @@ export class CommandReads implements LeaderModule {
     this.#pageReads.set(token, ({ overdue, ...page }) => {
       const next = page.next ?? end
       if (overdue === undefined) {
-        const commandReadResult = { ballot, since, values: [], versions: [], page: { ...page, next } }
+        const commandReadResult = { ballot, values: [], versions: [], page: { ...page, next, since } }
         this.#out.push({ kind: 'commandReadResult', ticket, commandReadResult })
         return then()
       }
@@ -102,12 +105,7 @@ export class CommandReads implements LeaderModule {
   }
 
   /** @param found the values read from disk */
-  #respond(
-    request: CommandReadRequest,
-    since: number,
-    found: ReadonlyMap<Uint8Array, StoredValues[number]>,
-    then: () => void
-  ): void {
+  #respond(request: CommandReadRequest, found: ReadonlyMap<Uint8Array, StoredValues[number]>, then: () => void): void {
     const { ticket, keys } = request
     if (!this.#expiry.tryRemove(this.#expiry.overdue(keys))) return this.#sendBack(request, then)
     const items = keys.map(key => {
@@ -116,7 +114,6 @@ export class CommandReads implements LeaderModule {
     })
     const commandReadResult: CommandReadResult = {
       ballot: this.#term.ballot,
-      since,
       values: items.map(item => item?.value ?? null),
       versions: items.map(item => item?.seq ?? 0),
       ...(items.some(item => item?.expires !== undefined) && {

@@ -23,8 +23,11 @@ import type { EntryChange, Entry, EntryBody } from '../../log/entries.ts'
 import type { Operation } from '../../protocol/client-messages.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
 
-/** The version cache is cleared when it exceeds this many keys, and at every tick. */
-const CACHED_MAX = 1000
+/**
+ * The version cache is cleared when it exceeds this many keys, and at every tick. That is several times what a worker's
+ * largest round reads, so few commands have to read their versions from disk again.
+ */
+const CACHED_MAX = 8192
 /** Maximum number of versions that clients' reads may add to the cache after the last condition. */
 const CREDIT_MAX = 8
 

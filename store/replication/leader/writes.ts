@@ -148,8 +148,7 @@ export class Writes implements LeaderModule {
       this.#log(request)
     } else {
       const { command, operations } = request
-      const conditionals = command === undefined ? operations : [...this.#readsToCheck(command), ...operations]
-      const unknown = this.#conditions.unknown(conditionals)
+      const unknown = this.#conditions.unknown(command === undefined ? operations : [...command.reads, ...operations])
       if (unknown.length === 0) this.#log(request)
       else this.#read(request, unknown.concat(this.#conditions.unknown(request.following?.() ?? [])))
     }
@@ -239,20 +238,13 @@ export class Writes implements LeaderModule {
     return time === undefined ? { kind: 'write', id, operations } : { kind: 'write', id, operations, time }
   }
 
-  /** Within a term, only a new entry can change a key. So without one, no version has to be looked up again. */
-  #readsToCheck({ since, reads }: ExecutedCommand): ExecutedCommand['reads'] {
-    return since === this.#term.data.log.last ? [] : reads
-  }
-
   /** Logs a command's changes and result, unless a key or a range that it read has changed. */
-  #logCommand(request: ReplicaWriteRequest, command: ExecutedCommand): void {
-    const { ballot, reads, ranges = [], outcome } = command
+  #logCommand(request: ReplicaWriteRequest, { ballot, reads, ranges = [], outcome }: ExecutedCommand): void {
     const { ticket, id, operations } = request
     const isOfThisTerm = reads.length + ranges.length === 0 || compareBallots(ballot, this.#term.ballot) === 0
     if (
       isOfThisTerm &&
-      (this.#conditions.failed(this.#readsToCheck(command)) ?? changedSinceRead(this.#term.data.log, ranges)) ===
-        undefined
+      (this.#conditions.failed(reads) ?? changedSinceRead(this.#term.data.log, ranges)) === undefined
     ) {
       if (!this.#admit(ticket, operations)) return
       const { seq } = this.#conditions.append({ kind: 'write', id, ...this.#expiry.changes(operations), outcome })

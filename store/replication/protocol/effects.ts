@@ -89,15 +89,13 @@ export type ReplicaErrorResponse = ReplicaResponse & { kind: 'error' }
  */
 export interface CommandReadResult {
   readonly ballot: Ballot
-  /** The end of the log when the read began. */
-  readonly since: number
   readonly values: readonly (Uint8Array | null)[]
   /** 0 for a key without a value. */
   readonly versions: readonly number[]
   /** The remaining TTL of each key, or 0 if it has none. Absent if no key has one. */
   readonly ttlsMs?: readonly number[]
-  /** For a range: its first page, as of `since`. */
-  readonly page?: PageContents
+  /** For a range: its first page, as of the log index `since`. */
+  readonly page?: PageContents & { readonly since: number }
 }
 
 export type Effect =

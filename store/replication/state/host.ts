@@ -21,8 +21,6 @@ import type { TransactionPart } from '../../protocol/transaction-parts.ts'
  */
 export interface ExecutedCommand {
   readonly ballot: Ballot
-  /** The end of the log when its first read began. */
-  readonly since?: number
   readonly reads: readonly { readonly key: Uint8Array; readonly ifVersion: number }[]
   /** The ranges that it read. Absent if there are none. */
   readonly ranges?: readonly (TransactionStep & { readonly kind: 'checkRange' })[]

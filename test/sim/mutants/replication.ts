@@ -958,16 +958,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a command is logged although a key that it read has changed',
     rule: 'S10',
     file: 'store/replication/leader/writes.ts',
-    find: 'this.#conditions.failed(this.#readsToCheck(command)) ??',
+    find: 'this.#conditions.failed(reads) ??',
     replace: ''
-  },
-  {
-    name: 'a command is checked only for changes after its last read',
-    rule: 'S10',
-    file: 'store/commands/run.ts',
-    find: 'Math.min(this.#since, result.since)',
-    replace: 'result.since',
-    test: 'test/unit/store/commands/reruns.test.ts'
   },
   {
     name: 'a command is logged in a later term than its reads',
@@ -975,6 +967,14 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/replication/leader/writes.ts',
     find: 'reads.length + ranges.length === 0 || compareBallots(ballot, this.#term.ballot) === 0',
     replace: 'compareBallots(ballot, ballot) === 0',
+    test: 'test/unit/store/commands/entries.test.ts'
+  },
+  {
+    name: 'a command finds a key absent that was applied during its read',
+    rule: 'S10',
+    file: 'store/replication/leader/command-reads.ts',
+    find: '!stored.has(key) &&',
+    replace: '!stored.has(key) && missing.length < 0 &&',
     test: 'test/unit/store/commands/entries.test.ts'
   },
   {

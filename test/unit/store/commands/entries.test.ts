@@ -37,13 +37,13 @@ function look(
 function write(
   net: ReplicaNet,
   name: string,
-  { ballot, since, versions }: CommandReadResult,
+  { ballot, versions }: CommandReadResult,
   value: string,
   id?: OperationId,
   outcome = `wrote ${value}`
 ): number {
   const ticket = ++tickets
-  const command = { ballot, since, reads: [{ key: bytes('x'), ifVersion: versions[0]! }], outcome: bytes(outcome) }
+  const command = { ballot, reads: [{ key: bytes('x'), ifVersion: versions[0]! }], outcome: bytes(outcome) }
   net.input(name, {
     kind: 'write',
     ticket,
@@ -81,6 +81,24 @@ describe('what a command reads', () => {
     ])
   })
 
+  test('includes a value that is applied while another key is read from disk', () => {
+    const net = formNet()
+    net.input('A', { kind: 'write', ticket: 1, id: net.operation(1), operations: [put('x', '1')] })
+    net.settle()
+    net.pass(500)
+    // The value is in memory when the read begins, and only on disk when it ends.
+    const latest = vi.spyOn(Conditions.prototype, 'latest').mockReturnValueOnce({ value: bytes('1'), seq: 2 })
+    onTestFinished(() => latest.mockRestore())
+    const ticket = ++tickets
+    net.input('A', { kind: 'commandRead', ticket, id: net.operation(2), keys: ['x', 'none'].map(bytes) })
+    net.settle()
+    const looked = net.commandReadResult.get(ticket)
+    expect([valuesOf(looked), looked!.versions]).toEqual([
+      ['1', null],
+      [2, 0]
+    ])
+  })
+
   test('must be unchanged when the entry is logged, or the command has to run again', () => {
     const net = formNet()
     const [first, second] = [look(net, 'A', ['x'])!, look(net, 'A', ['x'])!]
@@ -91,23 +109,6 @@ describe('what a command reads', () => {
     const again = write(net, 'A', look(net, 'A', ['x'])!, '2')
     net.pass(500)
     expect([told(net, again), net.data('B')]).toEqual(['wrote 2 at 3', { x: '2' }])
-  })
-
-  test.each([
-    { between: 'no entry', reads: 0 },
-    { between: 'an entry', reads: 1 }
-  ])('takes $reads more reads from disk if $between is logged meanwhile', ({ between, reads }) => {
-    const net = formNet()
-    const looked = look(net, 'A', ['x'])!
-    if (between === 'an entry')
-      net.input('A', { kind: 'write', ticket: 1, id: net.operation(1), operations: [put('y', '1')] })
-    // A tick clears the leader's cache of versions.
-    net.pass(500)
-    const diskReads = vi.spyOn(Conditions.prototype, 'read')
-    onTestFinished(() => diskReads.mockRestore())
-    const ticket = write(net, 'A', looked, '1')
-    net.settle()
-    expect([told(net, ticket), diskReads.mock.calls.length]).toEqual([`wrote 1 at ${2 + reads}`, reads])
   })
 
   test('S3: is invalid in another term, where the same indexes may refer to other entries', () => {

@@ -21,8 +21,7 @@ test('commands with many values in their inputs wait for memory in order, and ot
       log: silentLog,
       order: new ClientOrder(createSystemClock()),
       apply: (_partition, { kind, ticket }) => {
-        if (kind === 'commandRead')
-          runner.onReadResult(ticket, { ballot: NO_BALLOT, since: 0, values: [], versions: [] })
+        if (kind === 'commandRead') runner.onReadResult(ticket, { ballot: NO_BALLOT, values: [], versions: [] })
         return kind === 'write'
       },
       respond: () => {},

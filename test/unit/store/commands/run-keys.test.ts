@@ -24,7 +24,7 @@ test.each([false, true])('keys behave like their bytes (internal keys: %s)', asy
   await fc.assert(
     fc.asyncProperty(steps, async script => {
       const run = new CommandRun(SCOPE, hasInternalKeys, keys =>
-        Promise.resolve({ ballot: NO_BALLOT, since: 0, values: keys.map(() => null), versions: keys.map(() => 0) })
+        Promise.resolve({ ballot: NO_BALLOT, values: keys.map(() => null), versions: keys.map(() => 0) })
       )
       const model = new Map<string, string | undefined>()
       for (const [index, [method, given]] of script.entries()) {

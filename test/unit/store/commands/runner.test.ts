@@ -83,7 +83,7 @@ function runnerWith(command: (value: string | undefined) => unknown, clock: Part
       for (let question = 0; question < 2; question++) {
         const { ticket, keys } = asked.shift() as Request & { kind: 'commandRead' }
         const values = keys.map(() => (value === undefined ? null : Buffer.from(value)))
-        runner.onReadResult(ticket, { ballot: NO_BALLOT, since: 0, values, versions: keys.map(() => 7) })
+        runner.onReadResult(ticket, { ballot: NO_BALLOT, values, versions: keys.map(() => 7) })
         await turn()
       }
     }
@@ -186,7 +186,7 @@ test('an endless loop that may have blocked the previous leader is interrupted, 
     { timeoutMs: 20, bytesInFlightMax: 1000 }
   )
   runner.run(1, decodeRequest(call.request(0, 1, 1, 'c')) as RunRequest, PLACE)
-  runner.onReadResult(asked.shift()!.ticket, { ballot: NO_BALLOT, since: 0, values: [], versions: [] })
+  runner.onReadResult(asked.shift()!.ticket, { ballot: NO_BALLOT, values: [], versions: [] })
   await turn()
   expect(decodeOutcome((asked[0] as Request & { kind: 'write' }).command!.outcome)).toMatchObject({
     error: { name: 'TimeoutError' }
@@ -196,7 +196,7 @@ test('an endless loop that may have blocked the previous leader is interrupted, 
 test('redirects the client after losing leadership, even if the command catches the error', async () => {
   const { runner, asked, answers, run } = runnerWith(() => 'anything')
   run(1)
-  runner.onReadResult(asked.shift()!.ticket, { ballot: NO_BALLOT, since: 0, values: [], versions: [] })
+  runner.onReadResult(asked.shift()!.ticket, { ballot: NO_BALLOT, values: [], versions: [] })
   await turn()
   runner.onResponse(asked.shift()!.ticket, REDIRECT)
   await turn()
