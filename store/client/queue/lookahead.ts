@@ -5,9 +5,16 @@
  *
  * Pure.
  */
+import { QUEUE_LIMITS } from '../../protocol/queue-records.ts'
+
 export const LOOKAHEAD_MS = 100
 
-const JOBS_MAX = 128
+/**
+ * The limit on the jobs that are claimed ahead grows with the concurrency. At the most it allows four full claims, so
+ * that several leaders can work for the worker while it runs the jobs of another. Beyond `min`, the values must fit
+ * into `bytes`, or a worker on a thin link would keep many jobs from the others.
+ */
+const JOBS_LIMIT = Object.freeze({ min: 128, perSlot: 16, max: 4 * QUEUE_LIMITS.batchMax, bytes: 1024 * 1024 })
 /** The weight of the latest sample in a mean. */
 const WEIGHT = 1 / 8
 const PAUSE_MS = 1000
@@ -17,6 +24,7 @@ const IDLE_MS = 2 * LOOKAHEAD_MS
 export class Lookahead {
   readonly #concurrency: number
   #meanMs: number | undefined
+  #meanBytes = 0
   /** The mean time from sending a claim until its jobs can start. Invariant: at most `LOOKAHEAD_MS`. */
   #claimMs = 0
   #pausedUntil = -Infinity
@@ -26,9 +34,10 @@ export class Lookahead {
     this.#concurrency = concurrency
   }
 
-  /** Records how long a handler took. */
-  record(ms: number, now: number): void {
+  /** Records how long a handler took, and the size of its job's value. */
+  record(ms: number, bytes: number, now: number): void {
     this.#finishedAt = now
+    this.#meanBytes = this.#meanMs === undefined ? bytes : this.#meanBytes + WEIGHT * (bytes - this.#meanBytes)
     this.#meanMs = this.#meanMs === undefined ? ms : this.#meanMs + WEIGHT * (ms - this.#meanMs)
   }
 
@@ -43,12 +52,17 @@ export class Lookahead {
     this.#pausedUntil = now + PAUSE_MS
   }
 
+  get #jobsMax(): number {
+    const { min, perSlot, max, bytes } = JOBS_LIMIT
+    return Math.max(min, Math.min(max, perSlot * this.#concurrency, Math.floor(bytes / this.#meanBytes)))
+  }
+
   /** @param used the jobs that the worker holds or is claiming */
   jobs(used: number, now: number): number {
     if (used < this.#concurrency && now - this.#finishedAt > IDLE_MS) this.#meanMs = undefined
     if (this.#meanMs === undefined || this.#meanMs > LOOKAHEAD_MS || now < this.#pausedUntil) return 0
     const horizonMs = this.#claimMs + LOOKAHEAD_MS
-    const wanted = Math.min(JOBS_MAX, Math.floor((this.#concurrency * horizonMs) / this.#meanMs))
+    const wanted = Math.min(this.#jobsMax, Math.floor((this.#concurrency * horizonMs) / this.#meanMs))
     const spare = Math.max(0, used - this.#concurrency)
     // Waiting until most have started keeps the claims large, but the rest must last until the next ones arrive.
     return spare <= wanted * Math.max(1 / 4, this.#claimMs / horizonMs) ? wanted - spare : 0

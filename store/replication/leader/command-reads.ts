@@ -47,7 +47,11 @@ export class CommandReads implements LeaderModule {
       return this.#readPage(request, request.range, this.#expiry.overdueTime(), null, then)
     const missing = request.keys.filter(key => this.#conditions.latest(key) === undefined)
     const respond = (found: StoredValues): void => {
-      this.#respond(request, new Map(missing.map((key, index) => [key, found[index]!])), then)
+      const stored = new Map(missing.map((key, index) => [key, found[index]!]))
+      // A change may have been applied during the read, and have left memory. Its key would then look absent.
+      if (request.keys.some(key => !stored.has(key) && this.#conditions.latest(key) === undefined))
+        this.read(request, then)
+      else this.#respond(request, stored, then)
     }
     if (missing.length > 0) this.#conditions.read(missing, respond)
     else respond([])

@@ -970,6 +970,14 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/commands/entries.test.ts'
   },
   {
+    name: 'a command finds a key absent that was applied during its read',
+    rule: 'S10',
+    file: 'store/replication/leader/command-reads.ts',
+    find: '!stored.has(key) &&',
+    replace: '!stored.has(key) && missing.length < 0 &&',
+    test: 'test/unit/store/commands/entries.test.ts'
+  },
+  {
     name: 'a command ignores uncommitted entries',
     rule: 'S10',
     file: 'store/replication/leader/command-reads.ts',

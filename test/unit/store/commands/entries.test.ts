@@ -6,7 +6,8 @@
  * committed values; its result is lost in a leader change, a full transfer, a delta, a compaction or an eviction
  * from memory.
  */
-import { describe, expect } from 'vitest'
+import { describe, expect, onTestFinished, vi } from 'vitest'
+import { Conditions } from '../../../../store/replication/leader/conditions.ts'
 import type { CommandReadResult } from '../../../../store/replication/protocol/effects.ts'
 import { compacted, type Entry, inheritedBallot, OUTCOME_KEPT_BYTES_MAX } from '../../../../store/log/entries.ts'
 import { encodeBody } from '../../../../store/log/entry-codec.ts'
@@ -77,6 +78,24 @@ describe('what a command reads', () => {
     expect([valuesOf(looked), looked!.versions]).toEqual([
       ['2', '2', null, null],
       [3, 3, 0, 0]
+    ])
+  })
+
+  test('includes a value that is applied while another key is read from disk', () => {
+    const net = formNet()
+    net.input('A', { kind: 'write', ticket: 1, id: net.operation(1), operations: [put('x', '1')] })
+    net.settle()
+    net.pass(500)
+    // The value is in memory when the read begins, and only on disk when it ends.
+    const latest = vi.spyOn(Conditions.prototype, 'latest').mockReturnValueOnce({ value: bytes('1'), seq: 2 })
+    onTestFinished(() => latest.mockRestore())
+    const ticket = ++tickets
+    net.input('A', { kind: 'commandRead', ticket, id: net.operation(2), keys: ['x', 'none'].map(bytes) })
+    net.settle()
+    const looked = net.commandReadResult.get(ticket)
+    expect([valuesOf(looked), looked!.versions]).toEqual([
+      ['1', null],
+      [2, 0]
     ])
   })
 
