@@ -23,7 +23,7 @@ test.each([
   [
     'sim/mutants/main.js',
     ['--only', 'no mutant is called that'],
-    /^--only: no mutant has 'no mutant is called that' in its name or file, or as its rule\n$/u
+    /^--only: no mutant has 'no mutant is called that' in its name, file or test, or as its rule\n$/u
   ],
   ['bench/main.js', ['nothing'], /^unknown benchmark 'nothing'\nusage: (?:.*\n)+ {2}matrix +\S.*\n/u],
   ['sim/soak.js', ['--seeds', '0'], /^--seeds must be a positive integer, not '0'\n$/u],

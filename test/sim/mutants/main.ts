@@ -1,14 +1,14 @@
 /**
  * `npm run mutants`: applies each mutant in turn and checks that a test or a simulator seed catches it.
  *
- *     --only TEXT    mutants whose name or file contains this text, or that break this rule, such as M15
+ *     --only TEXT    mutants whose name, file or test contains this text, or that break this rule, such as M15
  *     --since REF    mutants of the files that differ from this git commit in more than their imports
  *     --limit N      seeds to try for a mutant that names no test (60)
- *     --workers W    mutants tested in parallel (one per core)
+ *     --workers W    test files run in parallel (one per core)
  *
- * Prints one line per mutant, with what caught it. A mutant that survives shows that its rule is not tested: sharpen
- * the scenario or the oracle, or write a test and name it in the mutant. Run it in the root of the repository, after a
- * build.
+ * Prints one line per mutant, with its verdict (verdicts.ts). A mutant that survives shows that its rule is not tested:
+ * sharpen the scenario or the oracle, or write a test and name it in the mutant. Run it in the root of the repository,
+ * after a build.
  */
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -17,16 +17,8 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { positiveInteger, runProgram, UsageError } from '../../program.ts'
 import { MUTANTS } from './list.ts'
-import { type Detection, Sandbox } from './sandbox.ts'
-
-/** A mutant that refers to a name which no longer exists only crashes, and so says nothing about its rule. */
-const STALE = /ReferenceError|SyntaxError|is not a function/
-
-function verdictOn(detection: Detection | undefined): string {
-  if (detection === undefined) return 'SURVIVED'
-  const error = detection.error.split('\n')[0]!.slice(0, 140)
-  return STALE.test(error) ? `STALE: ${error}` : `caught by ${detection.by}: ${error}`
-}
+import { Sandbox } from './sandbox.ts'
+import { judge, VERDICTS } from './verdicts.ts'
 
 function filesChangedSince(commit: string): Set<string> {
   const args = ['diff', '--numstat', '--no-renames', '-I^import ', '-I^} from ', '--end-of-options', commit, '--']
@@ -47,13 +39,16 @@ async function main(): Promise<number> {
   const { only, since } = values
   const seedsMax = positiveInteger('limit', values.limit)
   const workers = positiveInteger('workers', values.workers)
-  const named = MUTANTS.filter(({ name, file, rule }) => name.includes(only) || file.includes(only) || rule === only)
-  if (named.length === 0) throw new UsageError(`--only: no mutant has '${only}' in its name or file, or as its rule`)
+  const named = MUTANTS.filter(
+    ({ name, file, test, rule }) => rule === only || [name, file, test].some(text => text?.includes(only))
+  )
+  if (named.length === 0)
+    throw new UsageError(`--only: no mutant has '${only}' in its name, file or test, or as its rule`)
   const changed = since === undefined ? undefined : filesChangedSince(since)
-  const queue = named.filter(({ file }) => changed?.has(file) ?? true)
-  const total = queue.length
+  const chosen = named.filter(({ file }) => changed?.has(file) ?? true)
+  const queue = [...new Set(chosen.map(({ test }) => test ?? seedsMax))]
 
-  let caught = 0
+  const counts = new Map(VERDICTS.map(verdict => [verdict, 0]))
   const base = mkdtempSync(join(tmpdir(), 'coterie-mutants-'))
   const sandboxes: Sandbox[] = []
   // Unlike `finally`, this also runs after a broken pipe.
@@ -64,15 +59,18 @@ async function main(): Promise<number> {
   const work = async (worker: number): Promise<void> => {
     const sandbox = new Sandbox(join(base, String(worker)))
     sandboxes.push(sandbox)
-    for (let mutant = queue.shift(); mutant !== undefined; mutant = queue.shift()) {
-      const verdict = verdictOn(await sandbox.test(mutant, seedsMax))
-      if (verdict.startsWith('caught')) caught++
-      process.stdout.write(`${mutant.rule.padEnd(4)} ${mutant.name}, ${verdict}\n`)
+    for (let tests; (tests = queue.shift()) !== undefined; ) {
+      const mutants = chosen.filter(({ test = seedsMax }) => test === tests)
+      for await (const { mutant, verdict, reason } of judge(mutants, sandbox.run.bind(sandbox, tests))) {
+        counts.set(verdict, counts.get(verdict)! + 1)
+        process.stdout.write(`${mutant.rule.padEnd(4)} ${mutant.name}, ${verdict}${reason ? ` (${reason})` : ''}\n`)
+      }
     }
   }
-  await Promise.all(Array.from({ length: Math.min(workers, total) }, (_, worker) => work(worker)))
-  process.stdout.write(`${caught} of ${total} mutants caught\n`)
-  return caught === total ? 0 : 1
+  await Promise.all(Array.from({ length: Math.min(workers, queue.length) }, (_, worker) => work(worker)))
+  const totals = [...counts].map(([verdict, count]) => `${count} ${verdict.toLowerCase()}`)
+  process.stdout.write(`${chosen.length} mutants: ${totals.join(', ')}\n`)
+  return counts.get('caught')! + counts.get('timed out')! === chosen.length ? 0 : 1
 }
 
 await runProgram(main)

@@ -7,17 +7,17 @@ import { fork, spawn } from 'node:child_process'
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import ts from 'typescript'
-import type { CancelTimer } from '../../../membership/environment/environment.ts'
 import { createSystemClock } from '../../../membership/environment/system.ts'
 import { buildSeparateModules } from '../../separate-modules.ts'
 import { applyMutant, type Mutant } from './mutant.ts'
+import type { Outcome } from './verdicts.ts'
 
 /** Virtual time for which each seed runs. */
 const DURATION_MS = 20_000
-/** A seed or a test file that takes longer than this is stuck, which counts as catching the mutant. */
-const STUCK_MS = 600_000
+/** Simulated clusters allocate quickly and keep little, so a larger young generation saves garbage collections. */
+const HEAP = '--max-semi-space-size=64'
 
-const COPIED = ['dist', 'membership', 'ring', 'store', 'test', 'tsconfig.json', 'vitest.config.ts']
+const COPIED = ['dist', 'examples', 'membership', 'ring', 'store', 'test', 'tsconfig.json', 'vitest.config.ts']
 const COMPILER_OPTIONS: ts.CompilerOptions = {
   target: ts.ScriptTarget.ES2022,
   module: ts.ModuleKind.ESNext,
@@ -28,7 +28,7 @@ const COMPILER_OPTIONS: ts.CompilerOptions = {
 const clock = createSystemClock()
 
 /** The test or seed that failed, and its error. */
-export interface Detection {
+interface Failure {
   readonly by: string
   readonly error: string
 }
@@ -58,66 +58,69 @@ export class Sandbox {
     buildSeparateModules(directory)
   }
 
-  /**
-   * Runs the mutant's test file, or up to `seedsMax` seeds of the store's scenario if it names none.
-   * @returns undefined if the mutant survived
-   */
-  async test(mutant: Mutant, seedsMax: number): Promise<Detection | undefined> {
-    const undo = writeMutated(this.#directory, mutant)
+  /** Runs a test file, or up to this many seeds of the store's scenario, with a mutant applied or with none. */
+  async run(tests: string | number, mutant: Mutant | undefined, limitMs: number): Promise<Outcome> {
+    const undo = mutant && writeMutated(this.#directory, mutant)
+    const startedAt = clock.now()
+    let isLate = false
+    const cancel = clock.setTimer(limitMs, () => {
+      isLate = true
+      this.abort()
+    })
     try {
-      return await (mutant.test === undefined ? this.#runSeeds(seedsMax) : this.#runTest(mutant.test))
+      const failure = await (typeof tests === 'string' ? this.#runTest(tests) : this.#runSeeds(tests))
+      if (failure === undefined) return { kind: 'passed', ms: clock.now() - startedAt }
+      const error = isLate ? `still running after ${Math.round(limitMs / 1000)} s` : failure.error
+      return { kind: isLate ? 'timed out' : 'failed', by: failure.by, error }
     } finally {
+      cancel()
       this.#kill = undefined
-      undo()
+      undo?.()
     }
   }
 
-  /** Ends the current test, for a program that is exiting. */
+  /** Ends the current run. */
   abort(): void {
     this.#kill?.()
   }
 
-  #runTest(test: string): Promise<Detection | undefined> {
+  #runTest(test: string): Promise<Failure | undefined> {
     return new Promise((resolve, reject) => {
       const args = ['node_modules/vitest/vitest.mjs', 'run', '--mode=built', '--maxWorkers=1', '--bail=1', test]
-      const env = { ...process.env, NO_COLOR: '1' }
-      const child = spawn(process.execPath, args, { cwd: this.#directory, env, detached: true })
+      // Extra certificates slow the start of every process.
+      const env = { ...process.env, NO_COLOR: '1', NODE_EXTRA_CA_CERTS: '' }
+      const child = spawn(process.execPath, [...args, `--execArgv=${HEAP}`], {
+        cwd: this.#directory,
+        env,
+        detached: true
+      })
       let output = ''
       for (const stream of [child.stdout, child.stderr]) stream.on('data', (chunk: Buffer) => (output += chunk))
       // Kills the whole process group: a stuck test runs in one of Vitest's workers.
-      const kill = (): void => void process.kill(-child.pid!, 'SIGKILL')
-      const cancel = clock.setTimer(STUCK_MS, kill)
-      this.#kill = kill
+      this.#kill = () => void process.kill(-child.pid!, 'SIGKILL')
       child.on('exit', () => (this.#kill = undefined))
       child.on('error', reject)
       child.on('close', code => {
-        cancel()
-        if (code === 0) resolve(undefined)
-        else if (code === null) resolve({ by: test, error: `still running after ${STUCK_MS} ms` })
-        else if (!/ failed/.test(output)) reject(new Error(`${test} did not run:\n${output}`))
-        else resolve({ by: test, error: /^.*Error: .*$/m.exec(output)?.[0] ?? 'a test failed' })
+        const error = /^.*Error(?: \[\w+\])?: .*$/m.exec(output)?.[0] ?? `Vitest exited with code ${code}`
+        resolve(code === 0 ? undefined : { by: test, error })
       })
     })
   }
 
-  #runSeeds(seedsMax: number): Promise<Detection | undefined> {
+  #runSeeds(seedsMax: number): Promise<Failure | undefined> {
     return new Promise((resolve, reject) => {
       const soak = join(this.#directory, 'dist/test/sim/soak.js')
-      const child = fork(soak, ['--worker'], { stdio: ['ignore', 'ignore', 'ignore', 'ipc'] })
+      const child = fork(soak, ['--worker'], { execArgv: [HEAP], stdio: ['ignore', 'ignore', 'ignore', 'ipc'] })
       this.#kill = () => void child.kill('SIGKILL')
       let seed = 0
-      let cancel: CancelTimer = () => {}
       const finish = (error?: string): void => {
-        cancel()
         child.removeAllListeners()
         child.kill('SIGKILL')
         resolve(error === undefined ? undefined : { by: `seed ${seed}`, error })
       }
       const next = (): void => {
-        cancel()
-        if (seed === seedsMax) return finish()
-        cancel = clock.setTimer(STUCK_MS, () => finish(`still running after ${STUCK_MS} ms`))
-        child.send({ seed: ++seed, durationMs: DURATION_MS })
+        if (seed === seedsMax) finish()
+        else child.send({ seed: ++seed, durationMs: DURATION_MS })
       }
       child.on('message', ({ error }: { error?: string }) => (error === undefined ? next() : finish(error)))
       child.on('exit', code => finish(`the process exited with code ${code}`))
