@@ -8,6 +8,7 @@ export {
   type InContext,
   recordListenerContexts
 } from './async-context.ts'
+export { checkEnvironment } from './checks.ts'
 export { delay } from './delay.ts'
 export {
   type Address,

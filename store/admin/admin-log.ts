@@ -7,8 +7,8 @@
  */
 import type { Log, Remote } from '../../membership/environment/index.ts'
 import type { NodeChange } from '../protocol/client-messages.ts'
-import type { ClusterChange } from '../protocol/cluster-change.ts'
 import { count, list } from '../../membership/base/index.ts'
+import { CHANGES } from './change-summary.ts'
 
 /** The caller of a method that was called directly on the node. */
 export const THIS_PROCESS = 'this process'
@@ -18,29 +18,6 @@ export function callerOf({ address, origin, connectionId, principal }: Remote): 
   const place = address ?? origin ?? `client#${connectionId}`
   return principal?.kind === 'token' ? `${principal.name} at ${place}` : place
 }
-
-/** Each completes "asked to". */
-export const CHANGES: Readonly<Record<ClusterChange['kind'], string>> = Object.freeze({
-  upgrade: 'raise the level of the cluster',
-  replicas: 'change the number of replicas',
-  restoreCheck: 'close the cluster for a restore',
-  restoreStart: 'start a restore',
-  restoreProgress: 'record the progress of a restore',
-  restoreFinish: 'finish a restore',
-  restoreAbort: 'abort a restore',
-  revoke: 'revoke a token',
-  unrevoke: 'accept a revoked token again',
-  announce: 'wait for an announced change of nodes',
-  endAnnouncement: 'stop waiting for the announced change',
-  pauseRebalance: 'pause rebalancing',
-  resumeRebalance: 'resume rebalancing',
-  transferRate: 'change the transfer rate',
-  holdRepairs: 'hold repairs',
-  resumeRepairs: 'resume repairs',
-  forget: 'forget a store',
-  setAside: 'set a store aside',
-  takeBack: 'take a store back'
-})
 
 export function logChange(log: Log, caller: string, change: NodeChange): void {
   const { leave, update, force, drain, configure, reindex } = change

@@ -11,17 +11,10 @@ import type { StoreId } from '../../membership/model/index.ts'
 import type { Placement } from '../../ring/index.ts'
 import type { Announcement } from '../protocol/announcement.ts'
 import type { ClusterChange } from '../protocol/cluster-change.ts'
+import type { AnnouncementStatus } from '../protocol/status-parts.ts'
 
 /** The time between the turns of two members, and between a member's attempts. */
 const TURN_MS = 2000
-
-/** An announced change that is not complete yet. */
-export interface AnnouncementStatus extends Announcement {
-  /** The time until the timeout, as counted by this node. */
-  readonly leftMs: number
-  /** By store ID, the weights that take effect when the announcement ends. Only changed weights are listed. */
-  readonly heldWeights: Readonly<Record<string, number>>
-}
 
 /** The weights that an announcement holds back for the stores of a placement, according to the newest status. */
 export function heldWeightsIn(

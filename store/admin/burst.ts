@@ -8,12 +8,9 @@
  * Pure.
  */
 import { count, number } from '../../membership/base/index.ts'
-import type { StoreId } from '../../membership/model/index.ts'
-import { type PartitionIndex, type Placement, plan } from '../../ring/index.ts'
-import type { RebalanceCounts, RebalanceStats } from '../partitions/rebalance-stats.ts'
-import type { Replica } from '../replication/replica.ts'
+import type { RebalanceCounts } from '../protocol/status-parts.ts'
 
-type Progress = Pick<RebalanceCounts, 'planned' | 'done' | 'superseded' | 'duplicates' | 'bytes'>
+export type Progress = Pick<RebalanceCounts, 'planned' | 'done' | 'superseded' | 'duplicates' | 'bytes'>
 
 /** One node's share of the latest run of overlapping rebalances. The counts are sums over their epochs. */
 export interface BurstStatus extends Progress {
@@ -35,7 +32,7 @@ interface NodeRebalances {
   readonly rebalances: readonly (Progress & { readonly epoch: number })[]
 }
 
-function sumOf(pages: readonly Progress[]): Progress {
+export function sumOf(pages: readonly Progress[]): Progress {
   const sum = (field: keyof Progress): number => pages.reduce((total, page) => total + page[field], 0)
   return {
     planned: sum('planned'),
@@ -43,77 +40,6 @@ function sumOf(pages: readonly Progress[]): Progress {
     superseded: sum('superseded'),
     duplicates: sum('duplicates'),
     bytes: sum('bytes')
-  }
-}
-
-const hasWork = (now: number, { state, leader }: Replica): boolean =>
-  state.slot?.completed === false || leader?.handover.waitsFor(now) !== undefined
-
-export class BurstTracker {
-  readonly #self: StoreId
-  readonly #replicas: ReadonlyMap<number, Replica>
-  /** The placement before the burst, if this node has seen it. */
-  #base: Placement | undefined
-  #burst: Omit<BurstStatus, keyof Progress> | undefined
-  /** True once a view change has found this node without work. Later work belongs to another burst. */
-  #isOver = false
-  #movedOnTotal = 0
-
-  constructor(self: StoreId, replicas: ReadonlyMap<number, Replica>) {
-    this.#self = self
-    this.#replicas = replicas
-  }
-
-  /** The sum of `movedOn` over all bursts since the process started. */
-  get movedOnTotal(): number {
-    return this.#movedOnTotal
-  }
-
-  /** The first epoch of the latest burst. */
-  get since(): number | undefined {
-    return this.#burst?.since
-  }
-
-  /** Ends the burst if this node has no work left. Call it before the replicas learn of a view change. */
-  continues(now: number): boolean {
-    this.#isOver ||= ![...this.#replicas.values()].some(replica => hasWork(now, replica))
-    return !this.#isOver
-  }
-
-  /**
-   * Records a placement that may move replicas. Call it before the replicas learn of the placement.
-   * @param previous undefined for the first placement that this node sees
-   */
-  changeView(now: number, previous: Placement | undefined, placement: Placement): void {
-    const { epoch } = placement
-    const before = this.continues(now) ? this.#burst : undefined
-    this.#isOver = false
-    if (before === undefined) this.#base = previous
-    const lost = before === undefined ? 0 : this.#countLost(before.since, placement)
-    this.#movedOnTotal += lost
-    this.#burst = {
-      since: before?.since ?? epoch,
-      epoch,
-      ...(this.#base === undefined ? {} : { lowerBound: plan(this.#base, placement).lowerBound }),
-      movedOn: (before?.movedOn ?? 0) + lost
-    }
-  }
-
-  /** Counts the replicas that have arrived since an epoch, and have no slot in the placement. */
-  #countLost(since: number, placement: Placement): number {
-    let lost = 0
-    for (const [partition, { state, view }] of this.#replicas) {
-      const { slot, data } = state
-      if (slot === undefined || slot.epoch < since || slot.epoch === view?.genesis.epoch || data === undefined) continue
-      if (!placement.seats(partition as PartitionIndex).includes(this.#self)) lost++
-    }
-    return lost
-  }
-
-  status(stats: RebalanceStats): BurstStatus | undefined {
-    const burst = this.#burst
-    if (burst === undefined) return undefined
-    return { ...burst, ...sumOf(stats.epochs().flatMap(epoch => (epoch >= burst.since ? stats.page(epoch) : []))) }
   }
 }
 

@@ -5,9 +5,8 @@
  */
 import type { ViewChange } from '../../membership/index.ts'
 import type { Configuration, Member } from '../../membership/model/index.ts'
-import { CHANGE_TAG, decodeProposal } from '../protocol/cluster-change.ts'
+import { CHANGE_TAG, type ClusterChange, decodeProposal } from '../protocol/cluster-change.ts'
 import { instancesOf, NODE_SERVICE_TAGS } from '../protocol/service-tags.ts'
-import { CHANGES } from './admin-log.ts'
 
 /** Maximum length of each list. `joinedCount` and `removedCount` have the full numbers. */
 export const NAMED_MAX = 50
@@ -69,3 +68,26 @@ export function describeUpdate(member: Member, previous: Configuration | undefin
   const action = instance === undefined ? 'closed' : instance.isClosing ? 'began to close' : 'opened'
   return `${action} the service ${tag.slice(NODE_SERVICE_TAGS.length)}`
 }
+
+/** Each completes "asked to". */
+export const CHANGES: Readonly<Record<ClusterChange['kind'], string>> = Object.freeze({
+  upgrade: 'raise the level of the cluster',
+  replicas: 'change the number of replicas',
+  restoreCheck: 'close the cluster for a restore',
+  restoreStart: 'start a restore',
+  restoreProgress: 'record the progress of a restore',
+  restoreFinish: 'finish a restore',
+  restoreAbort: 'abort a restore',
+  revoke: 'revoke a token',
+  unrevoke: 'accept a revoked token again',
+  announce: 'wait for an announced change of nodes',
+  endAnnouncement: 'stop waiting for the announced change',
+  pauseRebalance: 'pause rebalancing',
+  resumeRebalance: 'resume rebalancing',
+  transferRate: 'change the transfer rate',
+  holdRepairs: 'hold repairs',
+  resumeRepairs: 'resume repairs',
+  forget: 'forget a store',
+  setAside: 'set a store aside',
+  takeBack: 'take a store back'
+})

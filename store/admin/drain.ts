@@ -24,29 +24,11 @@ import type { Replica } from '../replication/replica.ts'
 import type { OwnWeight, SendWeight } from './own-weight.ts'
 import { drainShortage } from './remaining-nodes.ts'
 import { DAMAGE_ADVICE } from './scrub-status.ts'
-import { type DrainingService, drainingServices } from './service-drain.ts'
+import { drainingServices } from './service-drain.ts'
+import type { DrainStatus } from '../protocol/status-parts.ts'
 
 /** The interval at which a drain is checked for completion. */
 const POLL_MS = 50
-
-/** The progress of a drain, as reported by `status().drain`. */
-export interface DrainStatus {
-  /**
-   * `none`: the node is not being drained. `draining`: it has weight 0 but still has data, replica slots or
-   * partitions of a service. `drained`: it has none of these.
-   */
-  readonly state: 'none' | 'draining' | 'drained'
-  /** The number of partitions that the node leads. */
-  readonly leading: number
-  /** The number of replica groups that the node is a member of. */
-  readonly members: number
-  /** The number of replicas on the node, complete or not. */
-  readonly copies: number
-  /** The services that the drain is waiting for; absent if there are none. */
-  readonly services?: readonly DrainingService[]
-  /** Why the drain cannot finish; absent if it can. */
-  readonly blocked?: string
-}
 
 export interface DrainComponents {
   readonly membership: Membership<AgreedState>

@@ -8,19 +8,12 @@ import type { MemberId, StoreId } from '../../membership/model/index.ts'
 import type { Address } from '../../membership/environment/index.ts'
 import type { ViewChange } from '../../membership/index.ts'
 import { leavingStores } from '../protocol/leave-tag.ts'
+import type { MissingStore } from '../protocol/status-parts.ts'
 
 /** Only this many of the most recent former members, and missing stores, are kept. */
 const REMEMBERED_MAX = 256
 /** How long a dead store is reported after it left, if it has been replaced. */
 export const DEAD_MS = 24 * 3600 * 1000
-
-/** A store that was removed before it was fully drained: its node crashed, was cut off, or left immediately. */
-export interface MissingStore {
-  readonly storeId: StoreId
-  readonly address: Address
-  /** Milliseconds since this process saw it leave. */
-  readonly forMs: number
-}
 
 interface Departure {
   readonly address: Address

@@ -9,20 +9,13 @@ import { checkLeaveOptions } from '../../membership/internal.ts'
 import { StoreError } from '../base/errors.ts'
 import type { LeaveMode } from '../protocol/client-messages.ts'
 import type { DrainOptions } from './drain.ts'
+import type { LeavingStatus } from '../protocol/status-parts.ts'
 
 /**
  * After leaving at a remote operator's request, the node keeps running this long so that the operator can read the
  * result from its status. If all nodes leave at once, no other node could report it.
  */
 const LINGER_MS = 1000
-
-export interface LeavingStatus {
-  /** `left` means that the other members know that this node has left, and that it is about to close. */
-  readonly state: 'draining' | 'leaving' | 'left' | 'failed'
-  /** The error, if the state is `failed`. */
-  readonly code?: string
-  readonly message?: string
-}
 
 export interface BeforeLeavingOptions extends DrainOptions {
   /** How long the last voter waits for the agents to leave. */

@@ -8,9 +8,7 @@
  * Pure: time is an argument.
  */
 import { BUCKET_BOUNDS_MS, Histogram, percentile } from '../base/histogram.ts'
-
-export const OPERATION_KINDS = Object.freeze(['read', 'write', 'scan'] as const)
-export type OperationKind = (typeof OPERATION_KINDS)[number]
+import { OPERATION_KINDS, type OperationKind, type OperationStatus } from '../protocol/status-parts.ts'
 
 export const WINDOW_MS = 5000
 /** The number of windows that are kept, which covers 5 minutes. */
@@ -19,51 +17,6 @@ export const WINDOWS_MAX = 60
 const SLOWEST_MAX = 5
 /** The number of busy partitions that are reported. */
 export const HOTTEST_MAX = 10
-
-/** The totals for one kind of request since the node started. */
-export interface OperationTotals {
-  readonly answered: number
-  /** How many of the responses were errors. */
-  readonly failed: number
-  readonly totalMs: number
-  /** The count in each bucket of `BUCKET_BOUNDS_MS`, followed by the count of longer durations. */
-  readonly buckets: readonly number[]
-}
-
-export interface RecentOperations {
-  /** The start of the first window in Unix milliseconds. It is a multiple of `windowMs`. */
-  readonly fromMs: number
-  readonly windowMs: number
-  /** Each array has one element per window, oldest first. */
-  readonly reads: readonly number[]
-  readonly writes: readonly number[]
-  readonly failed: readonly number[]
-  readonly p50Ms: readonly number[]
-  readonly p99Ms: readonly number[]
-}
-
-export interface SlowPartition {
-  readonly partition: number
-  readonly answered: number
-  readonly meanMs: number
-  readonly longestMs: number
-}
-
-export interface HotPartition {
-  readonly partition: number
-  readonly reads: number
-  readonly writes: number
-  readonly meanMs: number
-}
-
-export interface OperationStatus {
-  readonly totals: Readonly<Record<OperationKind, OperationTotals>>
-  readonly recent: RecentOperations
-  /** The partitions with the highest mean latency over the last one to two minutes. */
-  readonly slowest: readonly SlowPartition[]
-  /** The partitions with the most reads and writes in the same time. Scans span partitions, and are not counted. */
-  readonly hottest: readonly HotPartition[]
-}
 
 interface Window {
   readonly number: number

@@ -6,34 +6,9 @@
  * Pure.
  */
 import { list } from '../../membership/base/index.ts'
-import { type Configuration, isVoter, majorityOf, type StoreId } from '../../membership/model/index.ts'
-import type { AgreedState } from '../protocol/agreed-state.ts'
-import type { Replica } from '../replication/replica.ts'
+import { majorityOf, type StoreId } from '../../membership/model/index.ts'
 import type { NodeReport, StatusReport } from './member-states.ts'
 import type { AwaitedQuorum, NodeStatus } from './status.ts'
-import { possibleHolders, surveyRows } from './survey.ts'
-
-/** Describes the latest configuration on a node's disk. */
-export function awaitedQuorum(
-  { clusterId, epoch, members, absent }: Configuration,
-  { placement, abandoned, forced }: AgreedState,
-  replicas: ReadonlyMap<number, Replica>,
-  isRestored: boolean
-): AwaitedQuorum | undefined {
-  if (placement === undefined) return undefined
-  const rows = surveyRows(replicas, placement, forced, true)
-  const holders = new Set(rows.flatMap(row => possibleHolders(row, row.copy?.level === true)))
-  for (const store of [...members.map(({ storeId }) => storeId), ...abandoned]) holders.delete(store)
-  return {
-    clusterId,
-    epoch,
-    members: members.map(member => ({ storeId: member.storeId, address: member.address, votes: isVoter(member) })),
-    ...(absent && { absent: absent.map(({ storeId, address }) => ({ storeId, address })) }),
-    departed: [...holders],
-    abandoned,
-    restored: isRestored
-  }
-}
 
 /** The voters, including the absent voters (rule M19). */
 const votersOf = ({ members, absent = [] }: AwaitedQuorum): NonNullable<AwaitedQuorum['absent']> => [

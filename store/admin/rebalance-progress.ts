@@ -15,31 +15,8 @@
 import type { CancelTimer, Clock } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import type { PartitionHost } from '../partitions/host.ts'
-import type { TransferStatus } from '../partitions/transfer-schedule.ts'
 import type { Replica } from '../replication/replica.ts'
-import type { HandoverState } from '../replication/transfer/handover.ts'
-
-export interface PendingHandovers {
-  /**
-   * The number of partitions led by this node whose group differs from the placement, by what their handover is waiting
-   * for.
-   */
-  readonly pending: Readonly<Record<HandoverState, number>>
-  /** The partitions among them that wait neither for an absent store, nor for a quorum, nor for the end of a pause. */
-  readonly handovers: readonly number[]
-  /** The stores that these handovers are waiting for or copying to; at most 16. */
-  readonly stores: readonly StoreId[]
-  /**
-   * The milliseconds until the earliest grace period for an absent store ends; absent if no handover is waiting for
-   * one.
-   */
-  readonly graceLeftMs?: number
-  /**
-   * For each absent store that handovers wait for, their number, and the milliseconds until the first of them stops
-   * waiting. Absent if there is no such store.
-   */
-  readonly awaited?: readonly { readonly storeId: StoreId; readonly partitions: number; readonly leftMs: number }[]
-}
+import type { HandoverState, PendingHandovers, ProgressStatus, TransfersStatus } from '../protocol/status-parts.ts'
 
 /** The maximum number of stores that a status lists. */
 const STORES_MAX = 16
@@ -106,24 +83,6 @@ const MEASUREMENTS_MAX = 60
 const RECENT_MEASUREMENTS = 10
 /** A rebalance is stalled if for this long no handover has finished, and no transfer or comparison has advanced. */
 const STALL_MS = 5000
-
-export interface ProgressStatus {
-  /**
-   * The number of partitions led by this node that still have to be handed over, not counting those that wait for an
-   * absent store.
-   */
-  readonly handoversLeft: number
-  readonly handoversPerSecond: number
-  /**
-   * The estimated time to completion at the current rate; absent if nothing is left, if the rate is 0 or unknown, or
-   * while a partition moves that may be far larger than the others.
-   */
-  readonly leftMs?: number
-  /**
-   * Present if the rebalance is stalled: what most handovers are waiting for, the stores involved, and for how long.
-   */
-  readonly standsStill?: { readonly state: HandoverState; readonly stores: readonly StoreId[]; readonly forMs: number }
-}
 
 interface Measurement {
   readonly at: number
@@ -200,9 +159,6 @@ function mostCommonState(pending: PendingHandovers['pending']): HandoverState {
     if (other !== 'grace' && other !== 'deferred' && other !== 'paused' && count > most) [state, most] = [other, count]
   return state
 }
-
-/** The progress of the handovers of all partitions that a node leads. */
-export type TransfersStatus = TransferStatus & PendingHandovers & ProgressStatus
 
 /** The status of a node that has not started yet. */
 export const NO_TRANSFERS: TransfersStatus = Object.freeze({

@@ -4,7 +4,8 @@
  *
  * Pure.
  */
-import type { RebalanceCounts, RebalanceStats } from '../partitions/rebalance-stats.ts'
+import type { RebalanceCounts } from '../protocol/status-parts.ts'
+import type { RebalanceStats } from '../partitions/rebalance-stats.ts'
 import type { NodeStatus, PlanSize, RebalanceStatus } from './status.ts'
 
 /** The number of rebalances that count as recent. View changes that move nothing are not counted. */

@@ -7,7 +7,6 @@
  * Pure. The summary is plain data, and is sent unchanged.
  */
 import type { StoreId } from '../../membership/model/index.ts'
-import type { Replica } from '../replication/replica.ts'
 
 /**
  * - `leading`: the replica is complete and is the elected leader.
@@ -39,60 +38,17 @@ export interface ReplicaSummary {
   readonly entries: readonly ReplicaSummaryEntry[]
 }
 
-export function conditionOf(replica: Replica): ReplicaCondition {
-  if (!replica.isMember || replica.state.fenced) return 'none'
-  if (replica.leader?.serving === true) return 'leading'
-  if (!replica.hasBase) return 'empty'
-  if (replica.state.mayLackEntries) return 'doubted'
-  return replica.mayBeBehind || replica.receiver.active ? 'behind' : 'complete'
-}
-
 /** True if the replica counts toward the redundancy of its partition. */
 export const isComplete = (condition: ReplicaCondition | undefined): boolean =>
   condition === 'leading' || condition === 'complete'
 
-export function summarizeReplicas(replicas: ReadonlyMap<number, Replica>): ReplicaSummary {
-  const indexes = new Map<StoreId, number>()
-  const indexOf = (store: StoreId): number => indexes.get(store) ?? indexes.set(store, indexes.size).size - 1
-  const root: Description = {}
-  const entries: ReplicaSummaryEntry[] = []
-  for (const [partition, replica] of replicas) {
-    const { group, state } = replica
-    // A fenced group has been superseded by a forced recovery.
-    if (group === undefined || state.fenced) continue
-    const condition = conditionOf(replica)
-    const followers = condition === 'leading' ? replica.leader!.members : undefined
-    const { forced = 0, generation, members } = group
-    let description = extend(extend(extend(root, forced), generation), condition)
-    for (const member of members) {
-      description = extend(description, member)
-      if (followers !== undefined) description = extend(description, followers.health(member))
-    }
-    if (description.partitions === undefined) {
-      const those = (health: 'behind' | 'stalled'): number[] =>
-        members.filter(member => followers?.health(member) === health).map(indexOf)
-      entries.push({
-        partitions: (description.partitions = []),
-        forced,
-        generation,
-        members: members.map(indexOf),
-        condition,
-        behind: those('behind'),
-        stalled: those('stalled')
-      })
-    }
-    description.partitions.push(partition)
-  }
-  return { stores: [...indexes.keys()], entries }
-}
-
 /** A node of a trie of descriptions. A lookup allocates nothing, which matters with a thousand replicas per status. */
-interface Description {
+export interface Description {
   longer?: Map<number | string, Description>
   partitions?: number[]
 }
 
-function extend(description: Description, part: number | string): Description {
+export function extend(description: Description, part: number | string): Description {
   const longer = (description.longer ??= new Map<number | string, Description>())
   let next = longer.get(part)
   if (next === undefined) longer.set(part, (next = {}))

@@ -5,15 +5,7 @@
  */
 import { plainCount } from '../../membership/base/index.ts'
 import type { ServiceStatus } from '../protocol/service-status.ts'
-
-/** A service that a drain is waiting for. */
-export interface DrainingService {
-  readonly name: string
-  /** The number of partitions that have yet to leave the node. */
-  readonly remaining: number
-  /** How many of them wait for the service's `release` function, or for their next owner to confirm the state. */
-  readonly releasing: number
-}
+import type { DrainingService } from '../protocol/status-parts.ts'
 
 /** The services that are not drained yet. */
 export function drainingServices(services: readonly ServiceStatus[]): DrainingService[] {

@@ -4,10 +4,7 @@
  * Pure. Surveys are plain data, and their field names are public.
  */
 import type { Member, StoreId } from '../../membership/model/index.ts'
-import type { PartitionIndex, PlacementTable } from '../../ring/index.ts'
-import type { LogPosition } from '../log/entries.ts'
-import type { AgreedState } from '../protocol/agreed-state.ts'
-import type { Replica } from '../replication/replica.ts'
+import type { LogPosition } from '../protocol/log-position.ts'
 import type { AwaitedQuorum } from './status.ts'
 
 /** What one node knows about one partition. */
@@ -75,31 +72,6 @@ export interface Survey {
   readonly awaitsQuorum?: AwaitedQuorum & { readonly self: Member; readonly sinceViewChangeMs: number }
 }
 
-/** @param allPartitions true to add a row for each partition that the node knows only from the placement */
-export function surveyRows(
-  replicas: ReadonlyMap<number, Replica>,
-  placement: PlacementTable,
-  forced: AgreedState['forced'],
-  allPartitions = false
-): SurveyRow[] {
-  const { offsets, lostEpochs } = placement.data.former
-  const partitions = allPartitions ? Array.from({ length: placement.partitions }).keys() : replicas.keys()
-  return [...partitions].map(index => {
-    const partition = index as PartitionIndex
-    const replica = replicas.get(partition)
-    const [group, force] = [replica?.group, forced.get(partition)]
-    const isFenced = group !== undefined && force !== undefined && force.epoch > (group.forced ?? 0)
-    return {
-      partition,
-      ...(replica === undefined ? { generation: -1, forced: 0, members: [], copy: null } : replicaFields(replica)),
-      ...(isFenced && { forcedTo: force.store }),
-      seats: placement.seats(partition),
-      former: placement.formerHolders(partition),
-      formerEpochs: [...lostEpochs.subarray(offsets[partition], offsets[partition + 1])]
-    }
-  })
-}
-
 /**
  * The stores that may have the latest data of a partition.
  * @param hasBase true if a surveyed store has the base of the row's group. Later groups implement later placements, so
@@ -111,21 +83,4 @@ export function possibleHolders(
 ): StoreId[] {
   const isReplaced = (index: number): boolean => hasBase && (formerEpochs?.[index] ?? Infinity) <= (groupEpoch ?? 0)
   return [...new Set([...members, ...seats, ...former.filter((_, index) => !isReplaced(index))])]
-}
-
-function replicaFields({ state, out, leader }: Replica): Omit<SurveyRow, 'partition' | 'seats' | 'former'> {
-  const { group, data, hasBase: level, lastPosition: last, mayLackEntries: doubted, view } = state
-  const body =
-    view === undefined && data !== undefined && last.seq > data.commit ? data.log.entry(last.seq)?.body : undefined
-  return {
-    generation: group?.generation ?? -1,
-    forced: group?.forced ?? 0,
-    members: group?.members ?? [],
-    ...(group && { groupEpoch: group.epoch }),
-    copy: data === undefined ? null : { last, commit: data.commit, level, settled: !out.hasPendingWrites },
-    ...(doubted ? { doubted: true } : {}),
-    ...(state.isDamaged ? { damaged: true } : {}),
-    ...(leader === undefined || leader.phase === 'candidate' || leader.phase === 'deferring' ? {} : { leads: true }),
-    ...(body?.kind === 'stop' ? { next: body.next.members } : {})
-  }
 }

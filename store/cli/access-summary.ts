@@ -4,7 +4,7 @@
  * Pure.
  */
 import { count, list } from '../../membership/base/index.ts'
-import type { AccessStatus } from '../access/status.ts'
+import type { AccessStatus } from '../protocol/status-parts.ts'
 
 /** Describes one node's protection, such that nodes with the same settings get the same text. */
 function describe({ secretIds, rotating, nodeCertificates, anonymous, exposed }: AccessStatus): string {

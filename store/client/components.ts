@@ -1,6 +1,13 @@
 /** The environment that a `Client` is constructed with, and its validation. */
-import { checkEnvironment, isClass } from '../../membership/base/index.ts'
-import type { Clock, HostLookup, Log, Random, Transport } from '../../membership/environment/index.ts'
+import { isClass } from '../../membership/base/index.ts'
+import {
+  checkEnvironment,
+  type Clock,
+  type HostLookup,
+  type Log,
+  type Random,
+  type Transport
+} from '../../membership/environment/index.ts'
 import type { ReportOfNode } from '../admin/reach.ts'
 import { optionChecks } from '../base/validation.ts'
 import type { OwnNode } from './first-view.ts'

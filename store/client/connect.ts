@@ -1,7 +1,7 @@
 /** `connect`: creates a client with the real clock and a WebSocket transport, and opens it. */
-import { checkEnvironment } from '../../membership/base/index.ts'
 import {
   bindContext,
+  checkEnvironment,
   createRealClock,
   createSystemRandom,
   guardedLog,

@@ -7,7 +7,7 @@
  *
  * Pure. This module also runs in the browser.
  */
-import type { RecentOperations } from '../admin/operation-meter.ts'
+import type { RecentOperations } from '../protocol/status-parts.ts'
 
 /** Complete windows only. Counts are sums over the nodes, and latencies are those of the slowest node. */
 export type TrafficHistory = RecentOperations

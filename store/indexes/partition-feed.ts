@@ -9,7 +9,8 @@
  * A failure is recorded beside the state, and ends with the next update that succeeds.
  */
 import { asBuffer } from '../../membership/base/index.ts'
-import { conditionOf, isComplete } from '../admin/replica-summary.ts'
+import { conditionOf } from '../admin/own-status.ts'
+import { isComplete } from '../admin/replica-summary.ts'
 import type { ReplicaData } from '../log/replica-data.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import { type KeyRange, keyText } from '../protocol/key-range.ts'

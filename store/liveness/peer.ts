@@ -76,3 +76,6 @@ export class Peer {
     return this.notice >= this.incarnation ? 'announced' : this.isWrittenOff ? 'presumed' : 'no'
   }
 }
+
+/** How a process has ended: with a notice, with closed connections, or without any sign. */
+export type Ending = 'closed' | 'crashed' | 'vanished'

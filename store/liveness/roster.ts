@@ -7,8 +7,7 @@
  * Pure: time is an argument.
  */
 import type { StoreId } from '../../membership/model/index.ts'
-import type { Ending } from './fitness/removals.ts'
-import { type Evidence, Peer, TRANSITIONS } from './peer.ts'
+import { type Ending, type Evidence, Peer, TRANSITIONS } from './peer.ts'
 
 export interface ClosingStores {
   /** The set is replaced on every change. */

@@ -80,3 +80,16 @@ export function unfitStores({ group, view, closing, slow }: LeaderFacts): Readon
   const isFit = (store: StoreId): boolean => view.live.has(store) && !closing.stores.has(store) && !stores.has(store)
   return group?.members.some(isFit) === true ? stores : acute
 }
+
+/**
+ * The stores that are much slower than their peers, and should lead only if no other store can. See
+ * ../../liveness/fitness/slow-node-detector.ts.
+ */
+export interface SlowStores {
+  /** The set is replaced on every change, also of `acute`. */
+  readonly stores: ReadonlySet<StoreId>
+  /** The stores that are still slow, and not merely on probation. @default all */
+  readonly acute?: ReadonlySet<StoreId>
+  /** True if this store is in the set because of its disk. @default false */
+  readonly hasSlowDisk?: boolean
+}

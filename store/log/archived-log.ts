@@ -10,8 +10,8 @@
  * Pure.
  */
 import type { OperationId } from '../protocol/client-messages.ts'
+import type { Ballot } from '../protocol/log-position.ts'
 import {
-  type Ballot,
   compareBallots,
   type Entry,
   entryBytes,

@@ -16,16 +16,7 @@ import { clientHash, operationFingerprint } from './fingerprint.ts'
 import { CLOCK_KEY } from '../protocol/clock-record.ts'
 import { ERA_NUMBERS } from '../protocol/force-order.ts'
 import { sameKey } from '../protocol/key-range.ts'
-
-/**
- * Identifies one leader's term within a generation. Ballots are ordered by epoch, then attempt, then store ID. No
- * ballot is used for two terms.
- */
-export interface Ballot {
-  readonly epoch: number
-  readonly attempt: number
-  readonly store: StoreId
-}
+import type { Ballot, LogPosition } from '../protocol/log-position.ts'
 
 /** Lower than every leader's ballot. Also the ballot of a generation's base position. */
 export const NO_BALLOT: Ballot = Object.freeze({ epoch: 0, attempt: 0, store: '' as StoreId })
@@ -36,12 +27,6 @@ export function compareBallots(a: Ballot, b: Ballot): number {
   if (a.attempt !== b.attempt) return a.attempt - b.attempt
   if (a.store === b.store) return 0
   return a.store < b.store ? -1 : 1
-}
-
-/** A point in the history of one generation. The generation's base is `{ ballot: NO_BALLOT, seq: group.base }`. */
-export interface LogPosition {
-  readonly ballot: Ballot
-  readonly seq: number
 }
 
 /**

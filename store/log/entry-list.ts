@@ -12,8 +12,8 @@ import type { OperationId } from '../protocol/client-messages.ts'
 import type { ArchivedLog } from './archived-log.ts'
 import { Block } from './byte-pool.ts'
 import { EncodedWrite, forEachChange, TIMED, writeClientHash, writeNumber } from './encoded-write.ts'
+import type { Ballot } from '../protocol/log-position.ts'
 import {
-  type Ballot,
   changedKeysOf,
   type Entry,
   type EntryBody,

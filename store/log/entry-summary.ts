@@ -33,8 +33,8 @@ import {
   TIMED,
   writeTime
 } from './encoded-write.ts'
+import type { Ballot } from '../protocol/log-position.ts'
 import {
-  type Ballot,
   CHANGED_KEYS_BYTES_MAX,
   compacted,
   compareBallots,

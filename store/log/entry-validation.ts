@@ -8,15 +8,8 @@ import { commandOutcome, failedCondition, OperationId, WIRE_LIMITS } from '../pr
 import { wire } from '../../membership/base/index.ts'
 import { checks } from '../base/validation.ts'
 import { StoreError } from '../base/errors.ts'
-import {
-  type Ballot,
-  type EntryChange,
-  type ChangedKeys,
-  type EntryBody,
-  type Group,
-  NUMBER_MAX,
-  type LogPosition
-} from './entries.ts'
+import type { Ballot, LogPosition } from '../protocol/log-position.ts'
+import { type EntryChange, type ChangedKeys, type EntryBody, type Group, NUMBER_MAX } from './entries.ts'
 
 /** Maximum number of stores in a group. */
 export const MEMBERS_MAX = 64

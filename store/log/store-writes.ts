@@ -3,7 +3,8 @@
  *
  * Pure: types.
  */
-import type { Ballot, Entry, EntryBody, Group, KeylessRange } from './entries.ts'
+import type { Ballot } from '../protocol/log-position.ts'
+import type { Entry, EntryBody, Group, KeylessRange } from './entries.ts'
 
 /**
  * A replica's state record. It is synced whenever a field other than `compactedIndex`, `time`, `writers`, `keyless` or

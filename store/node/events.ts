@@ -1,7 +1,7 @@
 /** The events that a node emits. */
 import type { Configuration, ViewChange } from '../../membership/index.ts'
 import type { Plan } from '../../ring/index.ts'
-import type { TransfersStatus } from '../admin/rebalance-progress.ts'
+import type { TransfersStatus } from '../protocol/status-parts.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
 
 /** A change of the placement, as reported by the `rebalance` event. */

@@ -4,10 +4,10 @@
  */
 import type { Clock, Configuration, Fold, Membership } from '../../membership/index.ts'
 import { applyForceOrder } from '../admin/force.ts'
-import { awaitedQuorum } from '../admin/quorum-loss.ts'
+import { awaitedQuorum, surveyRows } from '../admin/own-status.ts'
 import { applyQuorumRecovery } from '../admin/recovery.ts'
 import type { AwaitedQuorum } from '../admin/status.ts'
-import { type Survey, surveyRows } from '../admin/survey.ts'
+import type { Survey } from '../admin/survey.ts'
 import { StoreError } from '../base/errors.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'

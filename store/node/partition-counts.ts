@@ -7,7 +7,8 @@
 import type { StoreId } from '../../membership/model/index.ts'
 import type { PartitionIndex, Placement } from '../../ring/index.ts'
 import type { Replica } from '../replication/replica.ts'
-import { conditionOf, isComplete } from '../admin/replica-summary.ts'
+import { conditionOf } from '../admin/own-status.ts'
+import { isComplete } from '../admin/replica-summary.ts'
 import type { NodeStatus } from '../admin/status.ts'
 
 /**

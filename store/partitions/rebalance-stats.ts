@@ -9,9 +9,7 @@
  *
  * Pure.
  */
-import type { RebalanceCounter } from '../replication/protocol/effects.ts'
-
-export type RebalanceCounts = Readonly<Record<RebalanceCounter, number>>
+import type { RebalanceCounter, RebalanceCounts } from '../protocol/status-parts.ts'
 
 const EMPTY: RebalanceCounts = Object.freeze({
   planned: 0,

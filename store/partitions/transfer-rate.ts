@@ -15,6 +15,7 @@
  */
 import type { Workload } from '../replication/state/replica-state.ts'
 import { TokenBucket } from './token-bucket.ts'
+import type { TransferRateStatus } from '../protocol/status-parts.ts'
 
 const WINDOW_MS = 1000
 /** The mean wait in a queue that clients are expected to tolerate. */
@@ -37,14 +38,6 @@ const COMPARISON_SHARE = 0.4
 const BUDGET = Object.freeze({ rateMax: 100_000, burstMs: 5, debtMs: 10_000 })
 /** What a move gets however busy the node is (rule S25). Its data gets the lower of the last two. */
 const BUDGET_MIN = Object.freeze({ cpuMs: 100, bytes: 2 ** 20, shareOfByteLimit: 1 / 16 })
-
-export interface TransferRateStatus {
-  /** Bytes sent in the last full second, and the current limit per second. Repairs ignore a lowered limit. */
-  readonly bytesPerSecond: number
-  readonly bytesPerSecondMax: number
-  /** Bytes sent since the process started. */
-  readonly bytesSent: number
-}
 
 export const workOf = ({ bytes, records, replicas }: Workload): number =>
   bytes * WORK_MS.byte + records * WORK_MS.record + replicas * WORK_MS.replica

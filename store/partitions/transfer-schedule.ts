@@ -18,7 +18,8 @@ import type { StoreId } from '../../membership/model/index.ts'
 import { type PartitionIndex, type Placement, REPLICAS_MAX } from '../../ring/index.ts'
 import { keepOrder } from '../../ring/internal.ts'
 import type { Controls } from '../protocol/cluster-change.ts'
-import { TransferRate, type TransferRateStatus, workOf } from './transfer-rate.ts'
+import { TransferRate, workOf } from './transfer-rate.ts'
+import type { TransferStatus } from '../protocol/status-parts.ts'
 
 export interface TransferScheduleOptions {
   /** Maximum number of full transfers that this node sends at a time. */
@@ -27,12 +28,6 @@ export interface TransferScheduleOptions {
   readonly transferBytesPerSecondMax: number
   /** The size of the chunks of a full transfer. */
   readonly chunkBytes: number
-}
-
-export interface TransferStatus extends TransferRateStatus {
-  /** Number of full transfers that this node is sending, and number that are waiting their turn. */
-  readonly running: number
-  readonly waiting: number
 }
 
 /** What decides a transfer's turn. */

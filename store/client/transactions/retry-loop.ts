@@ -28,7 +28,7 @@ import type { EphemeralKeys } from '../writes/ephemeral-keys.ts'
 import type { Fence } from '../writes/fence.ts'
 import { fencesOf } from '../locks/lock-fence.ts'
 import { callDeadlineMs, type CallOptions } from '../options.ts'
-import type { Producer } from '../queue/producer.ts'
+import { type Enqueuer, type Level, TransactionHandle, type TransactionOptions } from './transaction.ts'
 import type { Runner } from '../calls/runner.ts'
 import { CallTracker } from './call-tracker.ts'
 import { areCurrent, commit, joinChecks, sizeProblem, startTime } from './commit.ts'
@@ -36,7 +36,6 @@ import { commitGuarded, isGuarded } from './guarded-commit.ts'
 import { ReadLocker } from './read-locker.ts'
 import { Reserver } from './reserver.ts'
 import { TransactionRun } from './run.ts'
-import { type Level, TransactionHandle, type TransactionOptions } from './transaction.ts'
 import { OPTIONS } from '../method-options.ts'
 
 /**
@@ -48,7 +47,7 @@ interface TransactionComponents {
   readonly client: Level
   readonly runner: Runner
   readonly ephemeral: EphemeralKeys
-  readonly producer: Producer
+  readonly enqueuer: Enqueuer
   readonly clock: Clock
   /** Aborted when the client starts to close. */
   readonly closing: AbortSignal
@@ -193,7 +192,7 @@ export class RetryLoop<T> {
 
   /** Runs the function once. Rejects without waiting for the function if the transaction must end. */
   #execute(run: TransactionRun): Promise<Outcome<T>> {
-    const { client, clock, closing, warn, producer } = this.#components
+    const { client, clock, closing, warn, enqueuer } = this.#components
     const calls = new CallTracker(warn)
     return new Promise((resolve, reject) => {
       const reason = this.#reasonToStop()
@@ -214,7 +213,7 @@ export class RetryLoop<T> {
       const call = async (): Promise<void> => {
         let hasReturned = false
         try {
-          const value = await this.#body(new TransactionHandle({ client, run, calls, producer }))
+          const value = await this.#body(new TransactionHandle({ client, run, calls, enqueuer }))
           hasReturned = true
           await calls.finish()
           resolve({ value })

@@ -9,9 +9,7 @@
  */
 import type { StoreId } from '../../../membership/model/index.ts'
 import { Probation } from './probation.ts'
-
-/** How a process has ended: with a notice, with closed connections, or without any sign. */
-export type Ending = 'closed' | 'crashed' | 'vanished'
+import type { Ending } from '../peer.ts'
 
 const STRIKES = Object.freeze({ crashed: 1, vanished: 2 })
 /** A store with this many strikes returns on probation. */

@@ -7,7 +7,7 @@
  *
  * Pure.
  */
-import type { Ballot } from '../../log/entries.ts'
+import type { Ballot } from '../../protocol/log-position.ts'
 import type { ReplicaData } from '../../log/replica-data.ts'
 import type { PendingRun, RunAck } from '../protocol/open-block.ts'
 import type { Term } from '../state/term.ts'

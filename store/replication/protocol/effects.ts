@@ -11,13 +11,15 @@ import type { Skip } from '../../protocol/clock-record.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { UnappliedChange } from '../../log/unapplied-changes.ts'
 import type { NodeResponse, TwoPhaseMessage } from '../../protocol/client-messages.ts'
-import type { Ballot, Entry } from '../../log/entries.ts'
+import type { Ballot } from '../../protocol/log-position.ts'
+import type { Entry } from '../../log/entries.ts'
 import type { DedupRecords } from '../../log/entry-summary.ts'
 import type { PageContents, PageSpec } from '../../protocol/scan-messages.ts'
 import type { GroupMessage } from './messages.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
 import type { BlockCount } from './open-block.ts'
 import type { SentItems } from '../../log/sent-items.ts'
+import type { RebalanceCounter } from '../../protocol/status-parts.ts'
 
 /**
  * Selects the entries `from` to `to`, inclusive, stopping after about `bytesMax` bytes. `keysOnly` omits their values.
@@ -58,21 +60,6 @@ export interface ExpiryRecord {
   readonly key: Uint8Array
   readonly seq: number
 }
-
-/**
- * The counters that `RebalanceStats` keeps for each epoch:
- * - `planned`: slots that the epoch gave to this store.
- * - `done`: planned slots whose transfer is complete.
- * - `superseded`: planned slots that a later epoch took away first.
- * - `snapshots`: full transfers started.
- * - `restarted`: full transfers that had to start over.
- * - `bytes`: key and value bytes received in full transfers, deltas and catch-up entries.
- * - `delta`: log bytes received in appends before the transfer was complete, as by a returning store.
- * - `repaired`: bytes received after the transfer was complete.
- * - `duplicates`: completed transfers that were started again. Must be 0.
- */
-export type RebalanceCounter =
-  'planned' | 'done' | 'superseded' | 'snapshots' | 'restarted' | 'repaired' | 'duplicates' | 'bytes' | 'delta'
 
 /** Identifies a client's request within the node, which routes the response back. */
 export type Ticket = number

@@ -10,7 +10,8 @@
  * Pure.
  */
 import type { StoreId } from '../../../membership/model/index.ts'
-import { type Ballot, compareBallots, NO_BALLOT } from '../../log/entries.ts'
+import type { Ballot } from '../../protocol/log-position.ts'
+import { compareBallots, NO_BALLOT } from '../../log/entries.ts'
 import type { LeaseLeft } from '../protocol/messages.ts'
 import type { ReplicaLeases } from './leases.ts'
 

@@ -30,7 +30,8 @@
  */
 import { read16, read32, read48, write16, write32, write48 } from '../../log/big-endian.ts'
 import { ByteWriter, copyBytes } from '../../log/byte-writer.ts'
-import { type Ballot, compareBallots, type Entry } from '../../log/entries.ts'
+import type { Ballot } from '../../protocol/log-position.ts'
+import { compareBallots, type Entry } from '../../log/entries.ts'
 import { BlockCursor, NOT_LOGGED } from '../../log/entry-block.ts'
 import { type Item, ITEM_HEADER_BYTES, writeItemHead } from '../../log/item-block.ts'
 import { checksumOfRange } from '../../log/item-hashes.ts'

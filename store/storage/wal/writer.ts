@@ -11,8 +11,9 @@
 import type { BodyBytes } from '../../log/body-bytes.ts'
 import type { BlockTotals } from '../../log/entry-block.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
-import { type DurationTotals, Histogram } from '../../base/histogram.ts'
+import { Histogram } from '../../base/histogram.ts'
 import type { Journal } from './journal.ts'
+import type { DiskTimes } from '../../protocol/status-parts.ts'
 
 export interface StoreWriterComponents {
   readonly journal: Pick<Journal, 'add' | 'addBlock' | 'commit' | 'unwrittenBytes'>
@@ -32,14 +33,6 @@ export interface StoreWriterComponents {
   readonly committed?: (tookMs: number) => void
   /** Called once, with the error that stopped the writer. */
   readonly failed: (error: unknown) => void
-}
-
-/** Commit latencies since startup. */
-export interface DiskTimes {
-  /** Commits that waited for fsync. */
-  readonly synced: DurationTotals
-  /** Commits that waited only for the write call. */
-  readonly unsynced: DurationTotals
 }
 
 export class StoreWriter {

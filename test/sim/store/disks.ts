@@ -6,7 +6,8 @@
  */
 import type { StoreId } from '../../../membership/model/configuration.ts'
 import type { DurableState } from '../../../store/log/store-writes.ts'
-import { type Ballot, compareBallots, type Entry } from '../../../store/log/entries.ts'
+import type { Ballot } from '../../../store/protocol/log-position.ts'
+import { compareBallots, type Entry } from '../../../store/log/entries.ts'
 import { isExpiring } from '../../../store/protocol/ephemeral-records.ts'
 import { replicaOf, decodeExpiring, expiryKey, ranges } from '../../../store/storage/database/layout.ts'
 import { contentOf, contentOfValue, hex } from './committed-history.ts'

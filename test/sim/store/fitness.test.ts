@@ -1,7 +1,7 @@
 /** Which nodes lead while one is sick (rule S27), and what they report. All times are virtual. */
 import { describe, expect, test, vi } from 'vitest'
 import { readiness, ReadinessProbe } from '../../../store/http/health.ts'
-import type { Ending } from '../../../store/liveness/fitness/removals.ts'
+import type { Ending } from '../../../store/liveness/peer.ts'
 import type { NodeOptions } from '../../../store/node/options.ts'
 import { WAITING_MAX } from '../../../store/partitions/backlog.ts'
 import { StoreWriter } from '../../../store/storage/wal/writer.ts'

@@ -9,7 +9,8 @@
  * request the next view; leadership returns to a store that has just started.
  */
 import { expect, test } from 'vitest'
-import { type Ballot, compareBallots, NO_BALLOT } from '../../../store/log/entries.ts'
+import type { Ballot } from '../../../store/protocol/log-position.ts'
+import { compareBallots, NO_BALLOT } from '../../../store/log/entries.ts'
 import { readiness } from '../../../store/http/health.ts'
 import { type NodeOptions, REPLICATION_DEFAULTS } from '../../../store/node/options.ts'
 import { seedsToRun } from '../../effort.ts'

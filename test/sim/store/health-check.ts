@@ -8,7 +8,7 @@ import { readiness } from '../../../store/http/health.ts'
 import type { PartitionState } from '../../../store/admin/partition-states.ts'
 import { partitionStatesOf, type Health, assessHealth, type NodeReport } from '../../../store/admin/cluster-health.ts'
 import { membersOf } from '../../../store/admin/fault-tolerance.ts'
-import { summarizeReplicas } from '../../../store/admin/replica-summary.ts'
+import { summarizeReplicas } from '../../../store/admin/own-status.ts'
 import type { StoreNode } from '../../../store/node/node.ts'
 import type { StoreCluster } from './cluster.ts'
 

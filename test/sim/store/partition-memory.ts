@@ -1,6 +1,7 @@
 /** What the simulator's oracle remembers of one partition. */
 import type { StoreId } from '../../../membership/model/configuration.ts'
-import type { Ballot, Group } from '../../../store/log/entries.ts'
+import type { Ballot } from '../../../store/protocol/log-position.ts'
+import type { Group } from '../../../store/log/entries.ts'
 import type { Leader } from '../../../store/replication/leader/leader.ts'
 import { CommittedHistory } from './committed-history.ts'
 

@@ -5,7 +5,7 @@
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
 import type { NodeReport } from '../../../store/admin/member-states.ts'
-import { summarizeReplicas } from '../../../store/admin/replica-summary.ts'
+import { summarizeReplicas } from '../../../store/admin/own-status.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { forecast } from '../../../store/http/forecast.ts'
 import { seedsToRun } from '../../effort.ts'

@@ -4,7 +4,8 @@
  * store/docs/internals/invariants.md.
  */
 import type { StoreId } from '../../../membership/model/configuration.ts'
-import { type Ballot, compareBallots } from '../../../store/log/entries.ts'
+import type { Ballot } from '../../../store/protocol/log-position.ts'
+import { compareBallots } from '../../../store/log/entries.ts'
 import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
 import { majorityOf } from '../../../membership/model/voters.ts'
 import type { Replica } from '../../../store/replication/replica.ts'

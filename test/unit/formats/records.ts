@@ -21,7 +21,7 @@ import { decodeBody, encodeBody, retainedBody } from '../../../store/log/entry-c
 import { entryOf, readSummaries, storedForm, SummaryWriter } from '../../../store/log/entry-summary.ts'
 import { packItems, unpackItems } from '../../../store/log/item-block.ts'
 import type { DurableState } from '../../../store/log/store-writes.ts'
-import type { RebalanceCounts } from '../../../store/partitions/rebalance-stats.ts'
+import type { RebalanceCounts } from '../../../store/protocol/status-parts.ts'
 import { StoredMarks } from '../../../store/peers/write-marks.ts'
 import { createAgreedStateFold, decodeAgreedState, encodeAgreedState } from '../../../store/protocol/agreed-state.ts'
 import { CHANGE_TAG, encodeProposal } from '../../../store/protocol/cluster-change.ts'

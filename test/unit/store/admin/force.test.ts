@@ -22,7 +22,8 @@ import { applyForceOrder, planForce } from '../../../../store/admin/force.ts'
 import type { Survey, SurveyRow } from '../../../../store/admin/survey.ts'
 import { decodeRequest } from '../../../../store/protocol/client-codec.ts'
 import { type ForceOrder, ordersOf, withOrder } from '../../../../store/protocol/force-order.ts'
-import { ERA_NUMBERS, NO_BALLOT, type LogPosition } from '../../../../store/log/entries.ts'
+import { ERA_NUMBERS, NO_BALLOT } from '../../../../store/log/entries.ts'
+import type { LogPosition } from '../../../../store/protocol/log-position.ts'
 import { resolveNodeOptions } from '../../../../store/node/options.ts'
 
 const validateOrder = (force: unknown): ForceOrder =>

@@ -1,7 +1,8 @@
 /** Which partitions count as moving, given what their leaders report. */
 import { expect, test } from 'vitest'
 import { movementOf } from '../../../../store/admin/movement.ts'
-import { NO_TRANSFERS, type TransfersStatus } from '../../../../store/admin/rebalance-progress.ts'
+import { NO_TRANSFERS } from '../../../../store/admin/rebalance-progress.ts'
+import type { TransfersStatus } from '../../../../store/protocol/status-parts.ts'
 
 const of = (...nodes: Partial<TransfersStatus>[]): ReturnType<typeof movementOf> =>
   movementOf(nodes.map(transfers => ({ transfers: { ...NO_TRANSFERS, ...transfers } })))

@@ -1,6 +1,6 @@
 /** The cluster's traffic history, summed over nodes that come and go. */
 import { expect, test } from 'vitest'
-import type { RecentOperations } from '../../../../store/admin/operation-meter.ts'
+import type { RecentOperations } from '../../../../store/protocol/status-parts.ts'
 import { keepPeaks, loadOf, sumTraffic } from '../../../../store/http/traffic-history.ts'
 
 const recent = (firstWindow: number, reads: number[]): RecentOperations => ({

@@ -7,7 +7,7 @@ import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import type { StoreId } from '../../../../membership/model/configuration.ts'
-import type { Ending } from '../../../../store/liveness/fitness/removals.ts'
+import type { Ending } from '../../../../store/liveness/peer.ts'
 import { SlowNodeDetector } from '../../../../store/liveness/fitness/slow-node-detector.ts'
 import { Roster } from '../../../../store/liveness/roster.ts'
 

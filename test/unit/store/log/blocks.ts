@@ -2,7 +2,8 @@
 import { asBuffer } from '../../../../membership/base/index.ts'
 import type { StoreId } from '../../../../membership/model/index.ts'
 import { BytePool } from '../../../../store/log/byte-pool.ts'
-import { type Ballot, type Entry, type EntryBody, plainEntry } from '../../../../store/log/entries.ts'
+import type { Ballot } from '../../../../store/protocol/log-position.ts'
+import { type Entry, type EntryBody, plainEntry } from '../../../../store/log/entries.ts'
 import { BlockCursor, BlockWriter, type RunHeader } from '../../../../store/log/entry-block.ts'
 import { ReceivedBlock } from '../../../../store/log/received-block.ts'
 

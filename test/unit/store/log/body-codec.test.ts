@@ -11,8 +11,8 @@ import type { StoreId } from '../../../../membership/model/configuration.ts'
 import { BodyBytes } from '../../../../store/log/body-bytes.ts'
 import { decodeBody, encodeBody } from '../../../../store/log/entry-codec.ts'
 import { ReplicaData } from '../../../../store/log/replica-data.ts'
+import type { Ballot } from '../../../../store/protocol/log-position.ts'
 import {
-  type Ballot,
   type EntryChange,
   type Entry,
   type EntryBody,

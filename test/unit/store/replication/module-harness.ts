@@ -6,14 +6,8 @@ import type { StoreId } from '../../../../membership/model/configuration.ts'
 import { ReplicaData } from '../../../../store/log/replica-data.ts'
 import { type Effect, EffectQueue } from '../../../../store/replication/protocol/effects.ts'
 import type { StoreWrite } from '../../../../store/log/store-writes.ts'
-import {
-  type Ballot,
-  type Entry,
-  type EntryBody,
-  type Group,
-  inheritedBallot,
-  NO_BALLOT
-} from '../../../../store/log/entries.ts'
+import type { Ballot } from '../../../../store/protocol/log-position.ts'
+import { type Entry, type EntryBody, type Group, inheritedBallot, NO_BALLOT } from '../../../../store/log/entries.ts'
 import type { GroupMessage } from '../../../../store/replication/protocol/messages.ts'
 import { ReplicaDisk } from '../../../../store/replication/state/disk.ts'
 import type { ReplicaHost, Request } from '../../../../store/replication/state/host.ts'

@@ -15,8 +15,8 @@ import type {
   ReplicaResponse
 } from '../../../../store/replication/protocol/effects.ts'
 import type { DurableState, StoreWrite } from '../../../../store/log/store-writes.ts'
+import type { Ballot } from '../../../../store/protocol/log-position.ts'
 import {
-  type Ballot,
   compacted,
   type Entry,
   type EntryBody,

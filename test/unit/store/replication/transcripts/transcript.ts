@@ -2,7 +2,7 @@
  * Runs a script of commands on the replicas of one partition, and writes below each command what it has caused. The
  * idea is that of the data-driven tests in etcd/raft. README.md lists the commands.
  */
-import type { Ballot } from '../../../../../store/log/entries.ts'
+import type { Ballot } from '../../../../../store/protocol/log-position.ts'
 import type { Effect } from '../../../../../store/replication/protocol/effects.ts'
 import type { GroupMessage } from '../../../../../store/replication/protocol/messages.ts'
 import type { Replica } from '../../../../../store/replication/replica.ts'
