@@ -48,11 +48,11 @@ const textBoundaries = [
   'membership/base/refusal-phrases.ts', // Nodes of released versions
   'membership/base/text-formats.ts', // JSON.parse
   'membership/transport/websocket/dial-failure.ts', // OpenSSL
-  'store/cli/command.ts', // Node.js, which starts some messages with their code
-  'store/cli/user-module.ts', // Node.js's module loader
-  'store/client/level-errors.ts', // abstract-level
+  'store/cli/base/command.ts', // Node.js, which starts some messages with their code
+  'store/cli/base/user-module.ts', // Node.js's module loader
+  'store/client/base/level-errors.ts', // abstract-level
   'store/engines/peer.ts', // require
-  'store/storage/disk-errors.ts' // LevelDB and RocksDB
+  'store/server/storage/base/disk-errors.ts' // LevelDB and RocksDB
 ]
 
 // Yarn's Plug'n'Play replaces the file handles of node:fs/promises. Most of these methods throw there. Its `writev`

@@ -12,7 +12,7 @@
 import { connect, createNode, type CoterieNode, type NodeOptions } from 'coterie'
 import { formatExplanation } from 'coterie/membership'
 import { join } from 'node:path'
-import { Workspace } from './workspace.ts'
+import { Workspace } from './base/workspace.ts'
 
 const PARTITIONS = 64
 const KEYS = 2000

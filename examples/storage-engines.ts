@@ -9,7 +9,7 @@
 import { connect, type CoterieNode, createNode } from 'coterie'
 import { join } from 'node:path'
 import { ENGINES } from './engines/index.ts'
-import { Workspace } from './workspace.ts'
+import { Workspace } from './base/workspace.ts'
 
 const KEYS = 300
 const workspace = new Workspace('engines')

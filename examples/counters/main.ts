@@ -12,7 +12,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import type { Reply, Request } from './node-process.ts'
-import { Workspace } from '../workspace.ts'
+import { Workspace } from '../base/workspace.ts'
 
 const PARTITIONS = 64
 const KEYS = 20

@@ -15,7 +15,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { freePorts } from '../hundred-nodes/ports.ts'
-import { Workspace } from '../workspace.ts'
+import { Workspace } from '../base/workspace.ts'
 import { callDuring, isReady, type Outcome, PATHS, summarize } from './callers.ts'
 
 /** The extension is .ts or .js, like that of this file. */

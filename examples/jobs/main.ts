@@ -12,7 +12,7 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { Workspace } from '../workspace.ts'
+import { Workspace } from '../base/workspace.ts'
 import type { Invoice, Order } from './worker.ts'
 
 const ORDERS = 60

@@ -14,7 +14,7 @@ import { text } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { freePorts } from '../hundred-nodes/ports.ts'
-import { Workspace } from '../workspace.ts'
+import { Workspace } from '../base/workspace.ts'
 import { backendsOf, Balancer } from './balancer.ts'
 
 const MACHINES = 5

@@ -9,7 +9,7 @@ import { silentLog } from 'coterie/membership'
 import { readdir, readFile } from 'node:fs/promises'
 import { createRequire } from 'node:module'
 import { dirname, extname, join } from 'node:path'
-import { Workspace } from '../workspace.ts'
+import { Workspace } from '../base/workspace.ts'
 import type { Match } from './search.ts'
 
 const WORDS = 'replica AND (disk OR crash)'

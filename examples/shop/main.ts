@@ -8,7 +8,7 @@ import { connect, type CoterieNode, createNode, type NodeOptions, StoreError } f
 import { silentLog } from 'coterie/membership'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import { Workspace } from '../workspace.ts'
+import { Workspace } from '../base/workspace.ts'
 import { Declined, Shop } from './shop.ts'
 
 const CUSTOMERS = Array.from({ length: 12 }, (_, index) => `customer-${index}`)

@@ -1,7 +1,7 @@
 /**
  * Varints (unsigned LEB128): seven bits per byte, lowest first, with the high bit set if another byte follows.
  *
- * The path of a put has its own codecs, which are tuned for speed: frame-codec.ts and store/log/varint.ts.
+ * The path of a put has its own codecs, which are tuned for speed: frame-codec.ts and store/server/log/varint.ts.
  *
  * Pure.
  */

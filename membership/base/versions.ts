@@ -1,9 +1,9 @@
 /**
- * The version of this release, and the versions of the protocols below the store. store/protocol/versions.ts extends
- * the table with the store's own versions.
+ * The version of this release, and the versions of the protocols below the store. store/protocol/cluster/versions.ts
+ * extends the table with the store's own versions.
  *
  * The wire versions are final (rule U1): every release from 0.2.0 on states the same numbers, so that any two of them
- * can connect. New messages are introduced by a cluster level instead (store/protocol/levels.ts).
+ * can connect. New messages are introduced by a cluster level instead (store/protocol/cluster/levels.ts).
  */
 import { REFUSAL_PHRASES } from './refusal-phrases.ts'
 

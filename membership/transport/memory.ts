@@ -12,7 +12,7 @@ import { onNextTurn } from '../environment/system.ts'
 import { callGuarded, warningOf } from '../base/callbacks.ts'
 import { TransportError } from '../base/errors.ts'
 import { isAddress, parseAddress } from '../environment/address.ts'
-import { checkChannel, checkLinkListener, checkReceiver, checkTargets } from './call-validation.ts'
+import { checkChannel, checkLinkListener, checkReceiver, checkTargets } from '../environment/call-validation.ts'
 import { decodeMessage, encodeMessage } from './framing/message-codec.ts'
 
 /** A transport of a {@link MemoryHub}. */

@@ -2,7 +2,7 @@
 import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import { StoreError } from '../base/errors.ts'
-import { WIRE_LIMITS } from '../protocol/wire-limits.ts'
+import { WIRE_LIMITS } from '../protocol/records/wire-limits.ts'
 
 /** The options that every adapter accepts. */
 export interface PrefixOptions {

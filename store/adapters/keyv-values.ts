@@ -1,6 +1,6 @@
 /** The serialized values that Keyv passes to its adapter: which of them can be stored, and when they expire. */
 import { isUtf8 } from 'node:buffer'
-import type { VersionedEntry } from '../client/versions.ts'
+import type { VersionedEntry } from '../client/requests/versions.ts'
 import { StoreError } from '../base/errors.ts'
 import { isOverdue } from './keyspace.ts'
 

@@ -2,7 +2,7 @@
 import { EventEmitter } from 'node:events'
 import type { AnyClient } from '../client/client.ts'
 import { INTERNALS } from '../client/internals.ts'
-import { checkStep } from '../client/requests.ts'
+import { checkStep } from '../client/requests/requests.ts'
 import { CallOrder } from './call-order.ts'
 import { prefixOf, type PrefixOptions, succeeds, TEXT, toTtlMs } from './keyspace.ts'
 import { expiresAt, isLive, textOf } from './keyv-values.ts'

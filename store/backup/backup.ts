@@ -12,7 +12,7 @@ import type { ClientInternals } from '../client/internals.ts'
 import { readState } from '../client/routing/router.ts'
 import { takeClusterSnapshot } from '../client/snapshot/backup-snapshot.ts'
 import type { ClusterSnapshot } from '../client/snapshot/cluster-snapshot.ts'
-import type { RequestWindow } from '../client/pace.ts'
+import type { RequestWindow } from '../client/base/pace.ts'
 import { StoreError } from '../base/errors.ts'
 import { codeOf } from '../base/files.ts'
 import { type BackupSummary, summaryOf } from './check.ts'
@@ -31,7 +31,7 @@ import {
   windowOf,
   type BackupWorkOptions
 } from './work.ts'
-import { isRestoring, RESTORE_UNFINISHED } from '../protocol/restore-state.ts'
+import { isRestoring, RESTORE_UNFINISHED } from '../protocol/cluster/restore-state.ts'
 
 /** The options of {@link backup}. */
 export interface BackupOptions {

@@ -16,7 +16,7 @@ import { join } from 'node:path'
 import { count, h64Raw, number, wire } from '../../membership/base/index.ts'
 import { syncFile } from '../base/files.ts'
 import { type BackupRecord, decodeRecords } from '../protocol/backup-page.ts'
-import { FORMAT_VERSIONS } from '../protocol/versions.ts'
+import { FORMAT_VERSIONS } from '../protocol/cluster/versions.ts'
 import { damaged } from './damage.ts'
 import { ifExists, onFile, temporaryPath } from './files.ts'
 

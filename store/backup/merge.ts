@@ -1,6 +1,6 @@
 /** Reads the data files of a partition as one sequence of records, in key order. */
 import type { BackupRecord } from '../protocol/backup-page.ts'
-import { compareKeys } from '../protocol/key-range.ts'
+import { compareKeys } from '../protocol/records/key-range.ts'
 import { type LocatedFile, readDataFile } from './data-file.ts'
 
 interface Source {

@@ -26,12 +26,12 @@ import {
   fingerprintOf,
   NUMBERS_BYTES_MAX
 } from '../protocol/backup-page.ts'
-import { compareKeys, EVERYTHING, isBelow } from '../protocol/key-range.ts'
+import { compareKeys, EVERYTHING, isBelow } from '../protocol/records/key-range.ts'
 import { DataFileWriter, locate, type LocatedFile } from './data-file.ts'
 import type { BackupDirectory } from './directory.ts'
 import { FILES_MAX, type PartitionEntry } from './manifest.ts'
 import { mergeFiles } from './merge.ts'
-import type { RequestWindow } from '../client/pace.ts'
+import type { RequestWindow } from '../client/base/pace.ts'
 import type { RateLimit } from './work.ts'
 
 /** The usual size of a full page. */

@@ -1,4 +1,7 @@
-/** Reads and changes the agreed state of a restore (../protocol/restore-state.ts) through any member of the cluster. */
+/**
+ * Reads and changes the agreed state of a restore (../protocol/cluster/restore-state.ts) through any member of the
+ * cluster.
+ */
 import { delay } from '../../membership/environment/index.ts'
 import { RECORDS } from '../client/calls/call.ts'
 import type { ClientInternals } from '../client/internals.ts'
@@ -6,7 +9,7 @@ import { readState } from '../client/routing/router.ts'
 import { hasTrait } from '../base/error-traits.ts'
 import { StoreError } from '../base/errors.ts'
 import type { AgreedState } from '../protocol/agreed-state.ts'
-import type { RestoreChange, RestoreState } from '../protocol/restore-state.ts'
+import type { RestoreChange, RestoreState } from '../protocol/cluster/restore-state.ts'
 import { inParallel, repeatIfExpired, type BackupWorkOptions } from './work.ts'
 
 /** How long to wait for one member before the change is sent to the next. Changes are idempotent. */

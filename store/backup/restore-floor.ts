@@ -8,9 +8,9 @@
  * Pure.
  */
 import { StoreError } from '../base/errors.ts'
-import { ERA_NUMBERS, erasSkipped } from '../protocol/force-order.ts'
-import { BASE_MAX, TOKEN_EPOCH_MAX } from '../protocol/restore-state.ts'
-import { VERSIONS_PER_SECOND } from '../protocol/version-floor.ts'
+import { ERA_NUMBERS, erasSkipped } from '../protocol/cluster/force-order.ts'
+import { BASE_MAX, TOKEN_EPOCH_MAX } from '../protocol/cluster/restore-state.ts'
+import { VERSIONS_PER_SECOND } from '../protocol/cluster/version-floor.ts'
 import type { ManifestContents } from './manifest.ts'
 
 /** The number of forced recoveries that the old cluster may have had after the backup. */
@@ -18,8 +18,8 @@ const FORCES = 2
 /** At this rate the tokens of services last about as long as the versions do: 34 years. */
 const EPOCHS_PER_SECOND = 8
 /**
- * Allows for a clock that is behind, and for the epochs that recoveries without a quorum skip (../admin/recovery.ts):
- * enough for about 300 lost nodes, or for file-system snapshots that are a year old.
+ * Allows for a clock that is behind, and for the epochs that recoveries without a quorum skip
+ * (../server/admin/recovery.ts): enough for about 300 lost nodes, or for file-system snapshots that are a year old.
  */
 const EPOCHS_MARGIN = 2 ** 25
 

@@ -7,17 +7,17 @@
  * Owns the writes in flight, until `run` settles.
  */
 import type { ClientInternals } from '../client/internals.ts'
-import { KEYS_ONLY, readMany } from '../client/requests.ts'
+import { KEYS_ONLY, readMany } from '../client/requests/requests.ts'
 import { StoreError } from '../base/errors.ts'
 import type { BackupRecord } from '../protocol/backup-page.ts'
 import { type Operation, operationBytes, WIRE_LIMITS } from '../protocol/client-messages.ts'
-import { isInternalKey } from '../protocol/internal-keys.ts'
-import { isWithin, type KeyRange } from '../protocol/key-range.ts'
+import { isInternalKey } from '../protocol/records/internal-keys.ts'
+import { isWithin, type KeyRange } from '../protocol/records/key-range.ts'
 import { filesOf } from './check.ts'
 import type { Manifest } from './manifest.ts'
 import { mergeFiles } from './merge.ts'
 import { ProgressMeter } from './progress.ts'
-import type { RequestWindow } from '../client/pace.ts'
+import type { RequestWindow } from '../client/base/pace.ts'
 import { inParallel, RateLimit, repeatIfExpired, windowOf, type BackupWorkOptions } from './work.ts'
 
 /** Which keys to write, and how. */

@@ -2,19 +2,19 @@
  * `restore` and `abortRestore`: bring a backup into an empty cluster, or a part of it into a running cluster
  * (../docs/internals/backup.md).
  *
- * A full restore takes the cluster through the phases of ../protocol/restore-state.ts. All its state is in the cluster,
- * so any process that has the backup can resume it.
+ * A full restore takes the cluster through the phases of ../protocol/cluster/restore-state.ts. All its state is in the
+ * cluster, so any process that has the backup can resume it.
  */
 import { optionChecks } from '../base/validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import type { ClientInternals } from '../client/internals.ts'
-import type { CallOptions } from '../client/options.ts'
-import { recordPages } from '../client/records.ts'
+import type { CallOptions } from '../client/base/options.ts'
+import { recordPages } from '../client/requests/records.ts'
 import type { Runner } from '../client/calls/runner.ts'
 import { StoreError } from '../base/errors.ts'
-import { isWithin, type KeyRange, prefixEnd } from '../protocol/key-range.ts'
-import { PATHS, shardPrefix, SHARDS } from '../protocol/queue-records.ts'
-import { BASE_MAX, eraAbove, isRestoring, RESTORE_ENDED, type RestoreState } from '../protocol/restore-state.ts'
+import { isWithin, type KeyRange, prefixEnd } from '../protocol/records/key-range.ts'
+import { PATHS, shardPrefix, SHARDS } from '../protocol/records/queue-records.ts'
+import { BASE_MAX, eraAbove, isRestoring, RESTORE_ENDED, type RestoreState } from '../protocol/cluster/restore-state.ts'
 import { type BackupSummary, findDamage, summaryOf } from './check.ts'
 import { type BackupDamage, BackupDamagedError } from './damage.ts'
 import { checksumOf, findManifest, type FoundManifest } from './manifest.ts'

@@ -7,14 +7,14 @@
  * Owns: the snapshot while `items` runs.
  */
 import { countKeys } from '../client/ranges/count.ts'
-import { type FetchOptions, PageFetcher, type Pages, type ScanComponents } from '../client/ranges/page-fetcher.ts'
+import { type FetchOptions, PageFetcher, type Pages, type ScanComponents } from '../client/requests/page-fetcher.ts'
 import type { Runner } from '../client/calls/runner.ts'
 import { MergedScan, type ScanItem } from '../client/ranges/scan.ts'
 import type { PinSet } from '../client/snapshot/pin-set.ts'
 import { SnapshotPages } from '../client/snapshot/reads.ts'
 import { takeSnapshot } from '../client/snapshot/take.ts'
 import { StoreError } from '../base/errors.ts'
-import { tagOfRange } from '../protocol/key-range.ts'
+import { tagOfRange } from '../protocol/records/key-range.ts'
 import { SNAPSHOT_LOST_ADVICE } from '../protocol/snapshot-messages.ts'
 
 const ITEMS_AT_ONCE = 1000

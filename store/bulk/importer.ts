@@ -8,7 +8,7 @@
  */
 import { h64Raw } from '../../membership/base/index.ts'
 import { type ClientInternals, INTERNALS } from '../client/internals.ts'
-import { Pace } from '../client/pace.ts'
+import { Pace } from '../client/base/pace.ts'
 import { InputError, quoted } from './input-error.ts'
 import type { InputRecord } from './records.ts'
 import { SEEN_KEYS_MAX, SeenKeys } from './seen-keys.ts'

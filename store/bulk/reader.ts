@@ -6,7 +6,7 @@
 import { createRealClock } from '../../membership/environment/index.ts'
 import { StoreError } from '../base/errors.ts'
 import { optionChecks, refuseUnknownNames } from '../base/validation.ts'
-import { isInternalKey } from '../protocol/internal-keys.ts'
+import { isInternalKey } from '../protocol/records/internal-keys.ts'
 import { asBuffer, count, unawaited } from '../../membership/base/index.ts'
 import { csvRows } from './csv-rows.ts'
 import { decode, encodingNamed, withUnixLines } from './decoding.ts'

@@ -1,7 +1,7 @@
 #!/usr/bin/env node
 /** The entry point of the `coterie` executable. It sets up a node's process in ways that a library must not. */
 import { setFlagsFromString } from 'node:v8'
-import { catchSignals } from './signals.ts'
+import { catchSignals } from './base/signals.ts'
 
 /**
  * V8 counts buffers towards the heap growth that triggers a full collection. A node has a small heap and handles many

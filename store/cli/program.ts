@@ -9,10 +9,10 @@ import type { Readable } from 'node:stream'
 import { isatty } from 'node:tty'
 import { RELEASE_VERSION } from '../../membership/base/index.ts'
 import { StoreError } from '../base/errors.ts'
-import { EXIT, type Terminal } from './command.ts'
-import { OutputStream } from './output.ts'
-import { catchSecondSignal, catchSignals } from './signals.ts'
-import { printableFields } from './text.ts'
+import { EXIT, type Terminal } from './base/command.ts'
+import { OutputStream } from './base/output.ts'
+import { catchSecondSignal, catchSignals } from './base/signals.ts'
+import { printableFields } from './base/text.ts'
 
 /** `process.stdin` is silently empty if it is a directory or a block device. Reading the descriptor is not. */
 function standardInput(): Readable {

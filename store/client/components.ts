@@ -8,7 +8,7 @@ import {
   type Random,
   type Transport
 } from '../../membership/environment/index.ts'
-import type { ReportOfNode } from '../admin/reach.ts'
+import type { ReportOfNode } from '../health/reach.ts'
 import { optionChecks } from '../base/validation.ts'
 import type { OwnNode } from './first-view.ts'
 

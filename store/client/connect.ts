@@ -21,12 +21,12 @@ import { callSignal, optionChecks } from '../base/validation.ts'
 import { forCaller } from '../base/caller-stack.ts'
 import { StoreError } from '../base/errors.ts'
 import { Client, type ClientOptions } from './client.ts'
-import type { AnyCommands } from './commands.ts'
+import type { AnyCommands } from './requests/commands.ts'
 import { type ClientComponents, validateTransport } from './components.ts'
-import { CLOCK, type DetachableClock } from './detachable-clock.ts'
+import { CLOCK, type DetachableClock } from './base/detachable-clock.ts'
 import type { OwnNode } from './first-view.ts'
 import { fetchReportOfNode } from './node-report.ts'
-import { type EncodingOptions, type GivenEncoding, refuseUnknownOptions, type TypeOfEncoding } from './options.ts'
+import { type EncodingOptions, type GivenEncoding, refuseUnknownOptions, type TypeOfEncoding } from './base/options.ts'
 
 /** The option of `connect` by which a node provides `ClientComponents.ownNode`. */
 export const OWN_NODE = Symbol('own node')

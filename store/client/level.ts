@@ -8,9 +8,9 @@ import { describeValue, misspelledNameProblem } from '../../membership/base/inde
 import { openDespiteFakeTimers, type Seeds } from '../../membership/environment/index.ts'
 import { optionChecks } from '../base/validation.ts'
 import { Client } from './client.ts'
-import type { AnyCommands } from './commands.ts'
+import type { AnyCommands } from './requests/commands.ts'
 import { clientArguments, type ConnectOptions, opened } from './connect.ts'
-import { CONNECT_NAMES, foreignOptions } from './options.ts'
+import { CONNECT_NAMES, foreignOptions } from './base/options.ts'
 import { SUBLEVEL_METHODS } from './sublevel.ts'
 
 /** The options of `CoterieLevel`: those of `connect`. Options that are meant for other databases are ignored. */

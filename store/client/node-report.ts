@@ -9,10 +9,10 @@ import { json } from 'node:stream/consumers'
 import { JointSignal } from '../../membership/base/index.ts'
 import { parseAddress, sharedLookup } from '../../membership/environment/index.ts'
 import { readTokenText, type TlsSource, type TokenSource } from '../../membership/transport/client.ts'
-import type { Health } from '../admin/cluster-health.ts'
-import { STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
-import type { ReportOfNode } from '../admin/reach.ts'
-import type { NodeStatus } from '../admin/status.ts'
+import type { Health } from '../health/cluster-health.ts'
+import { STATUS_TIMEOUT_MS } from '../health/cluster-report.ts'
+import type { ReportOfNode } from '../health/reach.ts'
+import type { NodeStatus } from '../health/status.ts'
 
 /** The node may wait for the members in up to three rounds. */
 const TIMEOUT_MS = 4 * STATUS_TIMEOUT_MS

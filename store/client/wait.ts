@@ -6,12 +6,12 @@
  */
 import { describeValue, unawaited, whenAborted } from '../../membership/base/index.ts'
 import { type Clock, TimerSet } from '../../membership/environment/index.ts'
-import type { Health, NodeReport } from '../admin/cluster-health.ts'
-import { reportCluster, STATUS_TIMEOUT_MS } from '../admin/cluster-report.ts'
-import { statusesIn } from '../admin/member-states.ts'
-import { movementOf } from '../admin/movement.ts'
-import { askAbout, silentIn, withWitness } from '../admin/reach.ts'
-import { countUnsettled, type NodeStatus, RECENT_ONLY, statusRequest } from '../admin/status.ts'
+import type { Health, NodeReport } from '../health/cluster-health.ts'
+import { reportCluster, STATUS_TIMEOUT_MS } from '../health/cluster-report.ts'
+import { statusesIn } from '../health/member-states.ts'
+import { movementOf } from '../health/movement.ts'
+import { askAbout, silentIn, withWitness } from '../health/reach.ts'
+import { countUnsettled, type NodeStatus, RECENT_ONLY, statusRequest } from '../health/status.ts'
 import {
   type Inspection,
   isAvailable,
@@ -20,7 +20,7 @@ import {
   waitForGoal,
   type WaitGoal,
   waitTimeout
-} from '../admin/wait.ts'
+} from '../health/wait.ts'
 import { fromApplication } from '../base/caller-stack.ts'
 import { hasTrait } from '../base/error-traits.ts'
 import { StoreError } from '../base/errors.ts'
@@ -28,8 +28,8 @@ import { callSignal, optionChecks } from '../base/validation.ts'
 import type { ClusterView } from '../protocol/client-messages.ts'
 import type { Runner } from './calls/runner.ts'
 import type { ClientComponents } from './components.ts'
-import { callDeadlineMs } from './options.ts'
-import { OPTIONS } from './method-options.ts'
+import { callDeadlineMs } from './base/options.ts'
+import { OPTIONS } from './requests/method-options.ts'
 
 /** The most nodes that are asked about silent members. */
 const WITNESSES_MAX = 3

@@ -4,11 +4,11 @@
  * Owns the client, which is opened on first use.
  */
 import type { Clock } from '../../membership/environment/index.ts'
-import { type ClusterReport, reportCluster, reportJoiningNode } from '../admin/cluster-report.ts'
-import { type NodeStatus, RECENT_ONLY } from '../admin/status.ts'
+import { type ClusterReport, reportCluster, reportJoiningNode } from '../health/cluster-report.ts'
+import { type NodeStatus, RECENT_ONLY } from '../health/status.ts'
 import { StoreError } from '../base/errors.ts'
-import type { ByteClient } from './keys.ts'
-import { fetchReports } from './members.ts'
+import type { ByteClient } from './data/keys.ts'
+import { fetchReports } from './reports/members.ts'
 
 export interface OwnClientComponents {
   readonly status: (rebalancesSince: number) => NodeStatus

@@ -14,9 +14,9 @@
  */
 import { createHash } from 'node:crypto'
 import { ByteReader, h32Raw, wire, writeVarint } from '../../membership/base/index.ts'
-import { isEphemeral } from './ephemeral-records.ts'
-import { isInternalKey } from './internal-keys.ts'
-import { WIRE_LIMITS } from './wire-limits.ts'
+import { isEphemeral } from './records/ephemeral-records.ts'
+import { isInternalKey } from './records/internal-keys.ts'
+import { WIRE_LIMITS } from './records/wire-limits.ts'
 
 /** One key of a partition. */
 export interface BackupItem {

@@ -20,7 +20,7 @@ import { checks } from '../base/validation.ts'
 import { StoreError } from '../base/errors.ts'
 import { type ClientRequest, type Operation, operationBytes } from './client-messages.ts'
 import { encodeRequest, type LoadRequest, type WriteRequest } from './client-codec.ts'
-import { BUNDLE_NUMBERS_MAX, BUNDLE_WRITES_MAX } from './wire-limits.ts'
+import { BUNDLE_NUMBERS_MAX, BUNDLE_WRITES_MAX } from './records/wire-limits.ts'
 
 const WRITES = 5
 const RESPONSES = 6

@@ -9,7 +9,7 @@ import { describeValue, joinsMoreThan } from '../../membership/base/index.ts'
 import { decodeMessage, encodeMessage } from '../../membership/transport/client.ts'
 import { StoreError } from '../base/errors.ts'
 import { WIRE_LIMITS } from './client-messages.ts'
-import { decodeUserValue, encodeUserValue } from './user-values.ts'
+import { decodeUserValue, encodeUserValue } from './records/user-values.ts'
 
 /** The properties of an error that reach the client. */
 export interface CommandError {

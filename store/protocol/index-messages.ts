@@ -6,7 +6,7 @@
 import { wire } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { NOT_COVERED, PARTITIONS_MAX, partitionSet } from './scan-messages.ts'
-import { WIRE_LIMITS } from './wire-limits.ts'
+import { WIRE_LIMITS } from './records/wire-limits.ts'
 
 const { bytes, integer, list, natural, object, oneOf, optional, refine } = wire
 

@@ -9,7 +9,7 @@
  */
 import type { Member, Metadata } from '../../membership/model/index.ts'
 import { WIRE_LIMITS } from './client-messages.ts'
-import { type KeyRange, prefixEnd } from './key-range.ts'
+import { type KeyRange, prefixEnd } from './records/key-range.ts'
 
 const TAG = 'coterie.key-bytes'
 

@@ -1,6 +1,6 @@
 /**
  * The binary form of a transaction's steps, in a client's request (client-codec.ts) and in a prepare
- * (../node/call-block.ts).
+ * (../server/node/calls/call-block.ts).
  *
  *     steps   <count:2> { step }
  *     step    <tag:1> <key> [<ifVersion:8>] [<since:8>] [<ttlMs:8>] [<session:8>] [<value length:4> <value>] [<to>]

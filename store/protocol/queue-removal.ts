@@ -10,7 +10,7 @@
  * Pure.
  */
 import type { Operation } from './client-messages.ts'
-import { nameKey, PATHS, queueOfKey } from './queue-records.ts'
+import { nameKey, PATHS, queueOfKey } from './records/queue-records.ts'
 
 /** The path of a shard's seal. It also takes over from `stateEnd`, and stops a scan before the deleted keys. */
 export const SEAL_PATH = `${PATHS.stateEnd}/sealed`

@@ -3,7 +3,7 @@
  *
  * Pure, given the pages.
  */
-import { emptyHead, type Head, inboxId, type InboxItem, PATHS, shardTime } from './queue-records.ts'
+import { emptyHead, type Head, inboxId, type InboxItem, PATHS, shardTime } from './records/queue-records.ts'
 import { entriesOf, type Page } from './scan-messages.ts'
 
 export interface ShardState {

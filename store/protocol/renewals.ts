@@ -5,12 +5,12 @@
  * Pure.
  */
 import { StoreError } from '../base/errors.ts'
-import { BUILT_IN } from './built-in-inputs.ts'
+import { BUILT_IN } from './records/built-in-inputs.ts'
 import type { ClientRequest, TransactionStep } from './client-messages.ts'
-import { sessionRecordOf } from './ephemeral-records.ts'
-import type { LockInput } from './lock-records.ts'
-import { QUEUE_COMMAND, type QueueInput } from './queue-records.ts'
-import { decodeBuiltInInput } from './user-values.ts'
+import { sessionRecordOf } from './records/ephemeral-records.ts'
+import type { LockInput } from './records/lock-records.ts'
+import { QUEUE_COMMAND, type QueueInput } from './records/queue-records.ts'
+import { decodeBuiltInInput } from './records/user-values.ts'
 
 const LOCK_COMMAND = `${BUILT_IN}lock`
 /** A larger input is not decoded before it has been admitted. */

@@ -7,7 +7,7 @@
  * Pure.
  */
 import { wire } from '../../membership/base/index.ts'
-import { WIRE_LIMITS } from './wire-limits.ts'
+import { WIRE_LIMITS } from './records/wire-limits.ts'
 
 const { boolean, bytes, list, natural, nullable, object, oneOf, optional, refine, union } = wire
 

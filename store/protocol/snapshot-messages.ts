@@ -8,7 +8,7 @@
  * Pure.
  */
 import { wire } from '../../membership/base/index.ts'
-import { WIRE_LIMITS } from './wire-limits.ts'
+import { WIRE_LIMITS } from './records/wire-limits.ts'
 
 const { bytes, flag, integer, list, natural, object, optional, refine, union } = wire
 

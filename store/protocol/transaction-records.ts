@@ -22,7 +22,7 @@
  */
 import { Packr } from 'msgpackr/pack'
 import type { TransactionStep } from './client-messages.ts'
-import { isInternalKey, isInternalKeyText } from './internal-keys.ts'
+import { isInternalKey, isInternalKeyText } from './records/internal-keys.ts'
 
 const RECORD_KEY_PREFIX = 'coterie.transaction/'
 export const SLOT_COUNT_KEY: Uint8Array = Buffer.from(`${RECORD_KEY_PREFIX}slots`)

@@ -1,17 +1,28 @@
 /**
  * Assigns the partitions of a service to its instances, as a function of what the cluster has agreed on (rule T1).
  *
- * A member announces its instance in a metadata tag. The owners are in the agreed state (../protocol/service-owners.ts),
- * or are hashed from the instances if it has no entry for the service. Every process, even a process that has just
- * joined, therefore has the same owners without exchanging messages.
+ * A member announces its instance in a metadata tag. The owners are in the agreed state
+ * (../protocol/service/service-owners.ts), or are hashed from the instances if it has no entry for the service. Every
+ * process, even a process that has just joined, therefore has the same owners without exchanging messages.
  *
  * Pure.
  */
 import { type Configuration, hash32, type MemberId, type StoreId } from '../../membership/model/index.ts'
-import { assign } from '../protocol/rendezvous.ts'
-import { type Instance, instancesOf, mostCommonPartitionCount, openInstances } from '../protocol/service-tags.ts'
+import { assign } from '../protocol/service/rendezvous.ts'
+import {
+  type Instance,
+  instancesOf,
+  mostCommonPartitionCount,
+  openInstances
+} from '../protocol/service/service-tags.ts'
 
-export { type Instance, instanceId, instancesOf, type ServiceAnnouncement, tagValue } from '../protocol/service-tags.ts'
+export {
+  type Instance,
+  instanceId,
+  instancesOf,
+  type ServiceAnnouncement,
+  tagValue
+} from '../protocol/service/service-tags.ts'
 
 export interface Assignment {
   readonly epoch: number

@@ -6,7 +6,7 @@
  */
 import { describeValue } from '../../membership/base/index.ts'
 import { STORE_ERROR_CODES } from '../base/errors.ts'
-import type { CallResult } from '../protocol/service-messages.ts'
+import type { CallResult } from '../protocol/service/service-messages.ts'
 
 const LIBRARY_CODE = /^(?:MEMBERSHIP|TRANSPORT|LEVEL)_/
 /** Longer error messages are truncated, so that the response always fits in a frame. */

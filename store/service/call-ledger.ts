@@ -9,7 +9,7 @@
  */
 import { Fifo } from '../../membership/base/index.ts'
 import type { MemberId } from '../../membership/model/index.ts'
-import { type CallResult, payloadBytes, type RepeatableCall } from '../protocol/service-messages.ts'
+import { type CallResult, payloadBytes, type RepeatableCall } from '../protocol/service/service-messages.ts'
 
 /** Maximum number of results per caller, and maximum bytes of all results. */
 const RESULTS_MAX = 4096

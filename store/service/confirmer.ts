@@ -7,8 +7,8 @@
 import type { Moment, wire } from '../../membership/base/index.ts'
 import { type Address, type CancelTimer, RENEWAL_STREAM } from '../../membership/environment/index.ts'
 import type { Membership } from '../../membership/index.ts'
-import type { ServicePort } from '../node/service-router.ts'
-import type { ServiceMessage } from '../protocol/service-messages.ts'
+import type { ServicePort } from '../server/node/services/service-router.ts'
+import type { ServiceMessage } from '../protocol/service/service-messages.ts'
 import type { OwnershipInput } from './ownership-protocol.ts'
 
 /** Other members are asked at intervals of this fraction of `leaseMs`. */

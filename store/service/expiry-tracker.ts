@@ -9,7 +9,7 @@
  */
 import { grantersFor, type Instance } from './assignment.ts'
 import type { AssignmentHistory } from './assignment-history.ts'
-import type { OwnershipMessage } from '../protocol/ownership-messages.ts'
+import type { OwnershipMessage } from '../protocol/service/ownership-messages.ts'
 import { type OwnershipOutbox, RETRY_MS } from './outbox.ts'
 import type { OwnershipTerm } from './ownership-term.ts'
 

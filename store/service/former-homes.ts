@@ -14,8 +14,8 @@ import { StoreError } from '../base/errors.ts'
 import { optionChecks } from '../base/validation.ts'
 import { BACKGROUND } from '../client/calls/call.ts'
 import type { AnyClient } from '../client/client.ts'
-import { homesKey, StoredHomes } from '../protocol/home-record.ts'
-import { isServiceName } from '../protocol/service-tags.ts'
+import { homesKey, StoredHomes } from '../protocol/service/home-record.ts'
+import { isServiceName } from '../protocol/service/service-tags.ts'
 
 /** A store that ran a service with the option `data`. */
 export interface FormerHome {

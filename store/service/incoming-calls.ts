@@ -9,16 +9,16 @@
  */
 import { plainCount } from '../../membership/base/index.ts'
 import type { Address } from '../../membership/environment/index.ts'
-import { pathName, type ServiceLink } from '../node/service-link.ts'
-import type { ServicePort } from '../node/service-router.ts'
-import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
+import { pathName, type ServiceLink } from '../server/node/services/service-link.ts'
+import type { ServicePort } from '../server/node/services/service-router.ts'
+import { SERVICE_LIMITS } from '../protocol/service/service-limits.ts'
 import {
   type CallMessage,
   type CallObstacle,
   type CallResult,
   payloadBytes,
   streamOf
-} from '../protocol/service-messages.ts'
+} from '../protocol/service/service-messages.ts'
 import type { Activation } from './activation.ts'
 import { failure } from './call-failure.ts'
 import { CallLedger } from './call-ledger.ts'

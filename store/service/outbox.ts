@@ -6,7 +6,7 @@
  */
 import type { Address } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
-import type { OwnershipMessage, OwnershipMessageBody } from '../protocol/ownership-messages.ts'
+import type { OwnershipMessage, OwnershipMessageBody } from '../protocol/service/ownership-messages.ts'
 import type { Instance } from './assignment.ts'
 
 /** The state that a partition's previous owner left for the next owner. */

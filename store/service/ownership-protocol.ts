@@ -16,7 +16,11 @@
 import { backoff, type Moment } from '../../membership/base/index.ts'
 import type { Address } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
-import { noHandoverPending, type OwnershipMessage, type OwnershipMessageBody } from '../protocol/ownership-messages.ts'
+import {
+  noHandoverPending,
+  type OwnershipMessage,
+  type OwnershipMessageBody
+} from '../protocol/service/ownership-messages.ts'
 import type { Assignment, Instance } from './assignment.ts'
 import { AssignmentHistory } from './assignment-history.ts'
 import { ExpiryTracker } from './expiry-tracker.ts'

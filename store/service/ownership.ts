@@ -1,8 +1,8 @@
 /** What a service needs from the component that decides which partitions its process owns. */
 import type { Address } from '../../membership/environment/index.ts'
 import type { MemberId, StoreId } from '../../membership/model/index.ts'
-import type { ServiceLink } from '../node/service-link.ts'
-import type { InstanceMessage } from '../protocol/service-messages.ts'
+import type { ServiceLink } from '../server/node/services/service-link.ts'
+import type { InstanceMessage } from '../protocol/service/service-messages.ts'
 
 export type OwnershipTraffic = InstanceMessage & { readonly kind: 'ownership' | 'confirmResponse' }
 

@@ -6,15 +6,15 @@
  */
 import type { Address, CancelTimer, LinkEvent } from '../../membership/environment/index.ts'
 import { StoreError } from '../base/errors.ts'
-import type { ServiceLink } from '../node/service-link.ts'
-import type { ServicePort } from '../node/service-router.ts'
+import type { ServiceLink } from '../server/node/services/service-link.ts'
+import type { ServicePort } from '../server/node/services/service-router.ts'
 import {
   type CallMessage,
   type CallResponse,
   type CallResult,
   payloadBytes,
   streamOf
-} from '../protocol/service-messages.ts'
+} from '../protocol/service/service-messages.ts'
 import { failure } from './call-failure.ts'
 import { replyMsOf } from './incoming-calls.ts'
 

@@ -16,7 +16,7 @@ import { BACKGROUND } from '../client/calls/call.ts'
 import type { AnyClient } from '../client/client.ts'
 import { hasTrait } from '../base/error-traits.ts'
 import { StoreError } from '../base/errors.ts'
-import { SERVICE_LIMITS } from '../protocol/service-limits.ts'
+import { SERVICE_LIMITS } from '../protocol/service/service-limits.ts'
 import type { ReleasedState, LoadResult } from './ownership-protocol.ts'
 
 interface VersionedValue<Value> {

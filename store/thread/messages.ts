@@ -5,8 +5,8 @@
  */
 import type { LogLevel } from '../../membership/environment/index.ts'
 import type { TlsFiles, TransportTls, ViewChange } from '../../membership/index.ts'
-import type { NodeStatus } from '../admin/status.ts'
-import type { NodeOptions } from '../node/options.ts'
+import type { NodeStatus } from '../health/status.ts'
+import type { NodeOptions } from '../server/node/setup/options.ts'
 
 /** The thread's `workerData`. */
 export interface ThreadSetup {

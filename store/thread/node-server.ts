@@ -10,7 +10,7 @@ import { type Log, type LogLevel, nextTurn, silentLog, unlessAborted } from '../
 import { tlsFromFiles } from '../../membership/transport/index.ts'
 import { StoreError } from '../base/errors.ts'
 import { encodeAgreedState } from '../protocol/agreed-state.ts'
-import { type CoterieNode, createNode } from '../start.ts'
+import { type CoterieNode, createNode } from '../launch/start.ts'
 import { shareCredentials } from './credentials.ts'
 import {
   ABORT_REASON,

@@ -9,7 +9,7 @@ import { createRealClock, delay, ioTimeouts } from '../../membership/environment
 import { StoreError } from '../base/errors.ts'
 import { codeOf } from '../base/files.ts'
 import { BUNDLE_ADVICE } from '../base/import-module.ts'
-import { recountInNewThreads } from '../storage/thread-pool.ts'
+import { recountInNewThreads } from '../server/storage/base/thread-pool.ts'
 import {
   ABORT_REASON,
   type CallArguments,

@@ -3,8 +3,8 @@ import { messageOf, misspelledNameProblem } from '../../membership/base/index.ts
 import { codeOf } from '../base/files.ts'
 import { importUserModule } from '../base/import-module.ts'
 import { exportsOf } from '../base/module-exports.ts'
-import type { NodeOptions } from '../node/options.ts'
-import { type NodePlugins, PLUGIN_NAMES } from '../node/plugins.ts'
+import type { NodeOptions } from '../server/node/setup/options.ts'
+import { type NodePlugins, PLUGIN_NAMES } from '../server/node/setup/plugins.ts'
 import { optionChecks } from '../base/validation.ts'
 import type { ThreadSetup } from './messages.ts'
 

@@ -116,7 +116,7 @@ beforeAll(() => {
       '--input-type=module',
       '-e',
       `
-    import { loadCommands } from ${JSON.stringify(pathToFileURL(resolve('dist/store/cli/commands-file.js')).href)}
+    import { loadCommands } from ${JSON.stringify(pathToFileURL(resolve('dist/store/cli/base/commands-file.js')).href)}
     for (const file of ${JSON.stringify(files)}) {
       const outcome = await loadCommands(file).then(
         commands => ({ names: Object.keys(commands).filter(name => typeof commands[name] === 'function') }),

@@ -29,9 +29,9 @@ import {
   type Pointer,
   ranges,
   userKeyOf
-} from '../../store/storage/database/layout.ts'
-import { isLogSegment, segmentName } from '../../store/storage/segments/segment-store.ts'
-import { type CoterieNode, levelStorage, setAside } from '../../store/start.ts'
+} from '../../store/server/storage/base/layout.ts'
+import { isLogSegment, segmentName } from '../../store/server/storage/segments/segment-store.ts'
+import { type CoterieNode, levelStorage, setAside } from '../../store/launch/start.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { compareReplicas } from '../../store/testing/verify/replica-comparison.ts'
 import { StoppedDirectory } from '../../store/testing/verify/stopped-directory.ts'

@@ -8,9 +8,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Log } from '../../membership/environment/environment.ts'
 import { silentLog } from '../../membership/environment/system.ts'
-import type { NodeOptions } from '../../store/node/options.ts'
-import type { NodePlugins } from '../../store/node/plugins.ts'
-import { createNode, type CoterieNode } from '../../store/start.ts'
+import type { NodeOptions } from '../../store/server/node/setup/options.ts'
+import type { NodePlugins } from '../../store/server/node/setup/plugins.ts'
+import { createNode, type CoterieNode } from '../../store/launch/start.ts'
 import { releaseSqliteFiles } from '../platform.ts'
 
 export class Nodes {

@@ -7,11 +7,11 @@
 import { createJsonLog } from '../../membership/environment/index.ts'
 import { SeededRandom } from '../../membership/environment/seeded-random.ts'
 import { valuesIn } from '../../membership/transport/index.ts'
-import { CommandRun } from '../../store/commands/run.ts'
+import { CommandRun } from '../../store/server/commands/run.ts'
 import { StoreError } from '../../store/base/errors.ts'
-import { jsonResult } from '../../store/http/json-values.ts'
+import { jsonResult } from '../../store/http/base/json-values.ts'
 import { encodeFailure } from '../../store/protocol/command-outcome.ts'
-import { decodeBuiltInInput, decodeUserValue, encodeUserValue } from '../../store/protocol/user-values.ts'
+import { decodeBuiltInInput, decodeUserValue, encodeUserValue } from '../../store/protocol/records/user-values.ts'
 import { pack } from './stranger.ts'
 
 export interface FuzzResult {

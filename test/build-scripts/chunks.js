@@ -25,7 +25,7 @@ const USES = {
   ring: 'ring/index',
   membership: 'membership/index',
   client: 'store/client/index',
-  node: 'store/start',
+  node: 'store/launch/start',
   thread: 'store/thread/node-server',
   store: 'store/index',
   cli: 'store/cli/run',
@@ -33,7 +33,7 @@ const USES = {
 }
 
 /** These modules act as soon as they are loaded, so they must not share a file with others. */
-const PROGRAMS = [USES.launcher, 'store/cli/signals']
+const PROGRAMS = [USES.launcher, 'store/cli/base/signals']
 
 /** These start a node's thread. In a shared file, they would add the node and that thread to the bundles of clients. */
 const THREAD_HOST = ['store/thread/thread-node', 'store/thread/node-thread']

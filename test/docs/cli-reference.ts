@@ -1,5 +1,5 @@
 /** Renders the CLI's commands and flags as Markdown, from the definitions that `--help` uses. */
-import { CLIENT_OPTIONS, type CliCommand, type OptionSpec } from '../../store/cli/command.ts'
+import { CLIENT_OPTIONS, type CliCommand, type OptionSpec } from '../../store/cli/base/command.ts'
 import { COMMANDS } from '../../store/cli/run.ts'
 
 type Flag = readonly [name: string, spec: OptionSpec]

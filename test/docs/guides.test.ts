@@ -18,17 +18,17 @@ const LEASES_PER_SECOND = 1000 / constant('service/options.ts', 'leaseMs')
 type Fact = readonly [phrase: string, path: string, name: string, unit?: number]
 
 const FACTS: Readonly<Record<string, readonly Fact[]>> = {
-  adapters: [['exceed # KiB', 'protocol/wire-limits.ts', 'keyBytesMax', 1024]],
+  adapters: [['exceed # KiB', 'protocol/records/wire-limits.ts', 'keyBytesMax', 1024]],
   embedding: [
     ['stuck for # s', 'thread/node-thread.ts', 'STUCK_SECONDS'],
     ['# log lines', 'thread/notice-window.ts', 'logLines'],
     ['# events', 'thread/notice-window.ts', 'events']
   ],
-  'ephemeral-keys': [['heartbeat every # seconds', 'client/writes/ephemeral-keys.ts', 'HEARTBEAT_MS', 1000]],
+  'ephemeral-keys': [['heartbeat every # seconds', 'client/transactions/ephemeral-keys.ts', 'HEARTBEAT_MS', 1000]],
   rebalances: [
-    ['# minutes by default', 'admin/wait.ts', 'WAIT_MS', 60_000],
-    ['has # seconds to return', 'node/options.ts', 'rereplicateAfterMs', 1000],
-    ['no progress for # seconds', 'admin/rebalance-progress.ts', 'STALL_MS', 1000]
+    ['# minutes by default', 'health/wait.ts', 'WAIT_MS', 60_000],
+    ['has # seconds to return', 'server/node/setup/options.ts', 'rereplicateAfterMs', 1000],
+    ['no progress for # seconds', 'server/admin/rebalance-progress.ts', 'STALL_MS', 1000]
   ],
   'import-export': [
     ['first # million distinct keys', 'bulk/seen-keys.ts', 'SEEN_KEYS_MAX', 1_000_000],
@@ -37,22 +37,22 @@ const FACTS: Readonly<Record<string, readonly Fact[]>> = {
     ['`--deadline` (# s)', 'cli/commands/import.ts', 'BATCH_DEADLINE_MS', 1000]
   ],
   indexes: [
-    ['takes # s is killed', 'indexes/runtime.ts', 'CALL_MS_MAX', 1000],
-    ['may have # MiB', 'protocol/wire-limits.ts', 'queryInputBytesMax', MIB],
-    ['each part # MiB', 'protocol/wire-limits.ts', 'queryResultBytesMax', MIB]
+    ['takes # s is killed', 'server/indexes/runtime.ts', 'CALL_MS_MAX', 1000],
+    ['may have # MiB', 'protocol/records/wire-limits.ts', 'queryInputBytesMax', MIB],
+    ['each part # MiB', 'protocol/records/wire-limits.ts', 'queryResultBytesMax', MIB]
   ],
   locks: [['`ttlMs`, # seconds by default', 'client/locks/lock.ts', 'TTL_MS', 1000]],
   plugins: [['stalled for # seconds', 'testing/plugins/supervisor.ts', 'STALL_MS', 1000]],
   queues: [
-    ['up to # MiB', 'protocol/queue-records.ts', 'valueBytesMax', MIB],
-    ['dead letter | # |', 'client/queue/job-options.ts', 'attempts'],
-    ['reaches an hour | # |', 'client/queue/job-options.ts', 'backoffMs'],
+    ['up to # MiB', 'protocol/records/queue-records.ts', 'valueBytesMax', MIB],
+    ['dead letter | # |', 'client/base/job-options.ts', 'attempts'],
+    ['reaches an hour | # |', 'client/base/job-options.ts', 'backoffMs'],
     ['`leaseMs`, # seconds by default', 'client/queue/worker.ts', 'LEASE_MS', 1000],
     ['about # ms before', 'client/queue/lookahead.ts', 'LOOKAHEAD_MS'],
-    ['one of # shards', 'protocol/queue-records.ts', 'SHARDS']
+    ['one of # shards', 'protocol/records/queue-records.ts', 'SHARDS']
   ],
   ranges: [['at most # MiB', 'client/ranges/scan.ts', 'SCAN_BYTES_MAX', MIB]],
-  'reading-and-writing': [['deadline, # seconds by default', 'client/options.ts', 'deadlineMs', 1000]],
+  'reading-and-writing': [['deadline, # seconds by default', 'client/base/options.ts', 'deadlineMs', 1000]],
   services: [
     ['`leaseMs` (# seconds by default)', 'service/options.ts', 'leaseMs', 1000],
     ['`deadlineMs` of # seconds', 'service/options.ts', 'deadlineMs', 1000],
@@ -61,16 +61,16 @@ const FACTS: Readonly<Record<string, readonly Fact[]>> = {
     ['still runs # seconds later', 'service/activation.ts', 'ABANDON_AFTER_LEASES', LEASES_PER_SECOND],
     ['after # seconds, and calls `release`', 'service/service.ts', 'CLOSE_GRACE_LEASES', LEASES_PER_SECOND],
     ['signals after # second', 'service/service.ts', 'NODE_CLOSE_GRACE_MS', 1000],
-    ['waits for at most # seconds', 'node/service-router.ts', 'CLOSE_MS_MAX', 1000],
+    ['waits for at most # seconds', 'server/node/services/service-router.ts', 'CLOSE_MS_MAX', 1000],
     ['may take # minutes', 'service/activation.ts', 'DRAIN_RELEASE_MS', 60_000],
     ['up to # calls in flight', 'service/call-all.ts', 'CONCURRENCY'],
     ['up to # s of backoff', 'service/activation.ts', 'RETRY_MAX_MS', 1000]
   ],
   snapshots: [['dead for # seconds', 'protocol/snapshot-messages.ts', 'pinIdleMs', 1000]],
-  'storage-engines': [['adds up to # bytes', 'storage/directory/self-test.ts', 'PREFIX_BYTES']],
+  'storage-engines': [['adds up to # bytes', 'server/storage/directory/self-test.ts', 'PREFIX_BYTES']],
   transactions: [
-    ['at most # steps', 'protocol/wire-limits.ts', 'transactionStepsMax'],
-    ['# MiB of keys and values', 'protocol/wire-limits.ts', 'transactionBytesMax', MIB]
+    ['at most # steps', 'protocol/records/wire-limits.ts', 'transactionStepsMax'],
+    ['# MiB of keys and values', 'protocol/records/wire-limits.ts', 'transactionBytesMax', MIB]
   ],
   watches: [
     ['`waitMs`, # seconds by default', 'client/watch/source.ts', 'HEARTBEAT_MS', 1000],
@@ -99,7 +99,7 @@ const LINKED_FACTS: Readonly<Record<string, readonly Fact[]>> = {
   'reference/limits': [
     ['at most # characters', 'client/watch/cursor.ts', 'CURSOR_LENGTH_MAX'],
     ['Open snapshots, per node | #,', 'protocol/snapshot-messages.ts', 'pinsMax'],
-    ['with # MiB of memory', 'storage/reads/pins.ts', 'PINS_BYTES_MAX', MIB]
+    ['with # MiB of memory', 'server/storage/reads/pins.ts', 'PINS_BYTES_MAX', MIB]
   ]
 }
 

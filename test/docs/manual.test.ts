@@ -4,7 +4,7 @@ import { basename, dirname, join, normalize } from 'node:path/posix'
 import ts from 'typescript'
 import { afterAll, describe, expect, test } from 'vitest'
 import { startCommand } from '../../store/cli/commands/start.ts'
-import { REPLICATION_DEFAULTS } from '../../store/node/options.ts'
+import { REPLICATION_DEFAULTS } from '../../store/server/node/setup/options.ts'
 import { LAYERS, parse, paths, read, ROOT, within } from '../unit/repository.ts'
 import { blocksOf, pages, samplesOf } from './markdown.ts'
 
@@ -257,11 +257,11 @@ describe('the manual', () => {
   })
 
   test.each([
-    ['store/node/options.ts', 'NodeOptions', 'store/docs/reference/options.md'],
-    ['store/node/plugins.ts', 'NodePlugins', 'store/docs/guides/plugins.md'],
-    ['store/node/plugins.ts', 'MembershipPlugins', 'store/docs/guides/plugins.md'],
-    ['store/client/options.ts', 'CallOptions', 'store/docs/guides/reading-and-writing.md'],
-    ['store/client/options.ts', 'SessionOptions', 'store/docs/reference/options.md'],
+    ['store/server/node/setup/options.ts', 'NodeOptions', 'store/docs/reference/options.md'],
+    ['store/server/node/setup/plugins.ts', 'NodePlugins', 'store/docs/guides/plugins.md'],
+    ['store/server/node/setup/plugins.ts', 'MembershipPlugins', 'store/docs/guides/plugins.md'],
+    ['store/client/base/options.ts', 'CallOptions', 'store/docs/guides/reading-and-writing.md'],
+    ['store/client/base/options.ts', 'SessionOptions', 'store/docs/reference/options.md'],
     ['store/client/watch/events.ts', 'WatchOptions', 'store/docs/guides/watches.md'],
     ['membership/model/options.ts', 'MembershipTuning', 'membership/docs/options.md']
   ])('documents every option in %s: %s', (source, name, page) => {

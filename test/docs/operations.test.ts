@@ -3,23 +3,23 @@ import { runInNewContext } from 'node:vm'
 import ts from 'typescript'
 import { describe, expect, test } from 'vitest'
 import { parse as parseYaml } from 'yaml'
-import { HTTP_ROUTES } from '../../store/access/authorize.ts'
-import { pendingHandovers } from '../../store/admin/rebalance-progress.ts'
-import { EXIT } from '../../store/cli/command.ts'
+import { HTTP_ROUTES } from '../../store/server/access/authorize.ts'
+import { pendingHandovers } from '../../store/server/admin/rebalance-progress.ts'
+import { EXIT } from '../../store/cli/base/command.ts'
 import { clientVariables } from '../../store/cli/options/variables.ts'
 import { statusCommand } from '../../store/cli/commands/status.ts'
-import { CLIENT_DEFAULTS, CLIENT_LIMITS } from '../../store/client/options.ts'
+import { CLIENT_DEFAULTS, CLIENT_LIMITS } from '../../store/client/base/options.ts'
 import { STORE_ERROR_CODES, StoreError } from '../../store/base/errors.ts'
-import { errorResponse } from '../../store/http/responses.ts'
-import { defaultLogEntries } from '../../store/log/log.ts'
-import { REPLICATION_DEFAULTS, resolveNodeOptions } from '../../store/node/options.ts'
-import { ANNOUNCEMENT_LIMITS } from '../../store/protocol/announcement.ts'
-import { LEVELS } from '../../store/protocol/levels.ts'
-import { QUEUE_LIMITS } from '../../store/protocol/queue-records.ts'
-import { SERVICE_LIMITS } from '../../store/protocol/service-limits.ts'
+import { errorResponse } from '../../store/http/base/responses.ts'
+import { defaultLogEntries } from '../../store/server/log/log.ts'
+import { REPLICATION_DEFAULTS, resolveNodeOptions } from '../../store/server/node/setup/options.ts'
+import { ANNOUNCEMENT_LIMITS } from '../../store/protocol/cluster/announcement.ts'
+import { LEVELS } from '../../store/protocol/cluster/levels.ts'
+import { QUEUE_LIMITS } from '../../store/protocol/records/queue-records.ts'
+import { SERVICE_LIMITS } from '../../store/protocol/service/service-limits.ts'
 import { SNAPSHOT_LIMITS } from '../../store/protocol/snapshot-messages.ts'
-import { FORMAT_VERSIONS } from '../../store/protocol/versions.ts'
-import { WIRE_LIMITS } from '../../store/protocol/wire-limits.ts'
+import { FORMAT_VERSIONS } from '../../store/protocol/cluster/versions.ts'
+import { WIRE_LIMITS } from '../../store/protocol/records/wire-limits.ts'
 import { parse, paths, read } from '../unit/repository.ts'
 
 const pageOf = (name: string): string => read(name === 'SECURITY' ? 'SECURITY.md' : `store/docs/${name}.md`)
@@ -303,7 +303,7 @@ test('the page on HTTP has the status of every error code', () => {
 })
 
 test('the page of metrics has the type of each metric', () => {
-  const families = [...read('store/http/metrics.ts').matchAll(/name: '(\w+)',\s+type: '(\w+)'/g)]
+  const families = [...read('store/http/reports/metrics.ts').matchAll(/name: '(\w+)',\s+type: '(\w+)'/g)]
   const written = rowsOf('reference/metrics', 'Metric').flatMap(([names, type]) =>
     namesIn(names!).map(name => [name, type!.toLowerCase()])
   )

@@ -7,7 +7,7 @@ import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest'
 import { parse, stringify } from 'yaml'
 import { silentLog } from '../../membership/environment/system.ts'
-import { startNode } from '../../store/start.ts'
+import { startNode } from '../../store/launch/start.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { findProgram } from '../programs.ts'
 

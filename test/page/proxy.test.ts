@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import type { Browser, Page } from 'playwright-core'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { silentLog } from '../../membership/environment/system.ts'
-import { type CoterieNode, startNode } from '../../store/start.ts'
+import { type CoterieNode, startNode } from '../../store/launch/start.ts'
 import { findProgram } from '../programs.ts'
 import { CHROMIUM, launch } from './browser.ts'
 

@@ -7,7 +7,7 @@
  */
 import { expect, test } from 'vitest'
 import type { Client } from '../../store/client/client.ts'
-import type { NodeStatus } from '../../store/admin/status.ts'
+import type { NodeStatus } from '../../store/health/status.ts'
 import { checkHistory } from '../../store/testing/verify/checker.ts'
 import type { WorkloadResult } from '../../store/testing/verify/workload.ts'
 import type { ClusterOptions, ProcessCluster } from '../../store/testing/verify/process-cluster.ts'

@@ -12,8 +12,8 @@ import { fileURLToPath } from 'node:url'
 import { brotliDecompressSync } from 'node:zlib'
 import { ClassicLevel } from 'classic-level'
 import { afterAll, afterEach, beforeAll, expect, test, vi } from 'vitest'
-import { type CoterieNode, startNode } from '../../store/start.ts'
-import { Compactor } from '../../store/storage/database/compactor.ts'
+import { type CoterieNode, startNode } from '../../store/launch/start.ts'
+import { Compactor } from '../../store/server/storage/database/compactor.ts'
 import {
   damageOfValue,
   decodeIdentity,
@@ -27,9 +27,9 @@ import {
   segmentOf,
   userKeyLength,
   userKeyOf
-} from '../../store/storage/database/layout.ts'
-import { UpgradeCheck } from '../../store/storage/directory/upgrade-check.ts'
-import { weightOf } from '../../store/storage/segments/segment-table.ts'
+} from '../../store/server/storage/base/layout.ts'
+import { UpgradeCheck } from '../../store/server/storage/directory/upgrade-check.ts'
+import { weightOf } from '../../store/server/storage/segments/segment-table.ts'
 import { freeAddress } from '../real-io.ts'
 import { KEYS, type ScenarioName, SCENARIOS } from './damaged-contents.ts'
 

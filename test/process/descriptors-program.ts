@@ -7,10 +7,10 @@ import { closeSync, openSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { silentLog } from 'coterie/membership'
 import { connect, startNode } from 'coterie'
-import { REPLICATION_DEFAULTS } from '../../store/node/options.ts'
-import { levelStorage } from '../../store/start.ts'
-import { LOG_BYTES } from '../../store/storage/database/batch-chain.ts'
-import { segmentBytesFor } from '../../store/storage/segments/retention.ts'
+import { REPLICATION_DEFAULTS } from '../../store/server/node/setup/options.ts'
+import { levelStorage } from '../../store/launch/start.ts'
+import { LOG_BYTES } from '../../store/server/storage/base/batch-chain.ts'
+import { segmentBytesFor } from '../../store/server/storage/segments/retention.ts'
 
 const [directory = '', segments] = process.argv.slice(2)
 /** As a plugin, LevelDB also holds the segments and all values. */

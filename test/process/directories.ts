@@ -4,7 +4,7 @@ import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { lmdbStorage } from '../../store/engines/lmdb.ts'
 import { sqliteStorage } from '../../store/engines/sqlite.ts'
-import { levelStorage } from '../../store/start.ts'
+import { levelStorage } from '../../store/launch/start.ts'
 
 export const STORAGES = { level: levelStorage, sqlite: sqliteStorage, lmdb: lmdbStorage }
 export const ENGINES = ['level', 'sqlite', 'lmdb'] as const

@@ -4,7 +4,7 @@ import { cpSync, mkdirSync, readdirSync, renameSync, rmSync, symlinkSync, writeF
 import { dirname, join } from 'node:path'
 import { afterAll, describe, expect, test } from 'vitest'
 import { silentLog } from '../../membership/index.ts'
-import type { NodePlugins } from '../../store/node/plugins.ts'
+import type { NodePlugins } from '../../store/server/node/setup/plugins.ts'
 import { failure, Nodes } from '../bad-input/nodes.ts'
 import { POSIX } from '../platform.ts'
 import { ENGINES, hashFiles, STORAGES } from './directories.ts'

@@ -10,7 +10,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
-import type { NodeOptions } from '../../store/node/options.ts'
+import type { NodeOptions } from '../../store/server/node/setup/options.ts'
 
 const PROGRAM = fileURLToPath(
   new URL(

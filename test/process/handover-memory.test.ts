@@ -1,6 +1,6 @@
 /** Moves a partition that is larger than the processes' memory allowance, while a client writes to it. */
 import { expect, test } from 'vitest'
-import { LOG_BYTES } from '../../store/storage/database/batch-chain.ts'
+import { LOG_BYTES } from '../../store/server/storage/base/batch-chain.ts'
 import { handoverBench } from '../bench/store/handover.ts'
 import { LINUX } from '../platform.ts'
 

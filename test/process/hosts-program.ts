@@ -56,7 +56,7 @@ async function timers(when: string): Promise<unknown> {
 
 /** Starts a node for each address that the primary sends, and replies with the node's address or its error. */
 async function worker(directory: string, httpPort: string): Promise<void> {
-  const { startNode } = await import('../../store/start.ts')
+  const { startNode } = await import('../../store/launch/start.ts')
   process.on('message', async (listen: string) => {
     const own = join(directory, `${cluster.worker!.id}-${listen.split(':')[1]!}`)
     const http = listen.endsWith(':0') && `127.0.0.1:${httpPort}`

@@ -7,14 +7,14 @@
  */
 import { writeSync } from 'node:fs'
 import { createSystemClock, createSystemRandom, silentLog } from '../../membership/environment/system.ts'
-import { BodyBytes } from '../../store/log/body-bytes.ts'
-import type { DurableState } from '../../store/log/store-writes.ts'
-import { NO_BALLOT } from '../../store/log/entries.ts'
-import { decodeBody, encodeBody } from '../../store/log/entry-codec.ts'
-import { BLOCK_LEVEL } from '../../store/protocol/levels.ts'
-import { levelStorage } from '../../store/start.ts'
-import { openStore } from '../../store/storage/directory/open.ts'
-import { SegmentFiles } from '../../store/storage/segments/segment-files.ts'
+import { BodyBytes } from '../../store/server/log/body-bytes.ts'
+import type { DurableState } from '../../store/server/log/store-writes.ts'
+import { NO_BALLOT } from '../../store/server/log/entries.ts'
+import { decodeBody, encodeBody } from '../../store/server/log/entry-codec.ts'
+import { BLOCK_LEVEL } from '../../store/protocol/cluster/levels.ts'
+import { levelStorage } from '../../store/launch/start.ts'
+import { openStore } from '../../store/server/storage/directory/open.ts'
+import { SegmentFiles } from '../../store/server/storage/leveldb/segment-files.ts'
 
 const [directory = '', levelText] = process.argv.slice(2)
 const level = Number(levelText)

@@ -42,7 +42,7 @@ level._chainedBatch = function () {
   return batch
 }
 
-const { startNode } = await import('../../store/start.ts')
+const { startNode } = await import('../../store/launch/start.ts')
 const exitWhenChecked = (_fields: object, message: string): void => {
   if (message.startsWith('checked the directory')) process.exit(0)
 }

@@ -7,8 +7,8 @@
 import { randomBytes } from 'node:crypto'
 import { writeSync } from 'node:fs'
 import { join } from 'node:path'
-import { levelStorage } from '../../store/start.ts'
-import { BINARY } from '../../store/storage/database/layout.ts'
+import { levelStorage } from '../../store/launch/start.ts'
+import { BINARY } from '../../store/server/storage/base/layout.ts'
 
 const [root = '', first = '0'] = process.argv.slice(2)
 const DIRECTORIES = 4

@@ -12,7 +12,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { SeededRandom } from '../../membership/environment/seeded-random.ts'
-import { BLOCK_LEVEL, FIRST_LEVEL } from '../../store/protocol/levels.ts'
+import { BLOCK_LEVEL, FIRST_LEVEL } from '../../store/protocol/cluster/levels.ts'
 import { scaled } from '../effort.ts'
 import { tearTail } from './torn-tail.ts'
 

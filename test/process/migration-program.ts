@@ -4,11 +4,11 @@
  * fewer steps.
  */
 import { createSystemClock, createSystemRandom, silentLog } from '../../membership/index.ts'
-import { REPLICATION_DEFAULTS } from '../../store/node/options.ts'
-import { levelStorage } from '../../store/storage/leveldb/level-storage.ts'
-import { openStore } from '../../store/storage/directory/open.ts'
-import { SegmentFiles } from '../../store/storage/segments/segment-files.ts'
-import type { SegmentAppender } from '../../store/storage/segments/segment-store.ts'
+import { REPLICATION_DEFAULTS } from '../../store/server/node/setup/options.ts'
+import { levelStorage } from '../../store/server/storage/leveldb/level-storage.ts'
+import { openStore } from '../../store/server/storage/directory/open.ts'
+import { SegmentFiles } from '../../store/server/storage/leveldb/segment-files.ts'
+import type { SegmentAppender } from '../../store/server/storage/segments/segment-store.ts'
 import { CLUSTER_NAME } from './layout-2-contents.ts'
 
 const directory = process.argv[2]!

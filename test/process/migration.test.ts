@@ -15,9 +15,9 @@ import type { Database, StorageFactory } from '../../membership/environment/envi
 import { createSystemClock, createWebSocketTransport, silentLog } from '../../membership/index.ts'
 import { connect } from '../../store/client/connect.ts'
 import type { OperationId } from '../../store/protocol/client-messages.ts'
-import { levelStorage, startNode } from '../../store/start.ts'
-import { BINARY } from '../../store/storage/database/layout.ts'
-import { parseSegmentName } from '../../store/storage/segments/segment-store.ts'
+import { levelStorage, startNode } from '../../store/launch/start.ts'
+import { BINARY } from '../../store/server/storage/base/layout.ts'
+import { parseSegmentName } from '../../store/server/storage/segments/segment-store.ts'
 import { runCli } from '../../store/testing/verify/node-process.ts'
 import {
   type ClientMemory,

@@ -4,7 +4,7 @@
  */
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { LEVELS } from '../../store/protocol/levels.ts'
+import { LEVELS } from '../../store/protocol/cluster/levels.ts'
 import { cliIn } from './cli.ts'
 import { buildSeparateModules } from '../separate-modules.ts'
 
@@ -24,21 +24,21 @@ const MARK_ROUTE = `mark: this.#ifMember(({ request }, remote) => {
 const PATCHES: readonly (readonly [file: string, find: RegExp, replace: string])[] = [
   ['package.json', /"version": "[^"]+"/, `"version": "${NEXT_VERSION}"`],
   ['dist/membership/base/versions.js', /RELEASE_VERSION = '[^']+'/, `RELEASE_VERSION = '${NEXT_VERSION}'`],
-  ['dist/store/protocol/levels.js', /(const LEVELS = .*max: )\d+/, `$1${NEXT_LEVEL}`],
+  ['dist/store/protocol/cluster/levels.js', /(const LEVELS = .*max: )\d+/, `$1${NEXT_LEVEL}`],
   // The request
   ['dist/store/protocol/client-messages.js', /const ClientRequest = union\(\{/, '$& mark: object(header),'],
   ['dist/store/protocol/client-messages.js', /const REQUEST_LEVELS = Object\.freeze\(\{/, `$& mark: ${NEXT_LEVEL},`],
-  ['dist/store/access/authorize.js', /const ROLES = Object\.freeze\(\{/, "$& mark: 'admin',"],
-  ['dist/store/node/client-handler.js', /this\.#routes = \{/, `$& ${MARK_ROUTE}`],
+  ['dist/store/server/access/authorize.js', /const ROLES = Object\.freeze\(\{/, "$& mark: 'admin',"],
+  ['dist/store/server/node/handlers/client-handler.js', /this\.#routes = \{/, `$& ${MARK_ROUTE}`],
   // The entry
-  ['dist/store/log/entry-validation.js', /case 'noop':/, "case 'mark': return { kind: 'mark' }; $&"],
+  ['dist/store/server/log/entry-validation.js', /case 'noop':/, "case 'mark': return { kind: 'mark' }; $&"],
   // A part of the agreed state that old clients do not know
   [
-    'dist/store/protocol/cluster-change.js',
+    'dist/store/protocol/cluster/cluster-change.js',
     /const Controls = wire\.object\(\{/,
     '$& marks: wire.optional(wire.natural()),'
   ],
-  ['dist/store/protocol/levels.js', /level: nextLevel\b/, '$&, marks: 1'],
+  ['dist/store/protocol/cluster/levels.js', /level: nextLevel\b/, '$&, marks: 1'],
   // A lighter workload, which keeps the test short
   ['dist/store/testing/verify/verify.js', /const THINK_MS = \d+/, 'const THINK_MS = 300'],
   ['dist/store/testing/verify/list-append-workload.js', /const THINK_MS = \d+/, 'const THINK_MS = 300'],

@@ -1,6 +1,6 @@
 /** Makes a rebalance of real processes last long enough to overlap with traffic, and checks that it did. */
 import { expect } from 'vitest'
-import type { NodeStatus } from '../../store/admin/status.ts'
+import type { NodeStatus } from '../../store/health/status.ts'
 import type { Client } from '../../store/client/client.ts'
 import { runCli } from '../../store/testing/verify/node-process.ts'
 import type { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'

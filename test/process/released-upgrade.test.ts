@@ -1,7 +1,7 @@
 /** Upgrades a cluster of real 0.7.0 nodes to this build with `coterie verify`, under the load of 0.7.0 clients. */
 import { expect, test } from 'vitest'
 import { RELEASE_VERSION } from '../../membership/base/index.ts'
-import { LEVELS } from '../../store/protocol/levels.ts'
+import { LEVELS } from '../../store/protocol/cluster/levels.ts'
 import { verify } from '../../store/testing/verify/verify.ts'
 import { buildRelease, RELEASE_COMMITS } from './released-build.ts'
 

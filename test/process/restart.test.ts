@@ -4,7 +4,7 @@
  */
 import { expect, test } from 'vitest'
 import { StoreError } from '../../store/base/errors.ts'
-import type { NodeStatus } from '../../store/admin/status.ts'
+import type { NodeStatus } from '../../store/health/status.ts'
 import { checkHistory } from '../../store/testing/verify/checker.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { POSIX } from '../platform.ts'

@@ -15,7 +15,7 @@ import { pathToFileURL } from 'node:url'
 import { brotliCompressSync, constants } from 'node:zlib'
 import type * as Coterie from 'coterie'
 import { silentLog } from '../../membership/environment/index.ts'
-import type { StoredHomes } from '../../store/protocol/home-record.ts'
+import type { StoredHomes } from '../../store/protocol/service/home-record.ts'
 import { buildRelease, RELEASE_COMMITS } from './released-build.ts'
 import { type Killed, NODES, PARTITIONS, type Step, STEPS } from './service-rows-contents.ts'
 

@@ -7,12 +7,12 @@ import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
-import { isListening, tryListen } from '../../store/storage/directory/lock-sockets.ts'
-import { areFilesLocked } from '../../store/storage/directory/socket-files.ts'
-import { lockName } from '../../store/storage/directory/socket-lock.ts'
+import { isListening, tryListen } from '../../store/server/storage/locks/lock-sockets.ts'
+import { areFilesLocked } from '../../store/server/storage/locks/socket-files.ts'
+import { lockName } from '../../store/server/storage/locks/socket-lock.ts'
 import { POSIX } from '../platform.ts'
 
-const SOURCE = `import { tryLockName } from '${pathToFileURL(resolve('dist/store/storage/directory/socket-lock.js'))}'
+const SOURCE = `import { tryLockName } from '${pathToFileURL(resolve('dist/store/server/storage/locks/socket-lock.js'))}'
   Object.defineProperty(process, 'platform', { value: 'darwin' })
   let unlock
   process.on('message', async name => {

@@ -10,7 +10,7 @@ import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { Database, StorageFactory } from '../../membership/environment/environment.ts'
 import { silentLog } from '../../membership/environment/system.ts'
 import { connect } from '../../store/client/connect.ts'
-import { startNode } from '../../store/start.ts'
+import { startNode } from '../../store/launch/start.ts'
 import { Nodes } from '../bad-input/nodes.ts'
 
 const BYTES = { keyEncoding: 'view', valueEncoding: 'view' } as const

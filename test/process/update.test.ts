@@ -6,7 +6,7 @@
  */
 import { beforeAll, describe, expect, test, type TestContext } from 'vitest'
 import { connect } from '../../store/client/connect.ts'
-import type { NodeStatus } from '../../store/admin/status.ts'
+import type { NodeStatus } from '../../store/health/status.ts'
 import { eventually, WAIT_TIMEOUT_MS, sleep } from '../../store/testing/verify/eventually.ts'
 import { runCli } from '../../store/testing/verify/node-process.ts'
 import { ProcessCluster } from '../../store/testing/verify/process-cluster.ts'

@@ -23,12 +23,12 @@ function loadedBy(entry: string) {
 const OPTIONAL = /^(?:level|prom-client|memory-level|store\/testing\/)/
 
 test.each([
-  { entry: 'store/index', has: 'store/node/node.ts', lacks: /^store\/cli\// },
-  { entry: 'store/start', has: 'store/node/node.ts', lacks: /^store\/(?:backup|bulk)\// },
+  { entry: 'store/index', has: 'store/server/node/node.ts', lacks: /^store\/cli\// },
+  { entry: 'store/launch/start', has: 'store/server/node/node.ts', lacks: /^store\/(?:backup|bulk)\// },
   { entry: 'store/client/index', has: 'store/client/client.ts', lacks: /^store\/(?:node|storage|http)\// },
   { entry: 'membership/index', has: 'membership/model/configuration.ts', lacks: /^store\// },
-  { entry: 'store/cli/run', has: 'store/cli/help.ts', lacks: /^store\/(?:node\/node|cli\/signals)\./ },
-  { entry: 'store/cli/program', has: 'store/cli/signals.ts', lacks: /^#ws|^store\/cli\/commands\// }
+  { entry: 'store/cli/run', has: 'store/cli/base/help.ts', lacks: /^store\/(?:node\/node|cli\/signals)\./ },
+  { entry: 'store/cli/program', has: 'store/cli/base/signals.ts', lacks: /^#ws|^store\/cli\/commands\// }
 ])('$entry loads few files, and nothing that it does not need', ({ entry, has, lacks }) => {
   const { files, contents } = loadedBy(entry)
   expect(contents).toContain(has)

@@ -6,7 +6,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
-import { checkRuntime } from '../../store/node/runtime.ts'
+import { checkRuntime } from '../../store/server/node/setup/runtime.ts'
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url))
 

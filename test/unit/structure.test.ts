@@ -133,7 +133,7 @@ const HEALTH_CHECKS = [
   'partition-advice',
   'upgrade-findings',
   'wait'
-].map(name => `store/admin/${name}.ts`)
+].map(name => `store/server/admin/${name}.ts`)
 
 /** What every folder of a layer may import. */
 const FOR_ALL: Readonly<Record<string, readonly string[]>> = {
@@ -181,96 +181,112 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   ],
   'store/base': [],
   'store/protocol': [],
-  'store/access': ['store/protocol'],
-  'store/log': ['store/protocol'],
-  'store/replication': [
+  'store/server/access': ['store/protocol'],
+  'store/server/log': ['store/protocol'],
+  'store/server/replication': [
     'store/protocol',
-    'store/log',
-    'store/liveness',
-    'store/replication/protocol',
-    'store/replication/state',
-    'store/replication/transfer',
-    'store/replication/leader'
+    'store/server/log',
+    'store/server/liveness',
+    'store/server/replication/protocol',
+    'store/server/replication/state',
+    'store/server/replication/transfer',
+    'store/server/replication/leader'
   ],
-  'store/replication/leader': [
+  'store/server/replication/leader': [
     'store/protocol',
-    'store/log',
-    'store/liveness',
-    'store/replication/protocol',
-    'store/replication/state',
-    'store/replication/transfer'
+    'store/server/log',
+    'store/server/liveness',
+    'store/server/replication/protocol',
+    'store/server/replication/state',
+    'store/server/replication/transfer'
   ],
-  'store/replication/transfer': [
+  'store/server/replication/transfer': [
     'store/protocol',
-    'store/log',
-    'store/liveness',
-    'store/replication/protocol',
-    'store/replication/state'
+    'store/server/log',
+    'store/server/liveness',
+    'store/server/replication/protocol',
+    'store/server/replication/state'
   ],
-  'store/replication/state': ['store/protocol', 'store/log', 'store/liveness', 'store/replication/protocol'],
-  'store/storage': ['store/protocol', 'store/log', 'store/replication/protocol'],
-  'store/peers': ['store/protocol', 'store/log', 'store/replication/protocol'],
-  'store/liveness': ['store/protocol', 'store/peers', 'store/replication/state'],
-  'store/partitions': [
+  'store/server/replication/state': [
     'store/protocol',
-    'store/log',
-    'store/peers',
-    'store/liveness',
-    'store/storage',
-    'store/replication/'
+    'store/server/log',
+    'store/server/liveness',
+    'store/server/replication/protocol'
   ],
-  'store/admin': [
-    'store/access',
+  'store/server/storage': ['store/protocol', 'store/server/log', 'store/server/replication/protocol'],
+  'store/server/peers': ['store/protocol', 'store/server/log', 'store/server/replication/protocol'],
+  'store/server/liveness': ['store/protocol', 'store/server/peers', 'store/server/replication/state'],
+  'store/server/partitions': [
     'store/protocol',
-    'store/log',
-    'store/liveness',
-    'store/peers',
-    'store/storage',
-    'store/replication/',
-    'store/partitions'
+    'store/server/log',
+    'store/server/peers',
+    'store/server/liveness',
+    'store/server/storage',
+    'store/server/replication/'
   ],
-  'store/scrub': [
+  'store/server/admin': [
+    'store/server/access',
     'store/protocol',
-    'store/log',
-    'store/storage',
-    'store/replication/',
-    'store/partitions',
-    'store/admin'
+    'store/server/log',
+    'store/server/liveness',
+    'store/server/peers',
+    'store/server/storage',
+    'store/server/replication/',
+    'store/server/partitions'
   ],
-  'store/commands': ['store/protocol', 'store/log', 'store/replication/protocol', 'store/replication/state'],
-  'store/indexes': ['store/protocol', 'store/log', 'store/storage', 'store/partitions', 'store/admin'],
-  'store/node': [
-    'store/scrub',
-    'store/indexes',
-    'store/access',
-    'store/commands',
+  'store/server/scrub': [
     'store/protocol',
-    'store/log',
-    'store/liveness',
-    'store/peers',
-    'store/storage',
-    'store/replication/',
-    'store/partitions',
-    'store/admin'
+    'store/server/log',
+    'store/server/storage',
+    'store/server/replication/',
+    'store/server/partitions',
+    'store/server/admin'
+  ],
+  'store/server/commands': [
+    'store/protocol',
+    'store/server/log',
+    'store/server/replication/protocol',
+    'store/server/replication/state'
+  ],
+  'store/server/indexes': [
+    'store/protocol',
+    'store/server/log',
+    'store/server/storage',
+    'store/server/partitions',
+    'store/server/admin'
+  ],
+  'store/server/node': [
+    'store/server/scrub',
+    'store/server/indexes',
+    'store/server/access',
+    'store/server/commands',
+    'store/protocol',
+    'store/server/log',
+    'store/server/liveness',
+    'store/server/peers',
+    'store/server/storage',
+    'store/server/replication/',
+    'store/server/partitions',
+    'store/server/admin'
   ],
   'store/client': ['store/protocol', ...HEALTH_CHECKS],
   'store/adapters': ['store/protocol', 'store/client'],
   'store/backup': ['store/protocol', 'store/client'],
   'store/bulk': ['store/protocol', 'store/client'],
-  'store/service': ['store/protocol', 'store/client', 'store/node'],
-  'store/http': ['store/access', 'store/protocol', 'store/client', 'store/node', 'store/admin'],
-  'store/http/page': ['store/admin', 'store/http', 'store/node'],
+  'store/service': ['store/protocol', 'store/client', 'store/server/node'],
+  'store/http': ['store/server/access', 'store/protocol', 'store/client', 'store/server/node', 'store/server/admin'],
+  'store/http/page': ['store/server/admin', 'store/http', 'store/server/node'],
   'store/engines': [],
-  'store/replication/protocol': ['store/protocol', 'store/log'],
+  'store/server/replication/protocol': ['store/protocol', 'store/server/log'],
   'store/thread': [
     'store',
-    'store/access',
+    'store/server/access',
     'store/protocol',
     'store/client',
-    'store/node',
-    'store/admin',
-    'store/http/health.ts',
-    'store/storage/thread-pool.ts'
+    'store/server/node',
+    'store/server/admin',
+    'store/http/reports/health.ts',
+    'store/server/storage/base/thread-pool.ts'
   ],
   'store/cli': ['store/'],
   'store/testing': ['store/']
@@ -309,7 +325,7 @@ describe('imports', () => {
     )
     // The dashboard runs in a browser, which cannot load the rest of membership/base.
     expect(inward.filter(({ to }) => !MEMBERSHIP_ENTRIES.includes(to)).map(({ from, to }) => `${from} ${to}`)).toEqual([
-      'store/admin/change-words.ts membership/base/words.ts',
+      'store/health/change-words.ts membership/base/words.ts',
       'store/http/page/format.ts membership/base/words.ts'
     ])
   })
@@ -363,20 +379,20 @@ describe('a running node or client needs no file of the package', () => {
     // The first node of a process loads its native engine and the stand-in's script.
     'membership/detection/stand-in/stand-in.ts': ['import.meta'],
     'store/engines/peer.ts': ['node:module', 'import.meta'],
-    'store/storage/leveldb/level-storage.ts': ['node:module', 'import.meta'],
+    'store/server/storage/leveldb/level-storage.ts': ['node:module', 'import.meta'],
     // A node's thread loads the package and the user's plugins when it starts.
     'store/thread/node-thread.ts': ['import.meta'],
     'store/base/import-module.ts': ['import()'],
     // So does the process of an index, with the user's module.
-    'store/indexes/runtime.ts': ['import.meta'],
+    'store/server/indexes/runtime.ts': ['import.meta'],
     // The CLI loads what a command needs when that command begins.
     'store/cli/main.ts': ['import()'],
     'store/cli/program.ts': ['import()'],
     'store/cli/commands/config.ts': ['import()'],
     'store/cli/commands/start.ts': ['import()'],
     'store/cli/commands/verify.ts': ['import()'],
-    'store/cli/storage.ts': ['import()', 'import()', 'import()'],
-    'store/cli/user-module.ts': ['import()'],
+    'store/cli/base/storage.ts': ['import()', 'import()', 'import()'],
+    'store/cli/base/user-module.ts': ['import()'],
     // `coterie verify` tests installed files, and starts processes from them for as long as it runs.
     'store/testing/verify/installed-release.ts': ['import()'],
     'store/testing/verify/node-process.ts': ['import.meta', 'import.meta']

@@ -9,7 +9,7 @@
  *
  * Closing and redialling would be simpler, but a peer that is merely busy for two seconds would then cause a `closed`
  * event, which is harmful in two ways. The store treats a close followed by a refused connection as a crash, and
- * replaces the peer's leaders (store/liveness/failover.ts). And a close fails pending service calls and relayed
+ * replaces the peer's leaders (store/server/liveness/failover.ts). And a close fails pending service calls and relayed
  * writes, with an unknown outcome.
  *
  * Either side may dial, unless one side is a client, which does not listen. If both dial, the attempt from the lower

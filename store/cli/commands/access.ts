@@ -1,11 +1,11 @@
 /** `coterie secret`, `coterie token` and `coterie revoke`: create credentials, and withdraw them. */
 import { createSecret } from '../../../membership/transport/index.ts'
-import { checkTokenName, createToken } from '../../access/permissions.ts'
+import { checkTokenName, createToken } from '../../server/access/permissions.ts'
 import { decodeAgreedState } from '../../protocol/agreed-state.ts'
-import { CLIENT_OPTIONS, type CliCommand, EXIT, type OptionSpec, UsageError } from '../command.ts'
-import { fetchStatuses, parseTarget, withClient } from '../connection.ts'
-import { OUT_OPTION, outputCredential } from '../credential-output.ts'
-import { jsonLine } from '../text.ts'
+import { CLIENT_OPTIONS, type CliCommand, EXIT, type OptionSpec, UsageError } from '../base/command.ts'
+import { fetchStatuses, parseTarget, withClient } from '../cluster/connection.ts'
+import { OUT_OPTION, outputCredential } from '../base/credential-output.ts'
+import { jsonLine } from '../base/text.ts'
 
 const repeatable = (value: string, help: string): OptionSpec => ({
   type: 'string',

@@ -1,12 +1,12 @@
 /** `coterie announce`: holds back joins and drains until a planned change is complete, so that they move data once. */
 import { plainCount } from '../../../membership/base/index.ts'
-import { announcedChange } from '../../admin/findings.ts'
-import { ANNOUNCEMENT_LIMITS } from '../../protocol/announcement.ts'
-import type { ClusterChange } from '../../protocol/cluster-change.ts'
-import { configure, fetchState, oneNodeOf } from '../cluster-controls.ts'
-import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
-import { parseTarget } from '../connection.ts'
-import { jsonLine } from '../text.ts'
+import { announcedChange } from '../../health/findings.ts'
+import { ANNOUNCEMENT_LIMITS } from '../../protocol/cluster/announcement.ts'
+import type { ClusterChange } from '../../protocol/cluster/cluster-change.ts'
+import { configure, fetchState, oneNodeOf } from '../cluster/cluster-controls.ts'
+import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../base/command.ts'
+import { parseTarget } from '../cluster/connection.ts'
+import { jsonLine } from '../base/text.ts'
 
 const TIMEOUT_MS = 600_000
 

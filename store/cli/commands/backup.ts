@@ -1,7 +1,7 @@
 /** `coterie backup` and `coterie restore`. */
 import { count, duration, JointSignal, size } from '../../../membership/base/index.ts'
 import { createSystemClock, delay } from '../../../membership/environment/index.ts'
-import { describeOutOfReach, OUT_OF_REACH_ADVICE } from '../../admin/reach.ts'
+import { describeOutOfReach, OUT_OF_REACH_ADVICE } from '../../health/reach.ts'
 import { backup } from '../../backup/backup.ts'
 import { type BackupSummary, checkBackup } from '../../backup/check.ts'
 import { type BackupDamage, BackupDamagedError, describeFile } from '../../backup/damage.ts'
@@ -22,11 +22,11 @@ import {
   type Terminal,
   UsageError,
   withAdvice
-} from '../command.ts'
-import { type ClusterTarget, findMembersOutOfReach, parseTarget, withBytesClient } from '../connection.ts'
+} from '../base/command.ts'
+import { type ClusterTarget, findMembersOutOfReach, parseTarget, withBytesClient } from '../cluster/connection.ts'
 import { parseBytesPerSecond } from '../options/rate.ts'
-import { fitLine, percentOf, ProgressBar } from '../progress-bar.ts'
-import { jsonLine } from '../text.ts'
+import { fitLine, percentOf, ProgressBar } from '../base/progress-bar.ts'
+import { jsonLine } from '../base/text.ts'
 
 const SHARED_OPTIONS: OptionSpecs = {
   rate: { type: 'string', value: 'size', help: 'limit the bytes per second, such as 20MB (default: no limit)' },

@@ -1,12 +1,12 @@
 /** `coterie check`: verifies all data in the cluster now, reports damage, and waits for its repair. */
 import { binarySize, count, list, number } from '../../../membership/base/index.ts'
-import { describeOutOfReach, OUT_OF_REACH_ADVICE, type Witness } from '../../admin/reach.ts'
-import { DAMAGE_ADVICE } from '../../admin/scrub-status.ts'
+import { describeOutOfReach, OUT_OF_REACH_ADVICE, type Witness } from '../../health/reach.ts'
+import { DAMAGE_ADVICE } from '../../health/scrub-status.ts'
 import type { CheckProgress, CheckReport } from '../../client/scrub.ts'
-import { CLIENT_OPTIONS, type CliCommand, EXIT } from '../command.ts'
-import { findMembersOutOfReach, parseTarget, withClient } from '../connection.ts'
-import { fitLine, ProgressBar } from '../progress-bar.ts'
-import { jsonLine } from '../text.ts'
+import { CLIENT_OPTIONS, type CliCommand, EXIT } from '../base/command.ts'
+import { findMembersOutOfReach, parseTarget, withClient } from '../cluster/connection.ts'
+import { fitLine, ProgressBar } from '../base/progress-bar.ts'
+import { jsonLine } from '../base/text.ts'
 
 /** The time between progress lines if standard error is not a terminal. */
 const PROGRESS_LINE_MS = 2000

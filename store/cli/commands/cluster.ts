@@ -4,10 +4,10 @@ import { type AgreedState, decodeAgreedState } from '../../protocol/agreed-state
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
 import { count, plainCount } from '../../../membership/base/index.ts'
-import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal } from '../command.ts'
-import { fetchView, parseTarget } from '../connection.ts'
-import { table } from '../table.ts'
-import { jsonLine } from '../text.ts'
+import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal } from '../base/command.ts'
+import { fetchView, parseTarget } from '../cluster/connection.ts'
+import { table } from '../base/table.ts'
+import { jsonLine } from '../base/text.ts'
 
 async function fetchCluster(given: Arguments, terminal: Terminal): Promise<{ view: ClusterView; state: AgreedState }> {
   const view = await fetchView(parseTarget(given, terminal))

@@ -3,7 +3,7 @@
  *
  * Pure.
  */
-import { type CliCommand, COMMON_OPTIONS, EXIT, type OptionSpec, UsageError } from '../command.ts'
+import { type CliCommand, COMMON_OPTIONS, EXIT, type OptionSpec, UsageError } from '../base/command.ts'
 
 type Script = (commands: readonly CliCommand[]) => string[]
 

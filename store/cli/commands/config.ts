@@ -14,13 +14,13 @@ import {
   type Setting,
   type Terminal,
   UsageError
-} from '../command.ts'
-import { createLog } from '../logs.ts'
+} from '../base/command.ts'
+import { createLog } from '../base/logs.ts'
 import { startCommand } from './start.ts'
 import { addressWarnings, checkRepair, withOrigin, type StartOptions, startOptions } from '../options/start.ts'
-import { storageModuleOf } from '../storage.ts'
-import { table } from '../table.ts'
-import { jsonLine } from '../text.ts'
+import { storageModuleOf } from '../base/storage.ts'
+import { table } from '../base/table.ts'
+import { jsonLine } from '../base/text.ts'
 import { parseTls } from '../options/tls.ts'
 
 /**
@@ -28,7 +28,7 @@ import { parseTls } from '../options/tls.ts'
  * Opens no database, binds no port and runs no user code.
  */
 async function startProblems(given: Arguments, options: StartOptions): Promise<string[]> {
-  const { createNode } = await import('../../start.ts')
+  const { createNode } = await import('../../launch/start.ts')
   const commands = given.text('commands')
   const storage = storageModuleOf(given.text('storage'))
   const checks = [

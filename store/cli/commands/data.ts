@@ -1,10 +1,10 @@
 /** `coterie get` and `coterie put`: read and write one key. */
 import { duration } from '../../../membership/base/index.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
-import type { DelConditions, PutOptions } from '../../client/options.ts'
-import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
-import { parseTarget, withClient } from '../connection.ts'
-import { jsonLine, printableLine } from '../text.ts'
+import type { DelConditions, PutOptions } from '../../client/base/options.ts'
+import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../base/command.ts'
+import { parseTarget, withClient } from '../cluster/connection.ts'
+import { jsonLine, printableLine } from '../base/text.ts'
 
 export const IF_VERSION = {
   'if-version': { type: 'string', value: 'n', help: 'only if the key has this version, as shown by coterie get --json' }

@@ -9,9 +9,9 @@ import {
   type Terminal,
   UsageError,
   withAdvice
-} from '../command.ts'
-import { parseTarget, withClient } from '../connection.ts'
-import { jsonLine } from '../text.ts'
+} from '../base/command.ts'
+import { parseTarget, withClient } from '../cluster/connection.ts'
+import { jsonLine } from '../base/text.ts'
 import { IF_VERSION, versionCondition } from './data.ts'
 
 /** Asks the user, unless `--yes` is set. @throws {UsageError} without a terminal; {StoreError} STORE_ABORTED */

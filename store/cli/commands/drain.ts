@@ -6,14 +6,14 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { plainCount } from '../../../membership/base/index.ts'
 import { StoreError } from '../../base/errors.ts'
-import { servicesAwaited } from '../../admin/service-drain.ts'
-import type { NodeStatus } from '../../admin/status.ts'
-import { announceDrains, checkDrains } from '../cluster-controls.ts'
-import { CLIENT_OPTIONS, codeOf, type CliCommand, EXIT } from '../command.ts'
-import { fetchView, parseTarget, requireStatuses } from '../connection.ts'
-import { changePrinter } from '../progress-bar.ts'
-import { StallWatch } from '../stall-watch.ts'
-import { jsonLine } from '../text.ts'
+import { servicesAwaited } from '../../health/service-drain.ts'
+import type { NodeStatus } from '../../health/status.ts'
+import { announceDrains, checkDrains } from '../cluster/cluster-controls.ts'
+import { CLIENT_OPTIONS, codeOf, type CliCommand, EXIT } from '../base/command.ts'
+import { fetchView, parseTarget, requireStatuses } from '../cluster/connection.ts'
+import { changePrinter } from '../base/progress-bar.ts'
+import { StallWatch } from '../cluster/stall-watch.ts'
+import { jsonLine } from '../base/text.ts'
 
 /** Interval between progress checks. */
 const POLL_MS = 500

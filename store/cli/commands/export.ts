@@ -12,10 +12,10 @@ import { syncDirectory, syncFile } from '../../base/files.ts'
 import { Exporter } from '../../bulk/exporter.ts'
 import { nativeFields } from '../../bulk/records.ts'
 import { count, duration, size } from '../../../membership/base/index.ts'
-import { withAdvice, CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError } from '../command.ts'
-import { parseTarget, reach, withRunner } from '../connection.ts'
-import { ProgressBar, progressLine } from '../progress-bar.ts'
-import { jsonLine, printableLine } from '../text.ts'
+import { withAdvice, CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError } from '../base/command.ts'
+import { parseTarget, reach, withRunner } from '../cluster/connection.ts'
+import { ProgressBar, progressLine } from '../base/progress-bar.ts'
+import { jsonLine, printableLine } from '../base/text.ts'
 
 interface Destination {
   write(bytes: Buffer): Promise<void>

@@ -9,15 +9,15 @@
 import { count, list, plainCount } from '../../../membership/base/index.ts'
 import { createSystemClock } from '../../../membership/environment/index.ts'
 import { isVoter, type StoreId } from '../../../membership/model/index.ts'
-import { STATUS_TIMEOUT_MS } from '../../admin/cluster-report.ts'
-import { inquireForce, type InquiryComponents } from '../../admin/force-inquiry.ts'
-import type { ForcePlan } from '../../admin/force.ts'
+import { STATUS_TIMEOUT_MS } from '../../health/cluster-report.ts'
+import { inquireForce, type InquiryComponents } from '../../server/admin/force-inquiry.ts'
+import type { ForcePlan } from '../../server/admin/force.ts'
 import { StoreError } from '../../base/errors.ts'
-import { checkAddress } from '../../protocol/address.ts'
-import type { ForceOrder } from '../../protocol/force-order.ts'
-import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError } from '../command.ts'
-import { type ClusterTarget, fetchStatuses, fetchSurveys, parseTarget, requireStatuses } from '../connection.ts'
-import { jsonLine } from '../text.ts'
+import { checkAddress } from '../../protocol/cluster/address.ts'
+import type { ForceOrder } from '../../protocol/cluster/force-order.ts'
+import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError } from '../base/command.ts'
+import { type ClusterTarget, fetchStatuses, fetchSurveys, parseTarget, requireStatuses } from '../cluster/connection.ts'
+import { jsonLine } from '../base/text.ts'
 
 const LOST_WARNING = [
   'First make sure that these nodes are stopped and can never restart: a node that is merely partitioned from the others may still be serving clients.',

@@ -13,10 +13,18 @@ import { readRecords } from '../../bulk/reader.ts'
 import type { InputRecord } from '../../bulk/records.ts'
 import { SEEN_KEYS_MAX } from '../../bulk/seen-keys.ts'
 import { count, duration, jsonField, number, size } from '../../../membership/base/index.ts'
-import { withAdvice, CLIENT_OPTIONS, codeOf, type CliCommand, EXIT, type Terminal, UsageError } from '../command.ts'
-import { parseTarget, withBytesClient } from '../connection.ts'
-import { ProgressBar, progressLine } from '../progress-bar.ts'
-import { jsonLine, printableLine } from '../text.ts'
+import {
+  withAdvice,
+  CLIENT_OPTIONS,
+  codeOf,
+  type CliCommand,
+  EXIT,
+  type Terminal,
+  UsageError
+} from '../base/command.ts'
+import { parseTarget, withBytesClient } from '../cluster/connection.ts'
+import { ProgressBar, progressLine } from '../base/progress-bar.ts'
+import { jsonLine, printableLine } from '../base/text.ts'
 
 /** Default deadline per batch. Long enough to outlast a leader election or a compaction on a busy node. */
 const BATCH_DEADLINE_MS = 60_000

@@ -1,10 +1,10 @@
 /** `coterie query` queries an index, and `coterie reindex` makes nodes build one again. */
 import { count } from '../../../membership/base/index.ts'
-import { jsonQueryResult } from '../../http/json-values.ts'
+import { jsonQueryResult } from '../../http/base/json-values.ts'
 import { INDEX_NAME_RULE, isIndexName } from '../../protocol/index-messages.ts'
-import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
-import { parseTarget, requireStatuses, withClient } from '../connection.ts'
-import { jsonLine } from '../text.ts'
+import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../base/command.ts'
+import { parseTarget, requireStatuses, withClient } from '../cluster/connection.ts'
+import { jsonLine } from '../base/text.ts'
 import { readInput } from './run.ts'
 
 const EXAMPLE = `coterie query search '"compiler"'`

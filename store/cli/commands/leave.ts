@@ -8,20 +8,20 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { decodeAgreedState } from '../../protocol/agreed-state.ts'
 import type { ClusterView, LeaveMode } from '../../protocol/client-messages.ts'
 import { StoreError, STORE_ERROR_CODES, type StoreErrorCode } from '../../base/errors.ts'
-import { countUnsettled, type NodeStatus } from '../../admin/status.ts'
-import { describeDraining, servicesAwaited } from '../../admin/service-drain.ts'
+import { countUnsettled, type NodeStatus } from '../../health/status.ts'
+import { describeDraining, servicesAwaited } from '../../health/service-drain.ts'
 import { count, list, number, plainCount } from '../../../membership/base/index.ts'
 import type { PlacementTable } from '../../../ring/index.ts'
-import { heldWeightsIn } from '../../admin/announcement-timer.ts'
+import { heldWeightsIn } from '../../server/admin/announcement-timer.ts'
 import {
   countHolders,
   countUnavailable,
   drainShortage,
   isDissolution,
   withShrinkAdvice
-} from '../../admin/remaining-nodes.ts'
-import { announceDrains, checkDrains } from '../cluster-controls.ts'
-import { CLIENT_OPTIONS, codeOf, type CliCommand, EXIT } from '../command.ts'
+} from '../../server/admin/remaining-nodes.ts'
+import { announceDrains, checkDrains } from '../cluster/cluster-controls.ts'
+import { CLIENT_OPTIONS, codeOf, type CliCommand, EXIT } from '../base/command.ts'
 import {
   type ClusterTarget,
   fetchStatuses,
@@ -29,10 +29,10 @@ import {
   parseTarget,
   requireStatuses,
   respondingStatuses
-} from '../connection.ts'
-import { changePrinter } from '../progress-bar.ts'
-import { StallWatch } from '../stall-watch.ts'
-import { jsonLine } from '../text.ts'
+} from '../cluster/connection.ts'
+import { changePrinter } from '../base/progress-bar.ts'
+import { StallWatch } from '../cluster/stall-watch.ts'
+import { jsonLine } from '../base/text.ts'
 
 /** Interval between progress checks. */
 const POLL_MS = 200

@@ -4,9 +4,9 @@ import type { ScanItem } from '../../client/ranges/scan.ts'
 import type { SyncEvent } from '../../client/watch/events.ts'
 import { StoreError } from '../../base/errors.ts'
 import { jsonField } from '../../../membership/base/index.ts'
-import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError } from '../command.ts'
-import { parseTarget, withBytesClient } from '../connection.ts'
-import { jsonLine, printableLine } from '../text.ts'
+import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError } from '../base/command.ts'
+import { parseTarget, withBytesClient } from '../cluster/connection.ts'
+import { jsonLine, printableLine } from '../base/text.ts'
 
 const BOUNDS = ['gt', 'gte', 'lt', 'lte'] as const
 const RAW = {

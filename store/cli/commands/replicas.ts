@@ -6,15 +6,15 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { count, plainCount } from '../../../membership/base/index.ts'
 import { type PlacementTable, REPLICAS_MAX } from '../../../ring/index.ts'
-import { countHolders, drainShortage } from '../../admin/remaining-nodes.ts'
-import { countUnsettled } from '../../admin/status.ts'
+import { countHolders, drainShortage } from '../../server/admin/remaining-nodes.ts'
+import { countUnsettled } from '../../health/status.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
-import { fetchPlacement, oneNodeOf } from '../cluster-controls.ts'
-import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError } from '../command.ts'
-import { type ClusterTarget, parseTarget, requireStatuses } from '../connection.ts'
-import { changePrinter } from '../progress-bar.ts'
-import { StallWatch } from '../stall-watch.ts'
-import { jsonLine } from '../text.ts'
+import { fetchPlacement, oneNodeOf } from '../cluster/cluster-controls.ts'
+import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError } from '../base/command.ts'
+import { type ClusterTarget, parseTarget, requireStatuses } from '../cluster/connection.ts'
+import { changePrinter } from '../base/progress-bar.ts'
+import { StallWatch } from '../cluster/stall-watch.ts'
+import { jsonLine } from '../base/text.ts'
 
 /** Interval between progress checks. */
 const POLL_MS = 500

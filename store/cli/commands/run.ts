@@ -1,10 +1,10 @@
 /** `coterie run`: runs a server-side command and prints its result. */
-import { jsonResult } from '../../http/json-values.ts'
+import { jsonResult } from '../../http/base/json-values.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
-import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError } from '../command.ts'
-import { parseTarget, withClient } from '../connection.ts'
-import { inputText, parseJson } from '../json-values.ts'
-import { jsonLine } from '../text.ts'
+import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError } from '../base/command.ts'
+import { parseTarget, withClient } from '../cluster/connection.ts'
+import { inputText, parseJson } from '../base/json-values.ts'
+import { jsonLine } from '../base/text.ts'
 
 const EXAMPLE = 'coterie run transfer \'{"from":"ada","to":"ben","amount":30}\' --tag bank'
 

@@ -10,13 +10,13 @@
  * Owns: the node.
  */
 import { createSystemClock, type Log, unlessAborted } from '../../../membership/environment/index.ts'
-import { LOG_OPTIONS, createLog, withoutViewChanges } from '../logs.ts'
-import { NodeLog } from '../node-log.ts'
+import { LOG_OPTIONS, createLog, withoutViewChanges } from '../base/logs.ts'
+import { NodeLog } from '../cluster/node-log.ts'
 import { modesIn } from '../../base/file-modes.ts'
-import type { CoterieNode } from '../../start.ts'
-import type { NodeOptions } from '../../node/options.ts'
-import type { NodePlugins } from '../../node/plugins.ts'
-import { StartNotices } from '../../node/start-notices.ts'
+import type { CoterieNode } from '../../launch/start.ts'
+import type { NodeOptions } from '../../server/node/setup/options.ts'
+import type { NodePlugins } from '../../server/node/setup/plugins.ts'
+import { StartNotices } from '../../server/node/setup/start-notices.ts'
 import { list, plainCount } from '../../../membership/base/index.ts'
 import {
   type Arguments,
@@ -26,16 +26,16 @@ import {
   formatError,
   EXIT,
   type Terminal
-} from '../command.ts'
-import { loadCommands } from '../commands-file.ts'
+} from '../base/command.ts'
+import { loadCommands } from '../base/commands-file.ts'
 import { addressWarnings, checkRepair, directoryOf, withOrigin, startOptions } from '../options/start.ts'
-import { ENGINE_NAMES, engineFilesOf, loadStorage, storageModuleOf } from '../storage.ts'
-import { RejoinFile } from '../rejoin-file.ts'
-import { jsonLine } from '../text.ts'
+import { ENGINE_NAMES, engineFilesOf, loadStorage, storageModuleOf } from '../base/storage.ts'
+import { RejoinFile } from '../cluster/rejoin-file.ts'
+import { jsonLine } from '../base/text.ts'
 import { NODE_ACCESS_OPTIONS } from '../options/access.ts'
 import { parseIndexes } from '../options/indexes.ts'
 import { NODE_TLS_OPTIONS, parseTls } from '../options/tls.ts'
-import { ReplaceableDamage } from '../../scrub/replacement.ts'
+import { ReplaceableDamage } from '../../server/scrub/replacement.ts'
 
 /**
  * Prints one line on standard output per lifecycle event. Scripts parse these lines, so their text must not change.
@@ -113,7 +113,7 @@ class Reporter {
 /** The most members that a replacement store tries as seeds. */
 const SEEDS_MAX = 128
 
-const importNode = () => import('../../start.ts')
+const importNode = () => import('../../launch/start.ts')
 let nodeModule: ReturnType<typeof importNode> | undefined
 
 /** Loaded lazily so that the other commands start faster, and kept because a repair starts a second node. */

@@ -5,17 +5,17 @@
  */
 import { whenAborted } from '../../../membership/base/index.ts'
 import { createSystemClock, delay } from '../../../membership/environment/index.ts'
-import { STATUS_TIMEOUT_MS } from '../../admin/cluster-report.ts'
-import type { NodeExplanation } from '../../admin/status.ts'
+import { STATUS_TIMEOUT_MS } from '../../health/cluster-report.ts'
+import type { NodeExplanation } from '../../health/status.ts'
 import { StoreError } from '../../base/errors.ts'
 import type { Runner } from '../../client/calls/runner.ts'
 import { fetchReportOfNode } from '../../client/node-report.ts'
 import { inspectMembers } from '../../client/wait.ts'
-import { ClusterFeed, type FetchChange, type ProgressEvent, type ViewChangeEvent } from '../cluster-feed.ts'
-import type { Terminal } from '../command.ts'
-import { type ClusterTarget, reach, withRunner } from '../connection.ts'
-import { fitLine, ProgressBar } from '../progress-bar.ts'
-import { jsonLine, printableLine } from '../text.ts'
+import { ClusterFeed, type FetchChange, type ProgressEvent, type ViewChangeEvent } from '../cluster/cluster-feed.ts'
+import type { Terminal } from '../base/command.ts'
+import { type ClusterTarget, reach, withRunner } from '../cluster/connection.ts'
+import { fitLine, ProgressBar } from '../base/progress-bar.ts'
+import { jsonLine, printableLine } from '../base/text.ts'
 
 /** The delay between two inspections. */
 const POLL_MS = 500

@@ -4,10 +4,10 @@
 import { createSystemClock } from '../../../membership/environment/index.ts'
 import { traitsOf } from '../../base/error-traits.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
-import { nameOf } from '../../admin/absent-stores.ts'
-import { disagreement, type Finding, type Health, type NodeReport } from '../../admin/cluster-health.ts'
-import { STATUS_TIMEOUT_MS, plainReport, reportCluster } from '../../admin/cluster-report.ts'
-import { silentIn, withWitness } from '../../admin/reach.ts'
+import { nameOf } from '../../health/absent-stores.ts'
+import { disagreement, type Finding, type Health, type NodeReport } from '../../health/cluster-health.ts'
+import { STATUS_TIMEOUT_MS, plainReport, reportCluster } from '../../health/cluster-report.ts'
+import { silentIn, withWitness } from '../../health/reach.ts'
 import {
   firstAbsent,
   type Inspection,
@@ -16,20 +16,20 @@ import {
   WAIT_MS,
   waitForGoal,
   waitTimeout
-} from '../../admin/wait.ts'
-import { isCatchingUp, type NodeStatus } from '../../admin/status.ts'
+} from '../../health/wait.ts'
+import { isCatchingUp, type NodeStatus } from '../../health/status.ts'
 import { count, duration } from '../../../membership/base/index.ts'
-import { accessLines } from '../access-summary.ts'
-import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError, withAdvice } from '../command.ts'
-import { statusesIn } from '../../admin/member-states.ts'
-import { type ClusterTarget, fetchOwnStatuses, findWitness, parseTarget, viewAt } from '../connection.ts'
-import { indexTable } from '../index-table.ts'
-import { serviceTable } from '../service-table.ts'
-import { progressText } from '../cluster-feed.ts'
-import { fitLine, ProgressBar } from '../progress-bar.ts'
-import { SPACE_HEAD, spaceCells } from '../space-columns.ts'
-import { definitionList, table } from '../table.ts'
-import { jsonLine, printableLine } from '../text.ts'
+import { accessLines } from '../cluster/access-summary.ts'
+import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError, withAdvice } from '../base/command.ts'
+import { statusesIn } from '../../health/member-states.ts'
+import { type ClusterTarget, fetchOwnStatuses, findWitness, parseTarget, viewAt } from '../cluster/connection.ts'
+import { indexTable } from '../cluster/index-table.ts'
+import { serviceTable } from '../cluster/service-table.ts'
+import { progressText } from '../cluster/cluster-feed.ts'
+import { fitLine, ProgressBar } from '../base/progress-bar.ts'
+import { SPACE_HEAD, spaceCells } from '../cluster/space-columns.ts'
+import { definitionList, table } from '../base/table.ts'
+import { jsonLine, printableLine } from '../base/text.ts'
 import { watchCluster } from './status-watch.ts'
 
 /** In larger clusters, ready nodes are listed only if `--node` names them or `--all` is set. */

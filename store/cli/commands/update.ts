@@ -3,10 +3,10 @@
  * change.
  */
 import { checkMetadata, type Metadata } from '../../../membership/model/index.ts'
-import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../command.ts'
-import { requireStatuses, parseTarget } from '../connection.ts'
+import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../base/command.ts'
+import { requireStatuses, parseTarget } from '../cluster/connection.ts'
 import { parseTags } from '../options/start.ts'
-import { jsonLine } from '../text.ts'
+import { jsonLine } from '../base/text.ts'
 
 /** Reads the changes from the command line. @throws {UsageError}; {MembershipError} MEMBERSHIP_INVALID_OPTIONS */
 function parseChanges(given: Arguments): Partial<Metadata> {

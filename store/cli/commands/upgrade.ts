@@ -7,15 +7,21 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { duration, list } from '../../../membership/base/index.ts'
 import { createSystemClock } from '../../../membership/environment/index.ts'
-import type { NodeStatus } from '../../admin/status.ts'
-import { changeOf, planUpgrade, type UpgradePlan } from '../../admin/upgrade.ts'
+import type { NodeStatus } from '../../health/status.ts'
+import { changeOf, planUpgrade, type UpgradePlan } from '../../health/upgrade.ts'
 import { StoreError } from '../../base/errors.ts'
-import { describeLevels, describeOlderNodes } from '../../protocol/levels.ts'
-import { oneNodeOf } from '../cluster-controls.ts'
-import { CLIENT_OPTIONS, type CliCommand, EXIT } from '../command.ts'
-import { type ClusterTarget, fetchView, parseTarget, requireStatuses, respondingStatuses } from '../connection.ts'
-import { table } from '../table.ts'
-import { jsonLine } from '../text.ts'
+import { describeLevels, describeOlderNodes } from '../../protocol/cluster/levels.ts'
+import { oneNodeOf } from '../cluster/cluster-controls.ts'
+import { CLIENT_OPTIONS, type CliCommand, EXIT } from '../base/command.ts'
+import {
+  type ClusterTarget,
+  fetchView,
+  parseTarget,
+  requireStatuses,
+  respondingStatuses
+} from '../cluster/connection.ts'
+import { table } from '../base/table.ts'
+import { jsonLine } from '../base/text.ts'
 
 /** Interval between checks whether the level is in effect. */
 const POLL_MS = 100

@@ -1,8 +1,8 @@
 /** `coterie verify`: runs a local cluster of real processes under a random workload and checks every response. */
 import { plainCount } from '../../../membership/base/index.ts'
-import { type CliCommand, EXIT, UsageError, withAdvice } from '../command.ts'
-import { ENGINE_NAMES, loadStorage } from '../storage.ts'
-import { jsonLine } from '../text.ts'
+import { type CliCommand, EXIT, UsageError, withAdvice } from '../base/command.ts'
+import { ENGINE_NAMES, loadStorage } from '../base/storage.ts'
+import { jsonLine } from '../base/text.ts'
 
 const MINUTE_MS = 60_000
 const NODES_MIN = 3

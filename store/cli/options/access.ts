@@ -1,10 +1,10 @@
 /** The options of access control: the secret of a node, and the token of a client command. */
-import { createToken } from '../../access/permissions.ts'
+import { createToken } from '../../server/access/permissions.ts'
 import { createSystemRandom } from '../../../membership/environment/index.ts'
 import { checkToken } from '../../../membership/transport/client.ts'
 import type { TokenSource } from '../../../membership/transport/index.ts'
 import { optionChecks } from '../../base/validation.ts'
-import { type Arguments, type OptionSpecs, UsageError } from '../command.ts'
+import { type Arguments, type OptionSpecs, UsageError } from '../base/command.ts'
 
 /** The access options of `coterie start`. Client commands declare theirs in `CLIENT_OPTIONS`. */
 export const NODE_ACCESS_OPTIONS: OptionSpecs = Object.freeze({

@@ -9,7 +9,7 @@
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { homedir } from 'node:os'
-import { Arguments, type CliCommand, type OptionSpecs, type Setting, UsageError } from '../command.ts'
+import { Arguments, type CliCommand, type OptionSpecs, type Setting, UsageError } from '../base/command.ts'
 import { fileSettings } from './file.ts'
 import { cleanSetting, type ValueContext, type Warn } from './values.ts'
 import { clientVariables, nodeVariables, readsVariables, refuseNearMisses } from './variables.ts'

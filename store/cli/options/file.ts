@@ -6,9 +6,9 @@
  */
 import { parseJsonError } from '../../../membership/base/index.ts'
 import { decodeText, splitLines } from '../../../membership/environment/index.ts'
-import { type OptionSpec, type OptionSpecs, type Setting, unitAdvice, UsageError } from '../command.ts'
+import { type OptionSpec, type OptionSpecs, type Setting, unitAdvice, UsageError } from '../base/command.ts'
 import { containsCredential } from '../../../membership/transport/index.ts'
-import { replacementOf } from '../removed-options.ts'
+import { replacementOf } from '../base/removed-options.ts'
 import { suggestOption } from './names.ts'
 import { isProtection, parseBoolean, type Warn } from './values.ts'
 

@@ -1,9 +1,9 @@
 /** The option `--index` of `coterie start`. The node imports each module in a process of its own. */
 import { parse, resolve } from 'node:path'
-import type { Indexes } from '../../indexes/definition.ts'
+import type { Indexes } from '../../server/indexes/definition.ts'
 import { INDEX_NAME_RULE, isIndexName } from '../../protocol/index-messages.ts'
-import { type Arguments, UsageError } from '../command.ts'
-import { checkFile } from '../user-module.ts'
+import { type Arguments, UsageError } from '../base/command.ts'
+import { checkFile } from '../base/user-module.ts'
 
 /** @throws {UsageError} for a missing file, or a name that is invalid or repeated */
 export function parseIndexes(given: Arguments): Indexes {

@@ -3,7 +3,7 @@
  *
  * Pure.
  */
-import { nearest } from '../text.ts'
+import { nearest } from '../base/text.ts'
 
 /** Words that people add to an option's name without changing its meaning. */
 const FILLERS: ReadonlySet<string> = new Set([

@@ -3,7 +3,7 @@
  *
  * Pure.
  */
-import { UsageError } from '../command.ts'
+import { UsageError } from '../base/command.ts'
 
 const RATE = /^(\d+(?:\.\d+)?) ?(?:([kmg])(i)?)?(b)?(?:\/s)?$/i
 

@@ -4,9 +4,9 @@
 import { isIP } from 'node:net'
 import { isAddress, parseAddress, isLoopback } from '../../../membership/environment/index.ts'
 import { resolveOptions } from '../../../membership/model/index.ts'
-import { type NodeOptions, resolveNodeOptions } from '../../node/options.ts'
-import { type Arguments, DEFAULT_ADDRESS, type Setting, UsageError } from '../command.ts'
-import { storageModuleOf } from '../storage.ts'
+import { type NodeOptions, resolveNodeOptions } from '../../server/node/setup/options.ts'
+import { type Arguments, DEFAULT_ADDRESS, type Setting, UsageError } from '../base/command.ts'
+import { storageModuleOf } from '../base/storage.ts'
 
 /** The options of a node, except the directory, which `coterie config` does not require. */
 export type StartOptions = Omit<NodeOptions, 'directory'>

@@ -1,6 +1,6 @@
 /** The `--tls-*` options of nodes and client commands. */
 import { tlsFromFiles, type TransportTls, verifyTls } from '../../../membership/transport/index.ts'
-import { type Arguments, CLIENT_OPTIONS, type OptionSpecs, UsageError } from '../command.ts'
+import { type Arguments, CLIENT_OPTIONS, type OptionSpecs, UsageError } from '../base/command.ts'
 
 const file = (help: string): OptionSpecs[string] => ({ type: 'string', value: 'file', help })
 

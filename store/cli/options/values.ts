@@ -6,7 +6,7 @@
  */
 import { join } from 'node:path'
 import { containsCredential } from '../../../membership/transport/index.ts'
-import { type OptionSpec, type Setting, UsageError } from '../command.ts'
+import { type OptionSpec, type Setting, UsageError } from '../base/command.ts'
 
 /** Reports a setting that is ignored or looks like a mistake. */
 export type Warn = (message: string) => void

@@ -3,8 +3,8 @@
  *
  * Pure.
  */
-import { type CliCommand, type OptionSpecs, type Setting, unitAdvice, UsageError } from '../command.ts'
-import { REMOVED_OPTIONS, replacementOf } from '../removed-options.ts'
+import { type CliCommand, type OptionSpecs, type Setting, unitAdvice, UsageError } from '../base/command.ts'
+import { REMOVED_OPTIONS, replacementOf } from '../base/removed-options.ts'
 import { CREDENTIAL_OPTIONS } from './access.ts'
 import { nearMissOf, suggestOption } from './names.ts'
 import { isProtection, parseBoolean, unquote, type Warn } from './values.ts'

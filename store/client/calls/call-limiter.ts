@@ -16,7 +16,7 @@ import { DeadlineQueue } from '../../../membership/base/index.ts'
 import { CallSet } from './call-collections.ts'
 import type { Call } from './call.ts'
 import { BatchPace } from './batch-pace.ts'
-import type { FilledSessionOptions } from '../options.ts'
+import type { FilledSessionOptions } from '../base/options.ts'
 
 type Limits = Pick<FilledSessionOptions, 'operationsInFlightMax' | 'bytesInFlightMax' | 'operationsWaitingMax'>
 

@@ -7,7 +7,7 @@
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { Address } from '../../../membership/environment/index.ts'
 import type { StoreError } from '../../base/errors.ts'
-import { RESTORE_UNFINISHED } from '../../protocol/restore-state.ts'
+import { RESTORE_UNFINISHED } from '../../protocol/cluster/restore-state.ts'
 import type { Call, ErrorResponse } from './call.ts'
 import { findRejection } from '../routing/lockout.ts'
 import type { NodeHealth, FailureKind } from '../routing/node-health.ts'

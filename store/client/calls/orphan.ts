@@ -8,7 +8,7 @@
  * Owns one timer.
  */
 import type { CancelTimer } from '../../../membership/environment/index.ts'
-import type { DetachableClock } from '../detachable-clock.ts'
+import type { DetachableClock } from '../base/detachable-clock.ts'
 import type { Call } from './call.ts'
 
 /** Longer than any pause between the calls of one operation. */

@@ -36,19 +36,19 @@ import {
   type ResponseTo,
   type SuccessResponse
 } from './call.ts'
-import { callDeadlineMs, type CallOptions, type FilledSessionOptions } from '../options.ts'
+import { callDeadlineMs, type CallOptions, type FilledSessionOptions } from '../base/options.ts'
 import { callSignal } from '../../base/validation.ts'
 import { createWarnOnce, type WarnOnce } from '../../base/warnings.ts'
 import type { LockoutListener } from '../routing/lockout.ts'
-import { DetachableClock } from '../detachable-clock.ts'
+import { DetachableClock } from '../base/detachable-clock.ts'
 import { Orphan } from './orphan.ts'
 import { Outbox } from './outbox.ts'
 import type { Router } from '../routing/router.ts'
 import { SeedFinder } from '../routing/seed-finder.ts'
 import { Session, type SessionInput } from './session.ts'
-import { WriteGate } from '../snapshot/write-gate.ts'
-import { WatchLinks } from '../watch/links.ts'
-import { WriteOrder } from '../writes/write-order.ts'
+import { WriteGate } from './write-gate.ts'
+import { WatchLinks } from './links.ts'
+import { WriteOrder } from './write-order.ts'
 
 /** Maximum number of invalid messages that are logged. */
 const INVALID_LOGGED_MAX = 20

@@ -1,6 +1,6 @@
 /**
  * Acquires a lock or the leadership of an election. It sends `take` until that succeeds, and sleeps in the client's
- * waiter group in between. ../../commands/lock.ts describes the protocol.
+ * waiter group in between. ../../server/commands/built-in/lock.ts describes the protocol.
  *
  * Each call owns a timer for `waitMs`, listeners on its signals, and its place in the queue.
  */
@@ -8,17 +8,23 @@ import { delay } from '../../../membership/environment/index.ts'
 import { whenAborted } from '../../../membership/base/index.ts'
 import { callSignal, optionChecks } from '../../base/validation.ts'
 import { StoreError } from '../../base/errors.ts'
-import { BUILT_IN } from '../../protocol/built-in-inputs.ts'
-import { decodeLock, isHeld, LOCK_TTL_MS_MAX, type LockRefusal, type TakeInput } from '../../protocol/lock-records.ts'
-import { isTransient, RETRY_MS, startLease } from '../outages.ts'
+import { BUILT_IN } from '../../protocol/records/built-in-inputs.ts'
+import {
+  decodeLock,
+  isHeld,
+  LOCK_TTL_MS_MAX,
+  type LockRefusal,
+  type TakeInput
+} from '../../protocol/records/lock-records.ts'
+import { isTransient, RETRY_MS, startLease } from '../base/outages.ts'
 import { PURPOSE } from '../calls/call.ts'
-import { keepAlive } from '../detachable-clock.ts'
+import { keepAlive } from '../base/detachable-clock.ts'
 import { type CoordinationComponents, coordinationKey, type LockOptions } from './coordination.ts'
 import { abandon, type Grant, HeldLock } from './held-lock.ts'
-import type { Lock } from './lock-types.ts'
-import type { CallOptions } from '../options.ts'
+import type { Lock } from '../base/lock-types.ts'
+import type { CallOptions } from '../base/options.ts'
 import { WaiterGroup } from './waiter-group.ts'
-import { OPTIONS } from '../method-options.ts'
+import { OPTIONS } from '../requests/method-options.ts'
 
 const TTL_MS = 10_000
 const QUEUE_FULL_RETRY_MS = 1000

@@ -1,5 +1,5 @@
 /**
- * Runs a job once per period, in the process that claims the period first (../../commands/claim.ts).
+ * Runs a job once per period, in the process that claims the period first (../../server/commands/built-in/claim.ts).
  *
  * Owns a timer, and listeners on the signals that stop it.
  */
@@ -8,11 +8,11 @@ import { whenAborted } from '../../../membership/base/index.ts'
 import { callSignal, optionChecks } from '../../base/validation.ts'
 import { forCaller, fromApplication, keepFrames } from '../../base/caller-stack.ts'
 import { StoreError } from '../../base/errors.ts'
-import { BUILT_IN, type ClaimInput } from '../../protocol/built-in-inputs.ts'
-import { isTransient, RETRY_MS } from '../outages.ts'
+import { BUILT_IN, type ClaimInput } from '../../protocol/records/built-in-inputs.ts'
+import { isTransient, RETRY_MS } from '../base/outages.ts'
 import { BACKGROUND } from '../calls/call.ts'
 import { type CoordinationComponents, coordinationKey, type OnceOptions, type JobContext } from './coordination.ts'
-import { OPTIONS } from '../method-options.ts'
+import { OPTIONS } from '../requests/method-options.ts'
 
 /**
  * A long wait checks the wall clock at this interval. Timers follow the monotonic clock, which drifts and stops during

@@ -1,6 +1,6 @@
 /**
  * The calls of one client that wait for one lock. The group tells each of them when to send `take` again (see
- * ../../commands/lock.ts).
+ * ../../server/commands/built-in/lock.ts).
  *
  * It watches the lock's partition for its own wake keys, so a handoff wakes one waiter in one client. When the lock's
  * record expires, all groups are told. Each then reads the records, which costs no log entry, and gives the groups
@@ -18,9 +18,9 @@ import {
   queueKey,
   waiterId,
   wakeKey
-} from '../../protocol/lock-records.ts'
+} from '../../protocol/records/lock-records.ts'
 import { FROM_NOW } from '../../protocol/watch-messages.ts'
-import { isPositionLost, isTransient, RETRY_MS } from '../outages.ts'
+import { isPositionLost, isTransient, RETRY_MS } from '../base/outages.ts'
 import { BACKGROUND } from '../calls/call.ts'
 import type { CoordinationComponents } from './coordination.ts'
 import type { ChangeFeed } from '../watch/feed.ts'

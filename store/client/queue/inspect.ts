@@ -2,9 +2,9 @@
  * Reads queues without changing them: their names, the state of a shard, counts and jobs. Nothing here is logged, and
  * the permission to read is enough.
  */
-import { lost, withHistory } from '../../protocol/job-attempts.ts'
-import { type KeyRange, prefixEnd } from '../../protocol/key-range.ts'
-import { reportedState } from '../../protocol/queue-duplicates.ts'
+import { lost, withHistory } from '../../protocol/records/job-attempts.ts'
+import { type KeyRange, prefixEnd } from '../../protocol/records/key-range.ts'
+import { reportedState } from '../../protocol/records/queue-duplicates.ts'
 import {
   type JobRecord,
   type ListItem,
@@ -14,14 +14,14 @@ import {
   queueOfKey,
   sortable,
   type WorkerRecord
-} from '../../protocol/queue-records.ts'
+} from '../../protocol/records/queue-records.ts'
 import { type ShardState, shardState } from '../../protocol/queue-state.ts'
 import { entriesOf } from '../../protocol/scan-messages.ts'
-import { decodeUserValue } from '../../protocol/user-values.ts'
-import type { CallOptions } from '../options.ts'
-import type { RequestWindow } from '../pace.ts'
-import { recordPages, windowFor } from '../records.ts'
-import { BYTES_MAX, readMany } from '../requests.ts'
+import { decodeUserValue } from '../../protocol/records/user-values.ts'
+import type { CallOptions } from '../base/options.ts'
+import type { RequestWindow } from '../base/pace.ts'
+import { recordPages, windowFor } from '../requests/records.ts'
+import { BYTES_MAX, readMany } from '../requests/requests.ts'
 import { type PerformOptions, RECORDS } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import type { JobInfo, JobState, QueueCounts } from './job-info.ts'

@@ -6,7 +6,7 @@
  * Pure, given the reads.
  */
 import { StoreError } from '../../base/errors.ts'
-import type { RequestWindow } from '../pace.ts'
+import type { RequestWindow } from '../base/pace.ts'
 
 export const LISTED_JOBS_MAX = 256
 const FIRST_JOBS = 32

@@ -5,7 +5,7 @@
  *
  * Pure.
  */
-import { QUEUE_LIMITS } from '../../protocol/queue-records.ts'
+import { QUEUE_LIMITS } from '../../protocol/records/queue-records.ts'
 
 export const LOOKAHEAD_MS = 100
 

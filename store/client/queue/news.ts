@@ -5,8 +5,8 @@
  * Owns the feed, and the timer that replaces it after a failure.
  */
 import type { CancelTimer } from '../../../membership/environment/index.ts'
-import { newsPrefix, type QueueResult } from '../../protocol/queue-records.ts'
-import { isPositionLost, isTransient, RETRY_MS } from '../outages.ts'
+import { newsPrefix, type QueueResult } from '../../protocol/records/queue-records.ts'
+import { isPositionLost, isTransient, RETRY_MS } from '../base/outages.ts'
 import type { Runner } from '../calls/runner.ts'
 import { startQueueFeed } from '../watch/create-source.ts'
 import type { ChangeFeed } from '../watch/feed.ts'

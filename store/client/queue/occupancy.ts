@@ -1,10 +1,10 @@
 /** Finds the queues that have jobs among many, with one read per partition instead of a scan per shard. */
 import { Semaphore } from '../../../membership/base/index.ts'
-import { type Head, PATHS, shardPrefix, SHARDS } from '../../protocol/queue-records.ts'
+import { type Head, PATHS, shardPrefix, SHARDS } from '../../protocol/records/queue-records.ts'
 import type { Runner } from '../calls/runner.ts'
-import type { CallOptions } from '../options.ts'
+import type { CallOptions } from '../base/options.ts'
 import { RECORDS } from '../calls/call.ts'
-import { readMany } from '../requests.ts'
+import { readMany } from '../requests/requests.ts'
 
 /** The reads are small, and each unavailable partition holds its turn until the deadline. */
 const CONCURRENT_READS_MAX = 128

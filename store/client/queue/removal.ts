@@ -5,7 +5,7 @@
  * add jobs faster than it deletes them. Every step may be repeated, and leaves a queue that works.
  */
 import { StoreError } from '../../base/errors.ts'
-import { prefixEnd } from '../../protocol/key-range.ts'
+import { prefixEnd } from '../../protocol/records/key-range.ts'
 import {
   type ListItem,
   nameKey,
@@ -14,7 +14,7 @@ import {
   shardPrefix,
   SHARDS,
   sortable
-} from '../../protocol/queue-records.ts'
+} from '../../protocol/records/queue-records.ts'
 import {
   PURGED_JOBS_MAX,
   type PurgeState,
@@ -26,10 +26,10 @@ import {
 import { entriesOf } from '../../protocol/scan-messages.ts'
 import { RECORDS } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
-import { runCommand } from '../commands.ts'
-import type { CallOptions } from '../options.ts'
-import type { RequestWindow } from '../pace.ts'
-import { readRecord, recordPages, windowFor, writeRecords } from '../records.ts'
+import { runCommand } from '../requests/commands.ts'
+import type { CallOptions } from '../base/options.ts'
+import type { RequestWindow } from '../base/pace.ts'
+import { readRecord, recordPages, windowFor, writeRecords } from '../requests/records.ts'
 import { ShardReader } from './inspect.ts'
 
 /** Bounds the IDs in memory, and the load on the nodes. It divides `SHARDS`. */

@@ -8,10 +8,10 @@
  *
  * Owns the reads in flight.
  */
-import { SHARDS } from '../../protocol/queue-records.ts'
+import { SHARDS } from '../../protocol/records/queue-records.ts'
 import { BACKGROUND, WHILE_ARRIVING } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
-import { Pace, RequestWindow } from '../pace.ts'
+import { Pace, RequestWindow } from '../base/pace.ts'
 import { ShardReader } from './inspect.ts'
 import { bytesOf } from './listing-steps.ts'
 import type { RunningJob } from './running-job.ts'

@@ -4,23 +4,23 @@
  * It scans the keys in order, without values, and deletes them in rounds with one write per partition. A round has many
  * keys because they spread over all partitions, and small writes would cost more. A scan returns no key before every
  * partition has responded, so the rounds of a clear that cannot read some partition have no effect. On a thin link,
- * only some partitions get their writes at a time (../pace.ts).
+ * only some partitions get their writes at a time (../base/pace.ts).
  *
- * The client's later writes do not wait for the scan (../writes/write-order.ts). Their keys are cleared ahead of it, and
+ * The client's later writes do not wait for the scan (../calls/write-order.ts). Their keys are cleared ahead of it, and
  * the rounds leave them out. With a `limit`, only the scan can tell whether an existing key is to be deleted, so a write
  * to such a key does wait.
  *
  * Owns nothing: `PageFetcher` makes the calls.
  */
 import { StoreError } from '../../base/errors.ts'
-import { compareKeys, type KeyRange, keyText } from '../../protocol/key-range.ts'
-import type { CallOptions } from '../options.ts'
-import { countFitting, Pace } from '../pace.ts'
-import { type FetchOptions, PageFetcher, type Pages, type ScanComponents } from './page-fetcher.ts'
-import { KEYS_ONLY, readMany } from '../requests.ts'
+import { compareKeys, type KeyRange, keyText } from '../../protocol/records/key-range.ts'
+import type { CallOptions } from '../base/options.ts'
+import { countFitting, Pace } from '../base/pace.ts'
+import { type FetchOptions, PageFetcher, type Pages, type ScanComponents } from '../requests/page-fetcher.ts'
+import { KEYS_ONLY, readMany } from '../requests/requests.ts'
 import { readFromSnapshot } from '../snapshot/reads.ts'
 import { ClientSnapshot, pagesFor } from '../snapshot/snapshot.ts'
-import type { RangeWrite } from '../writes/write-order.ts'
+import type { RangeWrite } from '../calls/write-order.ts'
 import { MergedScan, SCAN_BYTES_MAX } from './scan.ts'
 
 /** Maximum number of keys in one write. */

@@ -7,9 +7,9 @@
  * Owns nothing: `Pages` makes the requests.
  */
 import { StoreError } from '../../base/errors.ts'
-import { isEmpty, rest } from '../../protocol/key-range.ts'
-import { WIRE_LIMITS } from '../../protocol/wire-limits.ts'
-import type { Pages } from './page-fetcher.ts'
+import { isEmpty, rest } from '../../protocol/records/key-range.ts'
+import { WIRE_LIMITS } from '../../protocol/records/wire-limits.ts'
+import type { Pages } from '../requests/page-fetcher.ts'
 
 /** The number of keys that a node examines for one page. */
 const PAGE_KEYS = WIRE_LIMITS.scanItemsMax

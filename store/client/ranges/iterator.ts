@@ -8,10 +8,10 @@
  */
 import { AbstractIterator } from '#abstract-level'
 import { StoreError } from '../../base/errors.ts'
-import type { FetchOptions, ScanComponents } from './page-fetcher.ts'
+import type { FetchOptions, ScanComponents } from '../requests/page-fetcher.ts'
 import { pagesFor } from '../snapshot/snapshot.ts'
 import { MergedScan } from './scan.ts'
-import { OPTIONS } from '../method-options.ts'
+import { OPTIONS } from '../requests/method-options.ts'
 
 /** The options that abstract-level passes to `_iterator`, with encoded bounds. */
 export interface IteratorOptions extends FetchOptions {

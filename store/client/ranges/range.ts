@@ -5,9 +5,9 @@
  */
 import { bound } from '../../base/option-table.ts'
 import { optionChecks } from '../../base/validation.ts'
-import { isBuiltIn } from '../encodings.ts'
-import { OPTIONS } from '../method-options.ts'
-import type { CountOptions } from '../options.ts'
+import { isBuiltIn } from '../base/encodings.ts'
+import { OPTIONS } from '../requests/method-options.ts'
+import type { CountOptions } from '../base/options.ts'
 
 /** A client or a sublevel. */
 export interface KeyEncoder {

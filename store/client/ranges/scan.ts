@@ -12,10 +12,10 @@
  */
 import { StoreError } from '../../base/errors.ts'
 import { clampRange } from '../../protocol/key-limit.ts'
-import { compareKeys, isEmpty, isWithin, type KeyRange, rest, successor } from '../../protocol/key-range.ts'
+import { compareKeys, isEmpty, isWithin, type KeyRange, rest, successor } from '../../protocol/records/key-range.ts'
 import type { Page, ScanSpec } from '../../protocol/scan-messages.ts'
-import { WIRE_LIMITS } from '../../protocol/wire-limits.ts'
-import type { FetchedPage, FetchRequest, Pages, PartitionGroup } from './page-fetcher.ts'
+import { WIRE_LIMITS } from '../../protocol/records/wire-limits.ts'
+import type { FetchedPage, FetchRequest, Pages, PartitionGroup } from '../requests/page-fetcher.ts'
 
 /** The minimum number of keys that the first round advances by. It is small, since many callers want only a few. */
 const FIRST_KEYS = 32

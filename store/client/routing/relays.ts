@@ -1,6 +1,6 @@
 /**
  * Routes requests around a leader that this client cannot reach. The client sends the request to another node, with a
- * list of the unreachable addresses, and that node forwards it to the leader (../../node/client-relay.ts).
+ * list of the unreachable addresses, and that node forwards it to the leader (../../server/node/calls/client-relay.ts).
  *
  * Unreachable nodes are probed from time to time, and any response ends the detour. A probe is a read of no keys, to
  * which every node responds at once, if only with a redirect. Probes also find out when a suspect replica can serve

@@ -10,7 +10,7 @@
  */
 import type { Address } from '../../../membership/environment/index.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
-import { describeCluster } from '../../protocol/cluster-number.ts'
+import { describeCluster } from '../../protocol/cluster/cluster-number.ts'
 import { StoreError } from '../../base/errors.ts'
 
 export class SeedCheck {

@@ -7,7 +7,7 @@ import type { Address, CancelTimer } from '../../../membership/environment/index
 import { StoreError } from '../../base/errors.ts'
 import { SNAPSHOT_LIMITS, type SnapshotResult, type SnapshotStep } from '../../protocol/snapshot-messages.ts'
 import { type PerformOptions, PURPOSE, type SnapshotCallBody, type SuccessResponse } from '../calls/call.ts'
-import type { CallOptions } from '../options.ts'
+import type { CallOptions } from '../base/options.ts'
 import type { Runner } from '../calls/runner.ts'
 
 /** Two renewals in a row may be lost without losing a pin. */

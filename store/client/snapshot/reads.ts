@@ -8,14 +8,21 @@ import { unlessAborted } from '../../../membership/environment/index.ts'
 import { routingKey } from '../../../ring/index.ts'
 import { callSignal, optionChecks } from '../../base/validation.ts'
 import { StoreError } from '../../base/errors.ts'
-import { isInternalKey } from '../../protocol/internal-keys.ts'
-import { commonPrefix, compareKeys, isEmpty, type KeyRange, rangeOf, tagOfRange } from '../../protocol/key-range.ts'
-import { callConsistency, callDeadlineMs, type CallOptions, CLIENT_LIMITS } from '../options.ts'
-import type { FetchedPage, FetchOptions, FetchRequest, Pages, PartitionGroup } from '../ranges/page-fetcher.ts'
-import { type ByteReadOptions, checkKey, KEYS_ONLY } from '../requests.ts'
-import { Pace } from '../pace.ts'
+import { isInternalKey } from '../../protocol/records/internal-keys.ts'
+import {
+  commonPrefix,
+  compareKeys,
+  isEmpty,
+  type KeyRange,
+  rangeOf,
+  tagOfRange
+} from '../../protocol/records/key-range.ts'
+import { callConsistency, callDeadlineMs, type CallOptions, CLIENT_LIMITS } from '../base/options.ts'
+import type { FetchedPage, FetchOptions, FetchRequest, Pages, PartitionGroup } from '../requests/page-fetcher.ts'
+import { type ByteReadOptions, checkKey, KEYS_ONLY } from '../requests/requests.ts'
+import { Pace } from '../base/pace.ts'
 import type { Runner } from '../calls/runner.ts'
-import { TTLS, VERSIONS } from '../versions.ts'
+import { TTLS, VERSIONS } from '../requests/versions.ts'
 import type { PinSet } from './pin-set.ts'
 
 export interface SnapshotSource {
@@ -45,7 +52,7 @@ async function pinsOf({ runner, pins, taken }: SnapshotSource, options: CallOpti
 
 const quote = (bytes: Uint8Array): string => Buffer.from(bytes).toString().slice(0, 100)
 
-/** Like `readMany` (../requests.ts). */
+/** Like `readMany` (../requests/requests.ts). */
 export async function readFromSnapshot(
   source: SnapshotSource,
   keys: readonly Uint8Array[],

@@ -5,12 +5,12 @@
  * Owns: each snapshot's pins and its barrier in the write gate.
  */
 import { StoreError } from '../../base/errors.ts'
-import { keyText } from '../../protocol/key-range.ts'
+import { keyText } from '../../protocol/records/key-range.ts'
 import type { Runner } from '../calls/runner.ts'
 import type { PinSet } from './pin-set.ts'
 import type { SnapshotSource } from './reads.ts'
 import { takeSnapshot } from './take.ts'
-import type { Barrier } from './write-gate.ts'
+import type { Barrier } from '../calls/write-gate.ts'
 
 export class SharedSnapshot implements SnapshotSource {
   readonly runner: Runner

@@ -6,14 +6,14 @@
 import { AbstractSnapshot } from '#abstract-level'
 import { describeValue } from '../../../membership/base/index.ts'
 import { optionChecks } from '../../base/validation.ts'
-import { callDeadlineMs } from '../options.ts'
-import { type FetchOptions, PageFetcher, type Pages, type ScanComponents } from '../ranges/page-fetcher.ts'
-import { checkKey } from '../requests.ts'
+import { callDeadlineMs } from '../base/options.ts'
+import { type FetchOptions, PageFetcher, type Pages, type ScanComponents } from '../requests/page-fetcher.ts'
+import { checkKey } from '../requests/requests.ts'
 import type { Runner } from '../calls/runner.ts'
 import { SnapshotPages, type SnapshotSource } from './reads.ts'
 import type { SharedSnapshot, SnapshotQueue } from './shared-snapshot.ts'
 import { forCaller } from '../../base/caller-stack.ts'
-import { OPTIONS } from '../method-options.ts'
+import { OPTIONS } from '../requests/method-options.ts'
 
 /** The options of `snapshot`. */
 export interface SnapshotOptions {

@@ -1,16 +1,16 @@
 /**
- * Commits steps together with the checks of their fences (../writes/fence.ts), and ties ephemeral puts to the client's
- * session. If a fence has only been renewed, the same steps are committed again with a new check. That is safe because
- * the failed attempt is in the home's log, and can never commit (rule X6).
+ * Commits steps together with the checks of their fences (../requests/fence.ts), and ties ephemeral puts to the
+ * client's session. If a fence has only been renewed, the same steps are committed again with a new check. That is safe
+ * because the failed attempt is in the home's log, and can never commit (rule X6).
  *
  * Owns nothing: the runner makes the calls.
  */
 import { StoreError } from '../../base/errors.ts'
 import type { TransactionStep } from '../../protocol/client-messages.ts'
 import { splitTransaction } from '../../protocol/transaction-parts.ts'
-import type { EphemeralKeys } from '../writes/ephemeral-keys.ts'
-import type { Fence } from '../writes/fence.ts'
-import type { CallOptions } from '../options.ts'
+import type { EphemeralKeys } from './ephemeral-keys.ts'
+import type { Fence } from '../requests/fence.ts'
+import type { CallOptions } from '../base/options.ts'
 import type { Runner } from '../calls/runner.ts'
 import { type Commit, commit, sizeProblem } from './commit.ts'
 

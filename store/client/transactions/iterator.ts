@@ -20,7 +20,7 @@ import {
   successor,
   tagOfRange,
   upTo
-} from '../../protocol/key-range.ts'
+} from '../../protocol/records/key-range.ts'
 import type { Page } from '../../protocol/scan-messages.ts'
 import type { IteratorOptions } from '../ranges/iterator.ts'
 import type { ConsumedRange, KnownKey } from './read-set.ts'

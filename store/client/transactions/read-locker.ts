@@ -1,17 +1,17 @@
 /**
  * Takes the read locks for the next attempt of a reader that has met a conflict (rule X15). The leader's side is in
- * ../../replication/leader/transactions/read-locks.ts.
+ * ../../server/replication/leader/transactions/read-locks.ts.
  *
  * Owns the attempt's locks until `release`.
  */
 import { StoreError } from '../../base/errors.ts'
 import { stepsBytes, type TransactionStep } from '../../protocol/client-messages.ts'
-import { keyText } from '../../protocol/key-range.ts'
-import { ATOMIC_RESPONSE_LEVEL } from '../../protocol/levels.ts'
+import { keyText } from '../../protocol/records/key-range.ts'
+import { ATOMIC_RESPONSE_LEVEL } from '../../protocol/cluster/levels.ts'
 import { AGE_RANKS, ageOf } from '../../protocol/transaction-parts.ts'
 import { READ_LOCKED } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
-import type { CallOptions } from '../options.ts'
+import type { CallOptions } from '../base/options.ts'
 import { splitChecks } from './commit.ts'
 
 /** A lock lasts this long, plus twice the duration of the last attempt, unless it is released. */

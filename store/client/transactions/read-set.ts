@@ -7,7 +7,7 @@
  * Pure.
  */
 import type { TransactionStep } from '../../protocol/client-messages.ts'
-import { isEmpty, isWithin, type KeyRange, keyText } from '../../protocol/key-range.ts'
+import { isEmpty, isWithin, type KeyRange, keyText } from '../../protocol/records/key-range.ts'
 
 export interface KnownKey {
   readonly key: Uint8Array

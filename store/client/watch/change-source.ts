@@ -7,7 +7,7 @@ import { StoreError } from '../../base/errors.ts'
 import type { CommittedChange } from '../../protocol/packed-changes.ts'
 import { type CursorMark, decodeCursor } from './cursor.ts'
 import { ChangeFeed, type FeedOptions } from './feed.ts'
-import type { WatchLinks } from './links.ts'
+import type { WatchLinks } from '../calls/links.ts'
 import type { WatchSource } from './source.ts'
 
 export interface ChangeSourceOptions extends FeedOptions {

@@ -16,7 +16,7 @@ import { constants, deflateRawSync, inflateRawSync } from 'node:zlib'
 import { ByteReader, writeVarint } from '../../../membership/base/index.ts'
 import { checks } from '../../base/validation.ts'
 import { StoreError } from '../../base/errors.ts'
-import { FORMAT_VERSIONS } from '../../protocol/versions.ts'
+import { FORMAT_VERSIONS } from '../../protocol/cluster/versions.ts'
 
 const FORMATS = Object.freeze({ plain: 1, compressed: 2, truncated: FORMAT_VERSIONS.watchCursor })
 

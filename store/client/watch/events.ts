@@ -3,7 +3,7 @@
  *
  * Pure: types.
  */
-import type { CallOptions } from '../options.ts'
+import type { CallOptions } from '../base/options.ts'
 
 /** Options of `watch`. */
 export interface WatchOptions extends CallOptions {

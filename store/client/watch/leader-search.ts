@@ -15,7 +15,7 @@
 import { backoff } from '../../../membership/base/index.ts'
 import type { Address, CancelTimer } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../base/errors.ts'
-import type { Route, WatchLinks } from './links.ts'
+import type { Route, WatchLinks } from '../calls/links.ts'
 
 interface LeaderSearchOwner {
   /** Subscribes to the partition. The search then expects `accepted` or `lost`. */

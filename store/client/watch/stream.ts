@@ -7,7 +7,7 @@
 import { type CancelTimer, setIoTimeout } from '../../../membership/environment/index.ts'
 import type { WatchBatch, WatchResponse, WatchUpdate, WorkerReport } from '../../protocol/watch-messages.ts'
 import type { WatchScope } from './cursor.ts'
-import type { LinkedStream, Route, WatchLinks } from './links.ts'
+import type { LinkedStream, Route, WatchLinks } from '../calls/links.ts'
 
 export interface ClientStreamOwner {
   /** Handles the next batch. Returns false if the batch is invalid. */

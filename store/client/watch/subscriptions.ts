@@ -13,7 +13,7 @@ import type { StoreError } from '../../base/errors.ts'
 import type { WatchBatch } from '../../protocol/watch-messages.ts'
 import type { WatchScope } from './cursor.ts'
 import { LeaderSearch } from './leader-search.ts'
-import type { Route, WatchLinks } from './links.ts'
+import type { Route, WatchLinks } from '../calls/links.ts'
 import { ClientStream, type ClientStreamOwner } from './stream.ts'
 
 export interface SubscriptionsOwner {

@@ -9,12 +9,12 @@ import { callSignal, optionChecks } from '../../base/validation.ts'
 import { forCaller } from '../../base/caller-stack.ts'
 import { StoreError } from '../../base/errors.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
-import { keepAlive } from '../detachable-clock.ts'
-import { callDeadlineMs } from '../options.ts'
+import { keepAlive } from '../base/detachable-clock.ts'
+import { callDeadlineMs } from '../base/options.ts'
 import type { CursorMark } from './cursor.ts'
 import type { ChangeEvent, SyncEvent, SyncWatchOptions } from './events.ts'
 import type { SourceEvent, WatchSource, WatchSourceOptions } from './source.ts'
-import { OPTIONS } from '../method-options.ts'
+import { OPTIONS } from '../requests/method-options.ts'
 
 interface WatcherComponents<K, V> {
   readonly createSource: (wake: () => void) => WatchSource

@@ -8,9 +8,9 @@
  */
 import { optionChecks } from '../../base/validation.ts'
 import type { TransactionStep } from '../../protocol/client-messages.ts'
-import { hasReader, refuseForeignSublevel } from '../call-arguments.ts'
-import { OPTIONS } from '../method-options.ts'
-import { conditionOf, type FenceOptions, type PutConditions } from '../options.ts'
+import { hasReader, refuseForeignSublevel } from '../requests/call-arguments.ts'
+import { OPTIONS } from '../requests/method-options.ts'
+import { conditionOf, type FenceOptions, type PutConditions } from '../base/options.ts'
 import { type KeyEncoder, storedKey } from '../ranges/range.ts'
 
 /** The option that holds the checks of a batch, in their order. */

@@ -20,7 +20,7 @@ import { callSignal } from '../../base/validation.ts'
 import { hasTrait } from '../../base/error-traits.ts'
 import { StoreError } from '../../base/errors.ts'
 import { BatchPace } from '../calls/batch-pace.ts'
-import { callDeadlineMs, type CallOptions, CLIENT_LIMITS, type FilledSessionOptions } from '../options.ts'
+import { callDeadlineMs, type CallOptions, CLIENT_LIMITS, type FilledSessionOptions } from '../base/options.ts'
 
 /** Maximum weight of the batches of a lane that have had their turn. A single batch may weigh more. */
 const WEIGHT_IN_FLIGHT_MAX = 1024

@@ -9,14 +9,14 @@
  * Owns the groups that have not been sent.
  */
 import { inMicrotask } from '../../../membership/environment/index.ts'
-import { BUILT_IN, type IncrementInput, SHARED_INCREMENTS_MAX } from '../../protocol/built-in-inputs.ts'
+import { BUILT_IN, type IncrementInput, SHARED_INCREMENTS_MAX } from '../../protocol/records/built-in-inputs.ts'
 import { describeThrown } from '../../protocol/command-outcome.ts'
-import { cannotAdd, type Count, sumOf } from '../../protocol/counter.ts'
-import { keyText } from '../../protocol/key-range.ts'
-import { SHARED_INCREMENT_LEVEL } from '../../protocol/levels.ts'
+import { cannotAdd, type Count, sumOf } from '../../protocol/records/counter.ts'
+import { keyText } from '../../protocol/records/key-range.ts'
+import { SHARED_INCREMENT_LEVEL } from '../../protocol/cluster/levels.ts'
 import type { Runner } from '../calls/runner.ts'
-import { commandFailure, runCommand } from '../commands.ts'
-import type { CallOptions } from '../options.ts'
+import { commandFailure, runCommand } from '../requests/commands.ts'
+import type { CallOptions } from '../base/options.ts'
 
 const INCREMENT = `${BUILT_IN}increment`
 

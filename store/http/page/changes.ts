@@ -1,9 +1,9 @@
 /** The list of view changes, each with the reports and votes that decided it. */
 import { html, nothing, type TemplateResult } from 'lit-html'
 import { repeat } from 'lit-html/directives/repeat.js'
-import { describeChange } from '../../admin/change-words.ts'
-import type { Overview } from '../overview.ts'
-import type { ViewChangeEntry } from '../view-change-log.ts'
+import { describeChange } from '../../health/change-words.ts'
+import type { Overview } from '../reports/overview.ts'
+import type { ViewChangeEntry } from '../reports/view-change-log.ts'
 import { count, latency, list, timeOfDay, truncatedList } from './format.ts'
 
 /** Summarizes a view change, such as `20 nodes joined` or `n7 was removed`. */

@@ -1,7 +1,7 @@
 /** The top of the dashboard: the navigation bar, and the headline with the cluster's health and the next step. */
 import { html, nothing, type TemplateResult } from 'lit-html'
-import type { Finding, Health } from '../../admin/cluster-health.ts'
-import type { Overview } from '../overview.ts'
+import type { Finding, Health } from '../../health/cluster-health.ts'
+import type { Overview } from '../reports/overview.ts'
 import { session } from './api.ts'
 import { count, list } from './format.ts'
 

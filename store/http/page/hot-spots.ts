@@ -1,10 +1,10 @@
 /** The partitions and keys with the most requests in the last one to two minutes. */
 import { html, nothing, type TemplateResult } from 'lit-html'
-import type { HotKeyList } from '../hot-keys.ts'
-import type { JsonKey } from '../key-browser.ts'
-import type { Overview } from '../overview.ts'
+import type { HotKeyList } from '../reports/hot-keys.ts'
+import type { JsonKey } from '../data/key-browser.ts'
+import type { Overview } from '../reports/overview.ts'
 import { RequestError } from './api.ts'
-import { displayKey } from '../byte-text.ts'
+import { displayKey } from '../data/byte-text.ts'
 import { latency, list, number, UNKNOWN } from './format.ts'
 import { failureNotice } from './sign-in.ts'
 

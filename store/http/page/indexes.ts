@@ -1,6 +1,6 @@
 /** The indexes: their states, how far they are built, their lag, and the keys that they have left out. */
 import { html, type TemplateResult } from 'lit-html'
-import type { IndexHealth } from '../../admin/index-health.ts'
+import type { IndexHealth } from '../../health/index-health.ts'
 import { count, latency, number } from './format.ts'
 
 function row({ name, state, versions, nodes, partitions, lagMs, rejected }: IndexHealth): TemplateResult {

@@ -5,7 +5,7 @@
  * Keys and values are untrusted. They reach the document as text nodes only, and never appear in the dashboard's URL.
  */
 import { html, nothing, render, type TemplateResult } from 'lit-html'
-import type { JsonKey, KeyEntry, KeyPage, ListedKey } from '../key-browser.ts'
+import type { JsonKey, KeyEntry, KeyPage, ListedKey } from '../data/key-browser.ts'
 import { getJson, request, RequestError, session } from './api.ts'
 import {
   bytesOfKey,
@@ -17,7 +17,7 @@ import {
   percentEncoded,
   type ValueFormat,
   valueText
-} from '../byte-text.ts'
+} from '../data/byte-text.ts'
 import { binarySize, count, duration, number, timeOfDay, UNKNOWN } from './format.ts'
 import { failureNotice } from './sign-in.ts'
 

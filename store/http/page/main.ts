@@ -1,7 +1,7 @@
 /** The dashboard's entry point: polls the node while the tab is visible, and passes the results to the panels. */
 import { html, nothing, render } from 'lit-html'
-import type { HotKeyList } from '../hot-keys.ts'
-import type { Overview } from '../overview.ts'
+import type { HotKeyList } from '../reports/hot-keys.ts'
+import type { Overview } from '../reports/overview.ts'
 import { getJson, poll, RequestError, session } from './api.ts'
 import { changesPanel } from './changes.ts'
 import { showControls } from './controls.ts'

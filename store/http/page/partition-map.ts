@@ -1,5 +1,5 @@
 /** Draws one cell per partition, in order, coloured by the partition's state or by its relation to a selected node. */
-import type { Overview } from '../overview.ts'
+import type { Overview } from '../reports/overview.ts'
 
 /** Each kind is also a CSS variable with its colour. Later kinds are drawn over earlier kinds. */
 export const CELL_KINDS = Object.freeze([

@@ -5,7 +5,7 @@
  * carries the same information for screen readers, so colour is never the only cue.
  */
 import { html, render, type TemplateResult } from 'lit-html'
-import type { Overview } from '../overview.ts'
+import type { Overview } from '../reports/overview.ts'
 import { count, list, number, sum } from './format.ts'
 import { measured } from './measured.ts'
 import {

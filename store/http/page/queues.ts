@@ -1,6 +1,6 @@
 /** The number of jobs in each queue, and how long the oldest has waited. */
 import { html, nothing, type TemplateResult } from 'lit-html'
-import type { QueueReport } from '../queue-report.ts'
+import type { QueueReport } from '../reports/queue-report.ts'
 import { count, duration, number, UNKNOWN } from './format.ts'
 
 function countCells(counts: QueueReport['queues'][number]['counts']): TemplateResult {

@@ -1,6 +1,6 @@
 /** The latest rebalance: what caused it, how far it is, and what it waits for. */
 import { html, nothing, type TemplateResult } from 'lit-html'
-import type { Overview } from '../overview.ts'
+import type { Overview } from '../reports/overview.ts'
 import { whatChanged } from './changes.ts'
 import { binarySize, count, duration, number, sentence } from './format.ts'
 

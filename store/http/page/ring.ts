@@ -5,7 +5,7 @@
  * Partitions are scattered over the nodes by design, so drawing them in hash order would show no pattern.
  */
 import { html, nothing, svg, type TemplateResult } from 'lit-html'
-import type { Overview } from '../overview.ts'
+import type { Overview } from '../reports/overview.ts'
 import { number } from './format.ts'
 import { toneOf } from './members.ts'
 

@@ -1,6 +1,6 @@
 /** The user-defined services, and the states of their partitions. */
 import { html, type TemplateResult } from 'lit-html'
-import type { ServiceHealth } from '../../admin/service-health.ts'
+import type { ServiceHealth } from '../../health/service-health.ts'
 import { count, number } from './format.ts'
 
 const countCell = (partitions: number, tone = ''): TemplateResult =>

@@ -1,6 +1,6 @@
 /** The row of cluster-wide figures. Each is a count from the health, or a total of a column in the table of nodes. */
 import { html, type TemplateResult } from 'lit-html'
-import type { Overview } from '../overview.ts'
+import type { Overview } from '../reports/overview.ts'
 import { binarySize, count, latency, number, rate, sum, UNKNOWN } from './format.ts'
 import { rebalanceSummary } from './rebalance.ts'
 

@@ -2,8 +2,8 @@
 import { html, render } from 'lit-html'
 import UPlot from 'uplot'
 import 'uplot/dist/uPlot.min.css'
-import { keepPeaks, type TrafficHistory } from '../traffic-history.ts'
-import type { ViewChangeEntry } from '../view-change-log.ts'
+import { keepPeaks, type TrafficHistory } from '../reports/traffic-history.ts'
+import type { ViewChangeEntry } from '../reports/view-change-log.ts'
 import { whatChanged } from './changes.ts'
 import { latency, rate, timeOfDay } from './format.ts'
 

@@ -6,8 +6,8 @@
  */
 import { html, nothing, render, type TemplateResult } from 'lit-html'
 import { repeat } from 'lit-html/directives/repeat.js'
-import type { Forecast } from '../forecast.ts'
-import type { Overview } from '../overview.ts'
+import type { Forecast } from '../reports/forecast.ts'
+import type { Overview } from '../reports/overview.ts'
 import { getJson, RequestError } from './api.ts'
 import { binarySize, count, list, number, sentence } from './format.ts'
 import { failureNotice } from './sign-in.ts'

@@ -4,9 +4,9 @@
  * Owns: the store while it is open.
  */
 import { cpSync } from 'node:fs'
-import type { IndexDefinition, IndexStore } from '../../indexes/definition.ts'
-import { OpenedIndex, type Rejections } from '../../indexes/opened-index.ts'
-import { decodeUserValue, encodeUserValue } from '../../protocol/user-values.ts'
+import type { IndexDefinition, IndexStore } from '../../server/indexes/definition.ts'
+import { OpenedIndex, type Rejections } from '../../server/indexes/opened-index.ts'
+import { decodeUserValue, encodeUserValue } from '../../protocol/records/user-values.ts'
 
 /** A key in its partition. A null value is a deletion. */
 export type Row = readonly [partition: number, key: string, value: Uint8Array | null]

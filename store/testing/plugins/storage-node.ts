@@ -7,7 +7,7 @@ import { silentLog, type StorageFactory } from '../../../membership/environment/
 import { createMemoryHub } from '../../../membership/transport/index.ts'
 import type { Client } from '../../client/client.ts'
 import { connect } from '../../client/connect.ts'
-import { createNode } from '../../start.ts'
+import { createNode } from '../../launch/start.ts'
 import { expect } from './expect.ts'
 import type { Supervisor } from './supervisor.ts'
 

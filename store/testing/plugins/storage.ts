@@ -5,9 +5,9 @@
  */
 import { MemoryLevel } from 'memory-level'
 import { type Database, readRecord, SeededRandom, type StorageFactory } from '../../../membership/environment/index.ts'
-import { compactable } from '../../storage/database/compactor.ts'
-import { checkDatabase, selfTestStorage } from '../../storage/directory/self-test.ts'
-import { recordsOf } from '../../storage/reads/record-source.ts'
+import { compactable } from '../../server/storage/database/compactor.ts'
+import { checkDatabase, selfTestStorage } from '../../server/storage/directory/self-test.ts'
+import { recordsOf } from '../../server/storage/reads/record-source.ts'
 import { type Filled, plainCount, withDefaults } from '../../../membership/base/index.ts'
 import { optionChecks } from '../../base/validation.ts'
 import { type Check, runChecks } from './check.ts'

@@ -12,7 +12,7 @@
 import { plainCount } from '../../../membership/base/index.ts'
 import type { Clock, Random } from '../../../membership/environment/index.ts'
 import type { Client } from '../../client/client.ts'
-import type { Lock } from '../../client/locks/lock-types.ts'
+import type { Lock } from '../../client/base/lock-types.ts'
 import { isStoreError } from './installed-release.ts'
 
 interface CoordinationWorkloadComponents {

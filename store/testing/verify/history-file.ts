@@ -25,7 +25,7 @@
 import { type FileHandle, open } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { StoreError } from '../../base/errors.ts'
-import { diskMessage } from '../../storage/disk-errors.ts'
+import { diskMessage } from '../../server/storage/base/disk-errors.ts'
 import type { HistoryOperation } from './history.ts'
 
 const NS_PER_MS = 1e6

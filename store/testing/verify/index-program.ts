@@ -5,7 +5,7 @@
  */
 import { appendFileSync, readFileSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
-import type { IndexStore, IndexUpdate } from '../../indexes/definition.ts'
+import type { IndexStore, IndexUpdate } from '../../server/indexes/definition.ts'
 import { INDEXED_PREFIX, type IndexedRows } from './index-workload.ts'
 
 type JournalLine = readonly IndexUpdate<string>[] | number

@@ -10,7 +10,7 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { plainCount } from '../../../membership/base/index.ts'
 import type { Client } from '../../client/client.ts'
-import { countUnsettled, type NodeStatus } from '../../admin/status.ts'
+import { countUnsettled, type NodeStatus } from '../../health/status.ts'
 import { eventually, WAIT_TIMEOUT_MS } from './eventually.ts'
 import { CLI, type NodeEvent, NodeProcess, runCli } from './node-process.ts'
 

@@ -11,10 +11,10 @@
  * Pure, except that it reads the given directories.
  */
 import { StoreError } from '../../base/errors.ts'
-import { encodeBody } from '../../log/entry-codec.ts'
-import { changedKeysOf, type Entry, type Group, operationName, plainEntry } from '../../log/entries.ts'
-import { isExpiring } from '../../protocol/ephemeral-records.ts'
-import type { StoredPartition } from '../../storage/directory/partition-loader.ts'
+import { encodeBody } from '../../server/log/entry-codec.ts'
+import { changedKeysOf, type Entry, type Group, operationName, plainEntry } from '../../server/log/entries.ts'
+import { isExpiring } from '../../protocol/records/ephemeral-records.ts'
+import type { StoredPartition } from '../../server/storage/partition-loader.ts'
 import { hex, expiryRecord, type StoppedDirectory, type StoredValue } from './stopped-directory.ts'
 
 /** A stopped node. */

@@ -5,7 +5,7 @@
  * Pure.
  */
 import { plainCount } from '../../../membership/base/index.ts'
-import type { NodeStatus } from '../../admin/status.ts'
+import type { NodeStatus } from '../../health/status.ts'
 import type { ChurnEvent } from './churn.ts'
 import type { HistoryOperation } from './history.ts'
 import type { IndexReport } from './index-workload.ts'

@@ -4,7 +4,7 @@
  * Pure.
  */
 import { count, plainCount } from '../../../membership/base/index.ts'
-import type { NodeStatus } from '../../admin/status.ts'
+import type { NodeStatus } from '../../health/status.ts'
 
 export interface RestartMoves {
   /** The replicas that were copied to a node. */

@@ -6,7 +6,7 @@
  * directory. No step may copy a replica (restart-moves.ts).
  */
 import { RELEASE_VERSION } from '../../../membership/base/index.ts'
-import { isCatchingUp, type NodeStatus } from '../../admin/status.ts'
+import { isCatchingUp, type NodeStatus } from '../../health/status.ts'
 import type { Client } from '../../client/client.ts'
 import { WAIT_TIMEOUT_MS } from './eventually.ts'
 import { CLI, type NodeProcess, runCli } from './node-process.ts'

@@ -11,17 +11,17 @@ import {
   silentLog,
   type StorageFactory
 } from '../../../membership/environment/index.ts'
-import { unpackItems } from '../../log/item-block.ts'
-import { REPLICATION_DEFAULTS } from '../../node/options.ts'
-import { levelStorage } from '../../start.ts'
-import { damaged } from '../../storage/checksum.ts'
-import type { StorageEngine } from '../../storage/engine.ts'
-import { BINARY, replicaRange, decodeExpiring, decodeIdentity, identityKey } from '../../storage/database/layout.ts'
-import type { DirectoryLock } from '../../storage/directory/directory-lock.ts'
-import { lockIfUsed } from '../../storage/directory/storage-lock.ts'
-import { checkLevel, openDatabase, openEngine } from '../../storage/directory/open.ts'
-import { SegmentFiles } from '../../storage/segments/segment-files.ts'
-import { replicaRecordsIn, type StoredPartition } from '../../storage/directory/partition-loader.ts'
+import { unpackItems } from '../../server/log/item-block.ts'
+import { REPLICATION_DEFAULTS } from '../../server/node/setup/options.ts'
+import { levelStorage } from '../../launch/start.ts'
+import { damaged } from '../../server/storage/base/checksum.ts'
+import type { StorageEngine } from '../../server/storage/engine.ts'
+import { BINARY, replicaRange, decodeExpiring, decodeIdentity, identityKey } from '../../server/storage/base/layout.ts'
+import type { DirectoryLock } from '../../server/storage/locks/directory-lock.ts'
+import { lockIfUsed } from '../../server/storage/directory/storage-lock.ts'
+import { checkLevel, openDatabase, openEngine } from '../../server/storage/directory/open.ts'
+import { SegmentFiles } from '../../server/storage/leveldb/segment-files.ts'
+import { replicaRecordsIn, type StoredPartition } from '../../server/storage/partition-loader.ts'
 
 export interface StoredValue {
   /** The log index of the write. */

@@ -7,7 +7,7 @@
  */
 import { SeededRandom } from '../../../membership/environment/index.ts'
 import { connect } from '../../client/connect.ts'
-import { isTransient } from '../../client/outages.ts'
+import { isTransient } from '../../client/base/outages.ts'
 import { StoreError } from '../../base/errors.ts'
 import { machineNow, sleep } from './eventually.ts'
 import { EFFECTS, PRESENT, QUEUE, type WorkerEvent } from './worker-history.ts'

@@ -8,7 +8,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { optionChecks } from '../../base/validation.ts'
-import { checkIndexes, type Indexes } from '../../indexes/definition.ts'
+import { checkIndexes, type Indexes } from '../../server/indexes/definition.ts'
 
 /** All worlds of a process share it, so that one listener deletes it. */
 let root: string | undefined

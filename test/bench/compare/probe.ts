@@ -103,16 +103,20 @@ function countWalRecords(builder: Prototype | undefined): void {
 }
 
 async function installCounters(): Promise<void> {
-  const effects = await prototypeOf('EffectQueue', 'store/replication/protocol/effects', 'store/log/effects')
+  const effects = await prototypeOf('EffectQueue', 'store/server/replication/protocol/effects', 'store/log/effects')
   const connection = ['membership/transport/websocket/connection', 'membership/transport/connection']
   const { WebSocket } = createRequire(dist)('ws') as { WebSocket: { prototype: Prototype } }
-  countCalls('replicaInputs', await prototypeOf('Replica', 'store/replication/replica'), 'apply', 1)
+  countCalls('replicaInputs', await prototypeOf('Replica', 'store/server/replication/replica'), 'apply', 1)
   countCalls('replicaEffects', effects, 'push', 0)
-  countPeerMessages(await prototypeOf('PeerChannel', 'store/peers/channel'))
+  countPeerMessages(await prototypeOf('PeerChannel', 'store/server/peers/channel'))
   countCalls('transportMessages', await prototypeOf('Connection', ...connection), 'send')
   countCalls('socketFrames', WebSocket.prototype, 'send')
-  countWalRecords(await prototypeOf('FrameBuilder', 'store/storage/wal/frames', 'store/storage/frames'))
-  countCalls('walFrames', await prototypeOf('Wal', 'store/storage/wal/wal', 'store/storage/wal'), 'append')
+  countWalRecords(await prototypeOf('FrameBuilder', 'store/server/storage/wal/frames', 'store/storage/frames'))
+  countCalls(
+    'walFrames',
+    await prototypeOf('Wal', 'store/server/storage/wal/wal', 'store/server/storage/wal'),
+    'append'
+  )
 }
 
 /** Returns a function that returns the bytes allocated since: the heap's growth, plus what was collected meanwhile. */

@@ -11,8 +11,8 @@ import type * as Environment from '../../../membership/environment/index.ts'
 import type * as RealTimers from '../../../membership/environment/real-timers.ts'
 import type * as Transport from '../../../membership/transport/index.ts'
 import type * as Store from '../../../store/index.ts'
-import type * as Segments from '../../../store/storage/segments/segment-files.ts'
-import type * as ThreadPool from '../../../store/storage/thread-pool.ts'
+import type * as Segments from '../../../store/server/storage/leveldb/segment-files.ts'
+import type * as ThreadPool from '../../../store/server/storage/base/thread-pool.ts'
 import type { Lockstep } from './lockstep.ts'
 
 /** The longest delay that Node.js accepts, which is 24 days. */
@@ -41,7 +41,7 @@ export async function loadBuild(root: string, { now, after, immediate }: Lockste
     environment: await load('membership/environment/index'),
     transport: await load('membership/transport/index'),
     store: await load('store/index'),
-    segments: await load('store/storage/segments/segment-files'),
-    threadPool: await load('store/storage/thread-pool')
+    segments: await load('store/server/storage/leveldb/segment-files'),
+    threadPool: await load('store/server/storage/base/thread-pool')
   }
 }

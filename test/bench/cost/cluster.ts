@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import type { Environment } from '../../../membership/environment/index.ts'
 import type { Client, DiskGauge, NodeOptions, StoreNode } from '../../../store/index.ts'
-import type { PoolRequest } from '../../../store/storage/pool-monitor.ts'
+import type { PoolRequest } from '../../../store/server/storage/base/pool-monitor.ts'
 import type { Build } from './build.ts'
 import { lockstepStorage } from './lockstep-storage.ts'
 import type { Lockstep } from './lockstep.ts'

@@ -10,7 +10,7 @@ import { access } from 'node:fs/promises'
 import { setImmediate as inRealTurn } from 'node:timers'
 import { setImmediate as realTurn } from 'node:timers/promises'
 import type { CancelTimer } from '../../../membership/environment/index.ts'
-import type { PoolRequest } from '../../../store/storage/pool-monitor.ts'
+import type { PoolRequest } from '../../../store/server/storage/base/pool-monitor.ts'
 import { EventQueue } from '../../../store/testing/world/event-queue.ts'
 
 /** Code that yields to the event loop again and again gets this many turns per round, so that time still passes. */

@@ -4,7 +4,7 @@
  * half of the records are deleted.
  */
 import { setTimeout as delay } from 'node:timers/promises'
-import { countUnsettled, type NodeStatus } from '../../../store/admin/status.ts'
+import { countUnsettled, type NodeStatus } from '../../../store/health/status.ts'
 import type { Client } from '../../../store/index.ts'
 import type { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { measureLevelCopy } from '../limits/level-copy.ts'

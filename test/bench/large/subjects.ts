@@ -4,7 +4,7 @@
  */
 import type { Client } from '../../../store/client/client.ts'
 import { connect } from '../../../store/index.ts'
-import { REPLICATION_DEFAULTS } from '../../../store/node/options.ts'
+import { REPLICATION_DEFAULTS } from '../../../store/server/node/setup/options.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { EtcdCluster } from '../peers/etcd-cluster.ts'
 import type { EtcdDriver } from '../peers/etcd-driver.ts'

@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import { lmdbStorage } from 'coterie/engines/lmdb'
 import { sqliteStorage } from 'coterie/engines/sqlite'
 import { createSystemClock } from '../../../membership/environment/index.ts'
-import { INFO_LOG_BYTES_MAX, readTail } from '../../../store/storage/leveldb/info-log.ts'
-import { DatabaseSegments } from '../../../store/storage/segments/database-segments.ts'
-import { isLogSegment, parseSegmentName } from '../../../store/storage/segments/segment-store.ts'
+import { INFO_LOG_BYTES_MAX, readTail } from '../../../store/server/storage/leveldb/info-log.ts'
+import { DatabaseSegments } from '../../../store/server/storage/segments/database-segments.ts'
+import { isLogSegment, parseSegmentName } from '../../../store/server/storage/segments/segment-store.ts'
 
 export const ENGINES = Object.freeze(['level', 'sqlite', 'lmdb'] as const)
 export type Engine = (typeof ENGINES)[number]

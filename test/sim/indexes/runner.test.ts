@@ -1,9 +1,9 @@
 /** The runs of one index: its crashes, and the ends of runs during slow calls. Times are virtual. */
 import { expect, test } from 'vitest'
 import { type Clock, delay, silentLog } from '../../../membership/environment/index.ts'
-import { IndexRunner, type IndexRunnerComponents } from '../../../store/indexes/index-runner.ts'
-import { OpenedIndex } from '../../../store/indexes/opened-index.ts'
-import type { IndexRuntime } from '../../../store/indexes/runtime.ts'
+import { IndexRunner, type IndexRunnerComponents } from '../../../store/server/indexes/index-runner.ts'
+import { OpenedIndex } from '../../../store/server/indexes/opened-index.ts'
+import type { IndexRuntime } from '../../../store/server/indexes/runtime.ts'
 import { createTestWorld } from '../../../store/testing/index.ts'
 
 /** A process that crashes after 15 s. With a position, that happens while it drops the partition. */

@@ -7,7 +7,7 @@
 import { delay, SeededRandom } from '../../../membership/environment/index.ts'
 import { partitionOf } from '../../../ring/index.ts'
 import type { Client } from '../../../store/client/client.ts'
-import type { Durability } from '../../../store/replication/protocol/effects.ts'
+import type { Durability } from '../../../store/server/replication/protocol/effects.ts'
 import { INDEX_NAME, INDEXED_PREFIX, IndexWorkload } from '../../../store/testing/verify/index-workload.ts'
 import { StoreCluster } from '../store/cluster.ts'
 import { StoreFaults } from '../store/faults.ts'

@@ -153,7 +153,7 @@ export const ABSENT_VOTER_MUTANTS: readonly Mutant[] = [
   {
     name: 'status recommends a forced recovery although the absent voter is back',
     rule: 'M19',
-    file: 'store/admin/quorum-loss.ts',
+    file: 'store/health/quorum-loss.ts',
     find: 'const voters = votersOf(quorum)',
     replace: 'const voters = quorum.members',
     test: STORE

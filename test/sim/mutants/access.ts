@@ -85,7 +85,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   {
     name: 'a token holder may send the messages of services',
     rule: 'A2',
-    file: 'store/access/gate.ts',
+    file: 'store/server/access/gate.ts',
     find: 'return missing === undefined',
     replace: 'return true',
     test: 'test/unit/store/access/cluster.test.ts'
@@ -93,7 +93,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   {
     name: 'the writes of a bundle lose their token',
     rule: 'A3',
-    file: 'store/node/bundled-remote.ts',
+    file: 'store/server/node/handlers/bundled-remote.ts',
     find: 'this.principal = remote.principal',
     replace: '',
     test: 'test/unit/store/access/cluster.test.ts'
@@ -101,7 +101,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   {
     name: 'a watch is opened without a check of its token',
     rule: 'A3',
-    file: 'store/node/watch/handler.ts',
+    file: 'store/server/node/watch/handler.ts',
     find: 'const refusal = this.#gate.check(remote, request)',
     replace: 'const refusal = this.#gate.check({}, request)',
     test: 'test/unit/store/access/cluster.test.ts'
@@ -109,7 +109,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   {
     name: "the watch of a lock's waiter shows users' keys",
     rule: 'A3',
-    file: 'store/node/watch/entry-changes.ts',
+    file: 'store/server/node/watch/entry-changes.ts',
     find: 'isInternalKey(key) === (this.#lock !== undefined)',
     replace: '(this.#lock !== undefined || !isInternalKey(key))',
     test: 'test/unit/store/access/records.test.ts'
@@ -117,7 +117,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   {
     name: "the command of a lock or a queue may use users' keys",
     rule: 'A4',
-    file: 'store/commands/run.ts',
+    file: 'store/server/commands/run.ts',
     find: 'else if (!isInternalKeyText(name))',
     replace: 'else if (key.length === 0)',
     test: 'test/unit/store/access/records.test.ts'
@@ -125,7 +125,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   {
     name: 'a range may end beyond the prefix of its token',
     rule: 'A3',
-    file: 'store/access/grants.ts',
+    file: 'store/server/access/grants.ts',
     find: '(to !== null && compareKeys(to, end) <= 0)',
     replace: 'to !== null',
     test: 'test/unit/store/access/authorize.test.ts'
@@ -133,7 +133,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   {
     name: 'a token for the prefix of internal keys covers every lock',
     rule: 'A3',
-    file: 'store/access/grants.ts',
+    file: 'store/server/access/grants.ts',
     find: 'if (hasPrefix(name, this.#prefixes[access]))',
     replace: 'if (hasPrefix(name, this.#prefixes[access]) || hasPrefix(key, this.#prefixes[access]))',
     test: 'test/unit/store/access/authorize.test.ts'
@@ -141,7 +141,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   {
     name: 'a built-in command needs only a token that reads its key',
     rule: 'A4',
-    file: 'store/access/authorize.ts',
+    file: 'store/server/access/authorize.ts',
     find: "isExpected ? grants.key('write', key)",
     replace: "isExpected ? grants.key('read', key)",
     test: 'test/unit/store/access/authorize.test.ts'
@@ -149,7 +149,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   {
     name: 'an HTTP batch checks its token against the first key only',
     rule: 'A4',
-    file: 'store/http/keys.ts',
+    file: 'store/http/data/keys.ts',
     find: 'for (const { type, key } of operations) requireAccess',
     replace: 'for (const { type, key } of operations.slice(0, 1)) requireAccess',
     test: 'test/unit/store/access/cluster.test.ts'
@@ -173,7 +173,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   {
     name: 'a node that learns of no revocation serves keys to tokens over HTTP',
     rule: 'A5',
-    file: 'store/http/access.ts',
+    file: 'store/http/base/access.ts',
     find: 'if (usesKeys && !this.#node.followsCluster)',
     replace: 'if (usesKeys && this.#node === undefined)',
     test: 'test/unit/store/access/failed-node.test.ts'

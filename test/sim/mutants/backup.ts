@@ -75,7 +75,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
   {
     name: 'nodes serve reads during a restore',
     rule: 'B7',
-    file: 'store/node/restore-gate.ts',
+    file: 'store/server/node/handlers/restore-gate.ts',
     find: 'if (!isRestoring(restore)) return undefined',
     replace: "if (!isRestoring(restore) || request.kind === 'read') return undefined",
     test: RESTORE
@@ -99,7 +99,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
   {
     name: 'an aborted restore keeps its keys',
     rule: 'B7',
-    file: 'store/protocol/restore-state.ts',
+    file: 'store/protocol/cluster/restore-state.ts',
     find: "return { ...restore, phase: 'aborted', epoch, base }",
     replace: "return { ...restore, phase: 'aborted', epoch }",
     test: RESTORE
@@ -107,7 +107,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
   {
     name: 'a restore finishes after a forced recovery',
     rule: 'B7',
-    file: 'store/protocol/restore-state.ts',
+    file: 'store/protocol/cluster/restore-state.ts',
     find: 'if (forced.size > 0) return',
     replace: 'if (false) return',
     test: SIMULATED
@@ -115,7 +115,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
   {
     name: "a restore with durability 'os' does not sync its writes",
     rule: 'B7',
-    file: 'store/node/data-handler.ts',
+    file: 'store/server/node/handlers/data-handler.ts',
     find: "if (pending.needsSync && response.kind === 'written')",
     replace: 'if (false)',
     test: SIMULATED
@@ -123,7 +123,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
   {
     name: 'a transaction can prepare while a restore checks for keys',
     rule: 'B7',
-    file: 'store/node/restore-gate.ts',
+    file: 'store/server/node/handlers/restore-gate.ts',
     find: "&& request.message.kind !== 'prepare'",
     replace: '',
     test: 'test/unit/store/node/restore-gate.test.ts'
@@ -131,7 +131,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
   {
     name: 'an incremental backup trusts log indexes after a rollback',
     rule: 'B6',
-    file: 'store/partitions/snapshots/snapshot-server.ts',
+    file: 'store/server/partitions/reads/snapshot-server.ts',
     find: '(this.#run ??= random.id())',
     replace: "'run'",
     test: 'test/sim/store/file-snapshots.test.ts'

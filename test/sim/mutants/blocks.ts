@@ -14,7 +14,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a run is logged although it does not continue the log',
     rule: 'S17',
-    file: 'store/replication/follower.ts',
+    file: 'store/server/replication/follower.ts',
     find: 'if (data?.log.last !== run.first - 1) return false',
     replace: 'if (data === undefined) return false',
     test: RUNS
@@ -22,7 +22,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a run is logged after a higher promise',
     rule: 'S17',
-    file: 'store/replication/follower.ts',
+    file: 'store/server/replication/follower.ts',
     find: 'if (!this.#follows(run.generation, run.ballot)) return false',
     replace: 'if (state.group?.generation !== run.generation) return false',
     test: RUNS
@@ -30,7 +30,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a run of another generation is logged',
     rule: 'S17',
-    file: 'store/replication/follower.ts',
+    file: 'store/server/replication/follower.ts',
     find: 'this.#follows(run.generation, run.ballot)',
     replace: 'this.#follows(state.group!.generation, run.ballot)',
     test: RUNS
@@ -38,7 +38,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a run is logged after an entry of another ballot',
     rule: 'S17',
-    file: 'store/replication/follower.ts',
+    file: 'store/server/replication/follower.ts',
     find: '!this.#hasEntry(run.ballot, run.first - 1) ||',
     replace: '',
     test: RUNS
@@ -46,7 +46,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a damaged follower takes runs without reporting its damage',
     rule: 'S17',
-    file: 'store/replication/follower.ts',
+    file: 'store/server/replication/follower.ts',
     find: 'state.isDamaged || state.mayLackEntries ||',
     replace: 'state.mayLackEntries ||',
     test: RUNS
@@ -54,7 +54,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a follower takes runs without clearing the mark of a power loss',
     rule: 'S17',
-    file: 'store/replication/follower.ts',
+    file: 'store/server/replication/follower.ts',
     find: 'state.mayLackEntries || state.slot?.completed',
     replace: 'state.slot?.completed',
     test: RUNS
@@ -62,7 +62,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a follower takes runs without completing its slot',
     rule: 'S17',
-    file: 'store/replication/follower.ts',
+    file: 'store/server/replication/follower.ts',
     find: '|| state.slot?.completed === false) return false',
     replace: ') return false',
     test: RUNS
@@ -70,7 +70,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a run is no sign of life from the leader',
     rule: 'S17',
-    file: 'store/replication/follower.ts',
+    file: 'store/server/replication/follower.ts',
     find: 'this.#host.heardFromLeader() this.mayBeBehind = false',
     replace: 'this.mayBeBehind = false',
     test: RUNS
@@ -78,7 +78,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a run commits its own entries at the follower',
     rule: 'S17',
-    file: 'store/replication/follower.ts',
+    file: 'store/server/replication/follower.ts',
     find: 'this.#advance(now, data, run.commit)',
     replace: 'this.#advance(now, data, run.last)',
     test: RUNS
@@ -86,7 +86,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'an append is acknowledged after a higher promise',
     rule: 'S17',
-    file: 'store/replication/follower.ts',
+    file: 'store/server/replication/follower.ts',
     find: 'if (!this.#follows(generation, ballot)) return const unsynced',
     replace: 'const unsynced',
     test: RUNS
@@ -94,7 +94,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'an unsynced run is acknowledged as synced',
     rule: 'S17',
-    file: 'store/partitions/host.ts',
+    file: 'store/server/partitions/host.ts',
     find: "unsynced: components.durability === 'os'",
     replace: 'unsynced: false',
     test: SIM
@@ -102,7 +102,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'an unsynced append is acknowledged as synced',
     rule: 'S17',
-    file: 'store/replication/follower.ts',
+    file: 'store/server/replication/follower.ts',
     find: 'disk.syncedUpTo >= seq ? undefined : true',
     replace: 'undefined',
     test: RUNS
@@ -110,7 +110,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a sync does not cover earlier runs',
     rule: 'S17',
-    file: 'store/replication/state/disk.ts',
+    file: 'store/server/replication/state/disk.ts',
     find: 'this.#syncedLog.issueRun(last)',
     replace: '',
     test: RUNS
@@ -118,7 +118,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a duplicate is acknowledged while its run is in flight to the disk',
     rule: 'S17',
-    file: 'store/replication/protocol/effects.ts',
+    file: 'store/server/replication/protocol/effects.ts',
     find: '|| this.#blocks.durable < this.#block',
     replace: '',
     test: RUNS
@@ -126,7 +126,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'committed runs wait for a tick, however many they are',
     rule: 'S17',
-    file: 'store/replication/state/disk.ts',
+    file: 'store/server/replication/state/disk.ts',
     find: '&& !this.#mayApplyLater) this.applyCommitted()',
     replace: '&& this.#host.isSending) this.applyCommitted()',
     test: RUNS
@@ -134,7 +134,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a leader counts its run before it is durable',
     rule: 'S17',
-    file: 'store/replication/leader/leader.ts',
+    file: 'store/server/replication/leader/leader.ts',
     find: 'this.#disk.logRun(run.last, block.count)',
     replace: 'this.#disk.logRun(run.last, block.count); run.logged()',
     test: RUNS
@@ -142,7 +142,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a leader counts a run of its earlier term',
     rule: 'S17',
-    file: 'store/replication/leader/leader.ts',
+    file: 'store/server/replication/leader/leader.ts',
     find: 'block.addRun(run, id, log)',
     replace:
       'run.logged = () => { this.#host.leader?.members.ownDurable(run.last); return true }; block.addRun(run, id, log)',
@@ -151,7 +151,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'entries that are already committed are put into a block',
     rule: 'S17',
-    file: 'store/replication/leader/leader.ts',
+    file: 'store/server/replication/leader/leader.ts',
     find: 'if (this.data.commit > before) return false',
     replace: '',
     test: RUNS
@@ -159,7 +159,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a run may have any size',
     rule: 'S17',
-    file: 'store/replication/leader/leader.ts',
+    file: 'store/server/replication/leader/leader.ts',
     find: 'Math.min(batchBytesMax, BLOCK_BYTES)',
     replace: 'batchBytesMax',
     test: RUNS
@@ -167,7 +167,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a follower that is being probed is sent runs',
     rule: 'S17',
-    file: 'store/replication/leader/followers.ts',
+    file: 'store/server/replication/leader/followers.ts',
     find: "follower.next === first && follower.flow.kind === 'replicating' &&",
     replace: "follower.next === first && follower.flow.kind !== 'lagging' &&",
     test: RUNS
@@ -175,7 +175,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a follower is sent runs beyond its window',
     rule: 'S17',
-    file: 'store/replication/leader/followers.ts',
+    file: 'store/server/replication/leader/followers.ts',
     find: 'isNext && this.#hasWindow(follower) &&',
     replace: 'isNext &&',
     test: RUNS
@@ -183,7 +183,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a block is acknowledged before it is durable',
     rule: 'S17',
-    file: 'store/partitions/block-receiver.ts',
+    file: 'store/server/partitions/block-receiver.ts',
     find: 'persist(block.bytes, block.totals, () => { this.#count.durable++',
     replace: 'persist(block.bytes, block.totals, () => this.#count.durable++); Array.of(0).forEach(() => {',
     test: RUNS
@@ -191,7 +191,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: "a run that needs an append keeps its leader's data ID",
     rule: 'S17',
-    file: 'store/partitions/block-receiver.ts',
+    file: 'store/server/partitions/block-receiver.ts',
     find: 'cursor.setDataId(NOT_LOGGED)',
     replace: '',
     test: NODE
@@ -199,7 +199,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: "a run is logged under its leader's data ID",
     rule: 'S17',
-    file: 'store/partitions/block-receiver.ts',
+    file: 'store/server/partitions/block-receiver.ts',
     find: 'cursor.setDataId(replica!.data!.id)',
     replace: '',
     test: NODE
@@ -207,7 +207,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a run that was not logged is acknowledged',
     rule: 'S17',
-    file: 'store/partitions/block-receiver.ts',
+    file: 'store/server/partitions/block-receiver.ts',
     find: 'outcome.declined.push(position)',
     replace: '',
     test: NODE
@@ -215,7 +215,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'an append overtakes the run before it on the disk',
     rule: 'S17',
-    file: 'store/partitions/block-receiver.ts',
+    file: 'store/server/partitions/block-receiver.ts',
     find: 'if (outcome.logged === 0)',
     replace:
       'for (const { partition, message: append } of outcome.appends.splice(0)) receive(partition, from, append)\nif (outcome.logged === 0)',
@@ -224,7 +224,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: "a follower's replica gets no tick after a run",
     rule: 'S17',
-    file: 'store/partitions/block-receiver.ts',
+    file: 'store/server/partitions/block-receiver.ts',
     find: 'ticks.written(partition)',
     replace: '',
     test: NODE
@@ -232,7 +232,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a run overtakes a large message of its partition',
     rule: 'S17',
-    file: 'store/partitions/block-sender.ts',
+    file: 'store/server/partitions/block-sender.ts',
     find: 'if (this.#components.peers.hasLargeInFlight(to, runs[runs.length - 1]!.partition)) return false',
     replace: '',
     test: NODE
@@ -240,7 +240,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a run is sent under the incarnation that another leader knows',
     rule: 'S17',
-    file: 'store/partitions/block-sender.ts',
+    file: 'store/server/partitions/block-sender.ts',
     find: 'if (share.incarnation !== incarnation) return false',
     replace: '',
     test: NODE
@@ -248,7 +248,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'every peer gets the whole block',
     rule: 'S17',
-    file: 'store/partitions/block-sender.ts',
+    file: 'store/server/partitions/block-sender.ts',
     find: 'positions.length === runs.length ? whole : writer.select(positions)',
     replace: 'whole',
     test: NODE
@@ -256,7 +256,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'recovery reads the runs that were not logged',
     rule: 'S17',
-    file: 'store/storage/wal/frames.ts',
+    file: 'store/server/storage/wal/frames.ts',
     find: 'if (cursor.dataId !== NOT_LOGGED) while',
     replace: 'while',
     test: CODEC
@@ -264,7 +264,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: "a block's checksums are not verified",
     rule: 'S17',
-    file: 'store/log/received-block.ts',
+    file: 'store/server/log/received-block.ts',
     find: "if (bodyChecksum(encoded, seq) !== read32(bytes, bodyStart - 4)) fail('its checksum')",
     replace: '',
     test: CODEC
@@ -272,7 +272,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: "a batch overtakes its replica's run in the open block",
     rule: 'S17',
-    file: 'store/partitions/host.ts',
+    file: 'store/server/partitions/host.ts',
     find: 'this.#blockSender.close() if (writes',
     replace: 'if (writes',
     test: SIM
@@ -280,7 +280,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a block is not synced',
     rule: 'S17',
-    file: 'store/partitions/host.ts',
+    file: 'store/server/partitions/host.ts',
     find: "done, components.durability === 'sync')",
     replace: 'done, false)',
     test: SIM
@@ -288,7 +288,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a node logs blocks however far its disk is behind',
     rule: 'S17',
-    file: 'store/partitions/host.ts',
+    file: 'store/server/partitions/host.ts',
     find: '!this.#isBacklogged && this.space',
     replace: 'this.space',
     test: 'test/sim/store/slow-disk.test.ts'
@@ -296,7 +296,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a node logs blocks however full its disk is',
     rule: 'S17',
-    file: 'store/partitions/space-manager.ts',
+    file: 'store/server/partitions/disk/space-manager.ts',
     find: 'if (!this.#monitor.hasRoomFor(bytes)) return false',
     replace: '',
     test: SIM
@@ -304,7 +304,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: "a follower's checks of a run outlast an input",
     rule: 'S17',
-    file: 'store/replication/replica.ts',
+    file: 'store/server/replication/replica.ts',
     find: 'if (this.#leader === undefined) this.#follower.endRuns()',
     replace: '',
     test: RUNS
@@ -312,7 +312,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: "a follower's checks of a run cover other ballots",
     rule: 'S17',
-    file: 'store/replication/follower.ts',
+    file: 'store/server/replication/follower.ts',
     find: '&& compareBallots(run.ballot, this.#runBallot) === 0',
     replace: '',
     test: RUNS
@@ -320,7 +320,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: "a follower's checks of a run cover other generations",
     rule: 'S17',
-    file: 'store/replication/follower.ts',
+    file: 'store/server/replication/follower.ts',
     find: 'run.generation === this.#runGeneration &&',
     replace: 'this.#runGeneration >= 0 &&',
     test: RUNS
@@ -328,7 +328,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: "a block's ack names the lease at the time when it is sent",
     rule: 'S17',
-    file: 'store/partitions/block-receiver.ts',
+    file: 'store/server/partitions/block-receiver.ts',
     find: 'this.#count.durable++ peers.sendBlock(from, ack)',
     replace: 'this.#count.durable++; peers.sendBlock(from, { ...ack, lease: ackFor(from).lease })',
     test: RUNS
@@ -336,7 +336,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a steady leader overlooks a new lease',
     rule: 'S17',
-    file: 'store/replication/leader/follower-progress.ts',
+    file: 'store/server/replication/leader/follower-progress.ts',
     find: '&& lease === this.lease',
     replace: '',
     test: RUNS
@@ -344,7 +344,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a steady leader overlooks a new process',
     rule: 'S17',
-    file: 'store/replication/leader/follower-progress.ts',
+    file: 'store/server/replication/leader/follower-progress.ts',
     find: 'incarnation === this.incarnation &&',
     replace: '',
     test: RUNS
@@ -352,7 +352,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a steady leader counts unsynced runs as synced',
     rule: 'S17',
-    file: 'store/replication/leader/pending-run.ts',
+    file: 'store/server/replication/leader/pending-run.ts',
     find: '!ack.unsynced',
     replace: 'true',
     test: RUNS
@@ -360,7 +360,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'every report of a run is an input',
     rule: 'S17',
-    file: 'store/replication/leader/pending-run.ts',
+    file: 'store/server/replication/leader/pending-run.ts',
     find: 'return this.last > commit && this.#leader.members.committed() > commit',
     replace: 'return true',
     test: RUNS
@@ -368,7 +368,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a leader is steady during a handover',
     rule: 'S17',
-    file: 'store/replication/leader/leader.ts',
+    file: 'store/server/replication/leader/leader.ts',
     find: 'isSent && this.handover.ignoresMembers',
     replace: 'isSent',
     test: RUNS
@@ -376,7 +376,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a leader is steady while a transfer runs',
     rule: 'S17',
-    file: 'store/replication/transfer/sender.ts',
+    file: 'store/server/replication/transfer/sender.ts',
     find: "&& this.#delivery === 'none' && this.isParked",
     replace: '',
     test: RUNS
@@ -384,7 +384,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a leader is steady although a follower was not sent the run',
     rule: 'S17',
-    file: 'store/replication/leader/followers.ts',
+    file: 'store/server/replication/leader/followers.ts',
     find: 'else isSentToAll = false',
     replace: '',
     test: RUNS
@@ -392,7 +392,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a leader stays steady after a view change',
     rule: 'S17',
-    file: 'store/replication/leader/leader.ts',
+    file: 'store/server/replication/leader/leader.ts',
     find: 'this.#wasSteady = false this.#rejectRetryable',
     replace: 'this.#rejectRetryable',
     test: RUNS
@@ -400,7 +400,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a steady leader gets no ticks for a TTL',
     rule: 'S17',
-    file: 'store/replication/replica.ts',
+    file: 'store/server/replication/replica.ts',
     find: '&& this.#leader.expiry.quiescent',
     replace: '',
     test: STEADY
@@ -408,7 +408,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: "a block's ack counts for any peer",
     rule: 'S17',
-    file: 'store/partitions/block-sender.ts',
+    file: 'store/server/partitions/block-sender.ts',
     find: 'share?.to !== from',
     replace: 'share === undefined',
     test: NODE
@@ -416,7 +416,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: "a block's ack counts for an earlier process",
     rule: 'S17',
-    file: 'store/partitions/block-sender.ts',
+    file: 'store/server/partitions/block-sender.ts',
     find: 'const share = this.#unacknowledged.get(ack.number - nonce)',
     replace:
       'const share = this.#unacknowledged.get(ack.number % 1000) ?? this.#unacknowledged.get(ack.number - nonce)',
@@ -425,7 +425,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a declined run counts as acknowledged',
     rule: 'S17',
-    file: 'store/partitions/block-sender.ts',
+    file: 'store/server/partitions/block-sender.ts',
     find: 'ticks.touch(run.partition) continue',
     replace: 'ticks.touch(run.partition)',
     test: NODE
@@ -433,7 +433,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'blocks without an ack are remembered forever',
     rule: 'S17',
-    file: 'store/partitions/block-sender.ts',
+    file: 'store/server/partitions/block-sender.ts',
     find: 'if ((share.age += ticks) >= ACK_TICKS) this.#unacknowledged.delete(number)',
     replace: 'share.age++',
     test: NODE
@@ -441,7 +441,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a leader stays steady although it is closing',
     rule: 'S17',
-    file: 'store/replication/leader/leader.ts',
+    file: 'store/server/replication/leader/leader.ts',
     find: 'this.#wasSteady &&= this.handover.ignoresMembers',
     replace: '',
     test: RUNS
@@ -449,7 +449,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a leader that logs runs applies them only at a tick',
     rule: 'S17',
-    file: 'store/replication/leader/leader.ts',
+    file: 'store/server/replication/leader/leader.ts',
     find: 'if (this.#logsRuns) this.#disk.applyIfDue()',
     replace: '',
     test: RUNS
@@ -457,7 +457,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a lost block does not wake its leaders',
     rule: 'S17',
-    file: 'store/partitions/host.ts',
+    file: 'store/server/partitions/host.ts',
     find: 'this.#blockSender.tick(ticks)',
     replace: '',
     test: STEADY
@@ -465,7 +465,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a lost block waits for a ticker at rest',
     rule: 'S17',
-    file: 'store/partitions/host.ts',
+    file: 'store/server/partitions/host.ts',
     find: '|| this.#blockSender.needsTick',
     replace: '',
     test: STEADY
@@ -473,7 +473,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'every commit makes its leader need ticks',
     rule: 'S17',
-    file: 'store/partitions/host.ts',
+    file: 'store/server/partitions/host.ts',
     find: "&& kind !== 'advance') ||",
     replace: ') ||',
     test: STEADY
@@ -481,7 +481,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'writes postpone the timeouts of a replica',
     rule: 'S17',
-    file: 'store/partitions/tick-schedule.ts',
+    file: 'store/server/partitions/tick-schedule.ts',
     find: 'if (this.#left[partition] === 0) this.touch(partition) else',
     replace: '',
     test: TICKS
@@ -489,7 +489,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a block overtakes queued messages',
     rule: 'S17',
-    file: 'store/peers/channel.ts',
+    file: 'store/server/peers/channel.ts',
     find: 'this.#outbox.flushTo(address)',
     replace: '',
     test: CHANNEL
@@ -497,7 +497,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a block is accepted from a store that was rolled back',
     rule: 'S17',
-    file: 'store/peers/channel.ts',
+    file: 'store/server/peers/channel.ts',
     find: 'if (!this.#isTrusted(from, received)) return',
     replace: '',
     test: CHANNEL
@@ -505,7 +505,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a block is accepted from another cluster',
     rule: 'S17',
-    file: 'store/peers/block-messages.ts',
+    file: 'store/server/peers/block-messages.ts',
     find: '[clusterId, from, to]',
     replace: '[from, to]',
     test: CHANNEL
@@ -513,7 +513,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a block is accepted by another store at the same address',
     rule: 'S17',
-    file: 'store/peers/block-messages.ts',
+    file: 'store/server/peers/block-messages.ts',
     find: '[clusterId, from, to]',
     replace: '[clusterId, from]',
     test: CHANNEL
@@ -521,7 +521,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'declined runs may come in any order',
     rule: 'S17',
-    file: 'store/peers/block-messages.ts',
+    file: 'store/server/peers/block-messages.ts',
     find: "if (position <= (declined.at(-1) ?? -1)) fail('the order of its declined runs')",
     replace: '',
     test: MESSAGES

@@ -29,7 +29,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   {
     name: 'a held lock is granted to another client',
     rule: 'S10',
-    file: 'store/commands/lock.ts',
+    file: 'store/server/commands/built-in/lock.ts',
     find: 'if (!isHeld(record) && (this.#queue[0]',
     replace: 'if ((this.#queue[0]',
     test: 'test/unit/store/client/locks/locks.test.ts'
@@ -45,7 +45,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   {
     name: 'a free lock is granted out of order',
     rule: 'queue',
-    file: 'store/commands/lock.ts',
+    file: 'store/server/commands/built-in/lock.ts',
     find: '(this.#queue[0]?.id ?? holder) === holder',
     replace: 'true',
     test: 'test/sim/store/locks.test.ts'
@@ -53,7 +53,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   {
     name: 'a skipped waiter loses its place',
     rule: 'queue',
-    file: 'store/commands/lock.ts',
+    file: 'store/server/commands/built-in/lock.ts',
     find: 'earlierTicket ?? this.#lastTicket + 1',
     replace: 'this.#lastTicket + 1',
     test: 'test/sim/store/locks.test.ts'
@@ -61,7 +61,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   {
     name: 'every roll call includes all waiters',
     rule: 'queue',
-    file: 'store/commands/lock.ts',
+    file: 'store/server/commands/built-in/lock.ts',
     find: '!waiter.hasAnswered || groups.has(groupOf(waiter.id))',
     replace: 'true',
     test: 'test/sim/store/locks.test.ts'
@@ -69,7 +69,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   {
     name: 'a roll call includes only the waiters ahead',
     rule: 'queue',
-    file: 'store/commands/lock.ts',
+    file: 'store/server/commands/built-in/lock.ts',
     find: 'waiter.isSuspect = !waiter.hasAnswered || ',
     replace: 'waiter.isSuspect = ',
     test: 'test/sim/store/locks.test.ts'
@@ -77,7 +77,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   {
     name: 'a group vouches for calls that have ended',
     rule: 'queue',
-    file: 'store/commands/lock.ts',
+    file: 'store/server/commands/built-in/lock.ts',
     find: 'of this.#queue.slice(index))',
     replace: 'of this.#queue)',
     test: 'test/sim/store/locks.test.ts'
@@ -93,7 +93,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   {
     name: 'a job runs in every process',
     rule: 'S9',
-    file: 'store/commands/claim.ts',
+    file: 'store/server/commands/built-in/claim.ts',
     find: 'last?.claimant === claimant',
     replace: 'last !== undefined',
     test: 'test/unit/store/client/locks/locks.test.ts'
@@ -101,7 +101,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   {
     name: 'the error of a command is returned without being logged',
     rule: 'S9',
-    file: 'store/commands/runner.ts',
+    file: 'store/server/commands/runner.ts',
     find: 'if (result === undefined) this.#rerun(job)',
     replace:
       "if (failed) this.#finish(job, { kind: 'ran', outcome, seq: 0 })\nelse if (result === undefined) this.#rerun(job)",

@@ -8,7 +8,11 @@ const PENDING = { ...COPIES, file: 'membership/joining/pending-member.ts' }
 const MEMBER = { ...COPIES, file: 'membership/restart/successor-guard.ts' }
 const VOTES = { ...MEMBER, test: 'test/unit/membership/restart/successor-guard.test.ts' }
 const MONITOR = { ...COPIES, file: 'membership/detection/monitor.ts' }
-const MARKS = { rule: 'M20', file: 'store/peers/write-marks.ts', test: 'test/unit/store/peers/write-marks.test.ts' }
+const MARKS = {
+  rule: 'M20',
+  file: 'store/server/peers/write-marks.ts',
+  test: 'test/unit/store/peers/write-marks.test.ts'
+}
 
 const mutant = mutantsOf('copies')
 

@@ -33,7 +33,7 @@ export const DISPUTE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a side is removed although a partition already lacks a replica',
     rule: 'M21',
-    file: 'store/protocol/majorities.ts',
+    file: 'store/protocol/cluster/majorities.ts',
     find: '!away.has(store) && ',
     replace: '(away.has(store) || true) && ',
     test: MODEL

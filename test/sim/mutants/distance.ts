@@ -29,7 +29,7 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
   {
     name: 'distance: a large attempt times out while its parts travel',
     rule: 'X10',
-    file: 'store/replication/leader/transactions/coordinator.ts',
+    file: 'store/server/replication/leader/transactions/coordinator.ts',
     find: 'asked.size === 0 ||',
     replace: 'asked.size >= 0 ||',
     test: 'test/sim/store/thin-links.test.ts'
@@ -37,7 +37,7 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
   {
     name: 'distance: a large attempt keeps its locks for a dead participant',
     rule: 'X10',
-    file: 'store/replication/leader/transactions/coordinator.ts',
+    file: 'store/server/replication/leader/transactions/coordinator.ts',
     find: 'if (hasStalled || ',
     replace: 'if (',
     test: 'test/unit/store/replication/leader/transactions/transactions.test.ts'
@@ -45,7 +45,7 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
   {
     name: 'distance: a large attempt keeps its locks without progress',
     rule: 'X10',
-    file: 'store/replication/leader/transactions/coordinator.ts',
+    file: 'store/server/replication/leader/transactions/coordinator.ts',
     find: 'timeoutMs * IDLE_SHARE',
     replace: 'timeoutMs * IDLE_SHARE * Infinity',
     test: 'test/sim/store/thin-links.test.ts'
@@ -53,7 +53,7 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
   {
     name: 'distance: a large transaction is resent during its finishes',
     rule: 'X7',
-    file: 'store/replication/leader/transactions/decisions.ts',
+    file: 'store/server/replication/leader/transactions/decisions.ts',
     find: 'failedAt >= dueAt',
     replace: 'failedAt < dueAt',
     test: 'test/sim/store/thin-links.test.ts'
@@ -61,7 +61,7 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
   {
     name: 'distance: the probe of a call overtakes it',
     rule: 'X10',
-    file: 'store/node/call-exchange.ts',
+    file: 'store/server/node/calls/call-exchange.ts',
     find: 'PROBE }, call.stream)',
     replace: 'PROBE }, 0)',
     test: 'test/sim/store/thin-links.test.ts'
@@ -69,7 +69,7 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
   {
     name: 'distance: a call at a leader without a quorum never ends',
     rule: 'X10',
-    file: 'store/node/local-calls.ts',
+    file: 'store/server/node/calls/local-calls.ts',
     find: 'silentMs + REVIEW_MS / 2',
     replace: 'REVIEW_MS / 2',
     test: 'test/unit/store/node/local-calls.test.ts'

@@ -1,7 +1,7 @@
 /** Mutants of the rule that downtime counts toward TTLs (S40). */
 import { type Mutant, mutantsOf } from './mutant.ts'
 
-const LEADER = 'store/replication/leader'
+const LEADER = 'store/server/replication/leader'
 const DOWNTIME = { rule: 'S40', test: 'test/sim/store/downtime.test.ts' }
 const CLOCK = { ...DOWNTIME, file: `${LEADER}/partition-clock.ts` }
 const VOTE = { ...DOWNTIME, file: `${LEADER}/clock-vote.ts` }
@@ -15,7 +15,7 @@ export const DOWNTIME_MUTANTS: readonly Mutant[] = [
   mutant('a clock that has run backwards keeps its vote', VOTE, 'votes.length === 2 && !isPossible(first)', 'false'),
   mutant(
     'a step of a peer goes unnoticed',
-    { ...DOWNTIME, file: 'store/replication/state/wall-clocks.ts' },
+    { ...DOWNTIME, file: 'store/server/replication/state/wall-clocks.ts' },
     "this.#components.send(store, { kind: 'stepped' })",
     ''
   ),
@@ -28,7 +28,7 @@ export const DOWNTIME_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'a skip shortens leases',
-    { ...DOWNTIME, file: 'store/protocol/clock-record.ts' },
+    { ...DOWNTIME, file: 'store/protocol/records/clock-record.ts' },
     'expires + skippedAfter(skips, seq)',
     'expires + 0 * seq'
   ),

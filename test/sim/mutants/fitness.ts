@@ -17,20 +17,20 @@ const failover = at('S28', 'test/sim/store/failover.test.ts')
 export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant(
     'repeated stalls are ignored',
-    liveness('store/liveness/fitness/verdict'),
+    liveness('store/server/liveness/fitness/verdict'),
     'keepsStalling(own) ? own.stalls : undefined',
     'undefined'
   ),
   mutant(
     'links are never tested',
-    liveness('store/liveness/fitness/slow-node-detector'),
+    liveness('store/server/liveness/fitness/slow-node-detector'),
     'probesMissed > this.#probes.probesMissed',
     'false'
   ),
-  mutant('reads are never tested', fitness('store/liveness/fitness/sampler'), 'now < this.#until.read', 'false'),
+  mutant('reads are never tested', fitness('store/server/liveness/fitness/sampler'), 'now < this.#until.read', 'false'),
   mutant(
     'a detour ends without a response',
-    at('S26', 'test/unit/store/liveness/detours.test.ts')('store/liveness/detours'),
+    at('S26', 'test/unit/store/liveness/detours.test.ts')('store/server/liveness/detours'),
     'delayMs < PROBE_MS',
     'delayMs >= 0'
   ),
@@ -42,207 +42,237 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'the stalls of peers are ignored',
-    fitness('store/liveness/fitness/verdict'),
+    fitness('store/server/liveness/fitness/verdict'),
     'stallRatio(it) < ratio',
     'stallRatio(it) <= 0'
   ),
   mutant(
     'one stall makes a node slow',
-    fitness('store/liveness/fitness/delay-meter'),
+    fitness('store/server/liveness/fitness/delay-meter'),
     '(slots.length - worst)',
     'slots.length'
   ),
   mutant(
     'costly requests make a node slow',
-    hot('store/liveness/fitness/verdict'),
+    hot('store/server/liveness/fitness/verdict'),
     'busyMsPerSecond: 250',
     'busyMsPerSecond: Infinity'
   ),
-  mutant('requests excuse every pause', hot('store/liveness/fitness/sampler'), '< lateMs / 2', '< 0'),
-  mutant('distance counts as delay', fitness('store/liveness/contacts'), 'tookMs - distanceMs', 'tookMs'),
+  mutant('requests excuse every pause', hot('store/server/liveness/fitness/sampler'), '< lateMs / 2', '< 0'),
+  mutant(
+    'distance counts as delay',
+    fitness('store/server/liveness/evidence/contacts'),
+    'tookMs - distanceMs',
+    'tookMs'
+  ),
   mutant(
     'distance never grows',
-    fitness('store/liveness/contacts'),
+    fitness('store/server/liveness/evidence/contacts'),
     'peer.roundTrips.shift()',
     'peer.roundTrips.pop()'
   ),
   mutant(
     'a backlog counts as distance',
-    contacts('store/liveness/contacts'),
+    contacts('store/server/liveness/evidence/contacts'),
     '...roundTrips, DISTANCE_MS_MAX',
     '...roundTrips'
   ),
-  mutant('a stall counts as distance', contacts('store/liveness/contacts'), 'peer.roundTrips.length === 0', 'false'),
-  mutant('moving data explains any delay', contacts('store/liveness/contacts'), 'delayMs <= QUEUED_MS_MAX && ', ''),
+  mutant(
+    'a stall counts as distance',
+    contacts('store/server/liveness/evidence/contacts'),
+    'peer.roundTrips.length === 0',
+    'false'
+  ),
+  mutant(
+    'moving data explains any delay',
+    contacts('store/server/liveness/evidence/contacts'),
+    'delayMs <= QUEUED_MS_MAX && ',
+    ''
+  ),
   mutant(
     'a late probe starts no test',
-    fitness('store/liveness/fitness/slow-node-detector'),
+    fitness('store/server/liveness/fitness/slow-node-detector'),
     'probesLate > this.#probes.probesLate',
     'false'
   ),
   mutant(
     'the hiccups of peers count against a node',
-    fitness('store/liveness/fitness/verdict'),
+    fitness('store/server/liveness/fitness/verdict'),
     "THRESHOLDS.hiccupFactor * ofPeers(it, 'hiccupMs')",
     '0'
   ),
   mutant(
     'the usual stalls of peers are ignored',
-    detector('store/liveness/fitness/verdict'),
+    detector('store/server/liveness/fitness/verdict'),
     "ratio * ofPeers(it, 'usualStalledMs')",
     '0'
   ),
   mutant(
     'a link that stays behind is one stall',
-    detector('store/liveness/fitness/delay-meter'),
+    detector('store/server/liveness/fitness/delay-meter'),
     ' && knownAt(slot) - knownAt(first) < ONE_STALL_MS',
     ''
   ),
   mutant(
     'stalls of different links at different times add up',
-    at('S27', 'test/unit/store/liveness/delay-meter.test.ts')('store/liveness/fitness/delay-meter'),
+    at('S27', 'test/unit/store/liveness/delay-meter.test.ts')('store/server/liveness/fitness/delay-meter'),
     'soundIn(periodOf(slot)) <= spare',
     'soundIn(periodOf(slot)) >= 0'
   ),
   mutant(
     'a flapping store excuses every delay',
-    detector('store/liveness/fitness/slow-node-detector'),
+    detector('store/server/liveness/fitness/slow-node-detector'),
     '!this.#removedAt.has(store)',
     'store !== undefined'
   ),
   mutant(
     'announcements are not forwarded',
-    fitness('store/liveness/fitness/slow-node-detector'),
+    fitness('store/server/liveness/fitness/slow-node-detector'),
     'message.forward === true',
     'false'
   ),
   mutant(
     'a store ends a probation that it has not heard of',
-    detector('store/liveness/fitness/slow-node-detector'),
+    detector('store/server/liveness/fitness/slow-node-detector'),
     "known?.state === 'unaware' && endsAt",
     'known !== undefined && Infinity'
   ),
-  mutant('a lossy store passes its trial', fitness('store/liveness/contacts'), '++lost === TRIAL.probes', '++lost < 0'),
+  mutant(
+    'a lossy store passes its trial',
+    fitness('store/server/liveness/evidence/contacts'),
+    '++lost === TRIAL.probes',
+    '++lost < 0'
+  ),
   mutant(
     'removals do not add up',
-    fitness('store/liveness/fitness/removals'),
+    fitness('store/server/liveness/fitness/removals'),
     'strikes + STRIKES[ending]',
     'Math.max(strikes, STRIKES[ending])'
   ),
   mutant(
     'nobody relieves a slow leader',
-    fitness('store/replication/election'),
+    fitness('store/server/replication/election'),
     'if (rank < 0) return',
     'if (rank < Infinity) return'
   ),
   mutant(
     'a leader hands over although an election needs its disk',
-    fitness('store/replication/transfer/handover'),
+    fitness('store/server/replication/transfer/handover'),
     'slow.hasSlowDisk !== true',
     'true'
   ),
   mutant(
     'a hung node deposes joiners',
-    fitness('store/replication/election'),
+    fitness('store/server/replication/election'),
     'highestBallot.epoch > view!.epoch',
     'false'
   ),
   mutant('clients try slow nodes first', fitness('store/client/routing/router'), 'this.#slowStores = slow', ''),
   mutant(
     'a vanished leader waits for the view change',
-    failover('store/liveness/failover'),
+    failover('store/server/liveness/failover'),
     "mode !== 'timed'",
     'false'
   ),
-  mutant('replicas see no crashed store', failover('store/partitions/host'), 'crashed: this.roster.crashed,', ''),
+  mutant(
+    'replicas see no crashed store',
+    failover('store/server/partitions/host'),
+    'crashed: this.roster.crashed,',
+    ''
+  ),
   mutant(
     'a node that hears nobody deposes leaders',
-    failover('store/liveness/contacts'),
+    failover('store/server/liveness/evidence/contacts'),
     'isSilent && hasWitness',
     'isSilent'
   ),
   mutant(
     'observers: a check writes to the log',
-    observers('store/partitions/host'),
+    observers('store/server/partitions/host'),
     'this.#diskTester.check()',
     'this.#components.engine.journal.endSegment(); this.#writer.persist(0, [], () => {}); this.#schedule()'
   ),
   mutant(
     'observers: a check counts against fitness',
-    observers('store/partitions/host'),
+    observers('store/server/partitions/host'),
     'this.#diskTester.check()',
     'this.#diskTester.check(); this.slow.sampler.testIdleDisk(Infinity)'
   ),
   mutant(
     'observers: a failed scan of queues stops the node',
-    observers('store/partitions/scan-server'),
+    observers('store/server/partitions/reads/scan-server'),
     '!isListedKey(scan.spec.from) || isDamage(error)',
     'error !== undefined'
   ),
   mutant(
     'observers: each check writes to the engine',
-    observers('store/partitions/disk-tester'),
+    observers('store/server/partitions/disk/disk-tester'),
     '2 * this.#enginePauseMs',
     'HUNG_MS'
   ),
   mutant(
     'observers: a check does not read',
-    observers('store/partitions/disk-tester'),
+    observers('store/server/partitions/disk/disk-tester'),
     "of ['write', 'read'] as const",
     "of ['write'] as HungDisk['operation'][]"
   ),
   mutant(
     'observers: a lost check counts forever',
-    observers('store/partitions/disk-tester'),
+    observers('store/server/partitions/disk/disk-tester'),
     'this.#writtenAt < startedAt &&',
     ''
   ),
   mutant(
     'observers: no check follows a lost one',
-    observers('store/partitions/disk-tester'),
+    observers('store/server/partitions/disk/disk-tester'),
     '&& this.#isWanted(this.#check)',
     ''
   ),
-  mutant('large writes: they are hangs', largeWrites('store/storage/large-writes'), 'TOLERANCE = 1.5', 'TOLERANCE = 0'),
+  mutant(
+    'large writes: they are hangs',
+    largeWrites('store/server/storage/base/large-writes'),
+    'TOLERANCE = 1.5',
+    'TOLERANCE = 0'
+  ),
   mutant(
     'large writes: they hide a hang',
-    largeWrites('store/storage/large-writes'),
+    largeWrites('store/server/storage/base/large-writes'),
     'Math.max(BYTES_PER_MS.min, this.#period.bytes / tookMs)',
     'BYTES_PER_MS.min'
   ),
   mutant(
     'large writes: a checkpoint is a hang',
-    largeWrites('store/storage/database/store-index'),
+    largeWrites('store/server/storage/database/store-index'),
     'largeWrites.run(batch.contentBytes,',
     'largeWrites.run(0,'
   ),
   mutant(
     'large writes: the log shows no progress',
-    largeWrites('store/storage/segments/database-segments'),
+    largeWrites('store/server/storage/segments/database-segments'),
     'Math.ceil(partBytes / CHUNK_BYTES_MAX)',
     'Infinity'
   ),
   mutant(
     'large writes: equal nodes are slow once they are done',
-    largeWrites('store/liveness/fitness/verdict'),
+    largeWrites('store/server/liveness/fitness/verdict'),
     "Math.max(1, ofPeers(it, 'delayMs'))",
     "ofPeers(it, 'delayMs')"
   ),
   mutant(
     'a joiner is told of slow stores only once',
-    detector('store/liveness/fitness/slow-node-detector'),
+    detector('store/server/liveness/fitness/slow-node-detector'),
     'this.#newcomers.add(store)',
     'void store'
   ),
   mutant(
     'a report of a silent leader reaches only one follower',
-    failover('store/liveness/contacts'),
+    failover('store/server/liveness/evidence/contacts'),
     'this.onSuspicion?.(store, reporters)',
     ''
   ),
   mutant(
     'a report of a silent leader returns to its author',
-    failover('store/node/partition-calls'),
+    failover('store/server/node/calls/partition-calls'),
     'reporters.size === 1 && reporters.has(address)',
     'false'
   ),

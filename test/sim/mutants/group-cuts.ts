@@ -7,35 +7,35 @@ export const GROUP_CUT_MUTANTS: readonly Mutant[] = [
   {
     ...ELECTION,
     name: 'group cuts: a candidate asks only the members beyond the cut',
-    file: 'store/replication/leader/candidacy.ts',
+    file: 'store/server/replication/leader/candidacy.ts',
     find: 'asksAgain ? peers : silent',
     replace: 'silent'
   },
   {
     ...ELECTION,
     name: 'group cuts: a stranded leader stays in office',
-    file: 'store/replication/replica.ts',
+    file: 'store/server/replication/replica.ts',
     find: 'this.#leader !== undefined && this.#election.isStranded',
     replace: 'this.#leader?.serving === false && this.#election.isStranded'
   },
   {
     ...ELECTION,
     name: 'group cuts: the ends of a broken link depose each other',
-    file: 'store/replication/election.ts',
+    file: 'store/server/replication/election.ts',
     find: 'this.#beyondCut = highestBallot',
     replace: 'this.#beyondCut = undefined'
   },
   {
     ...ELECTION,
     name: 'group cuts: a stranded store ignores requests to lead',
-    file: 'store/replication/election.ts',
+    file: 'store/server/replication/election.ts',
     find: 'highestBallot) < 0 || this.isStranded',
     replace: 'highestBallot) < 0'
   },
   {
     rule: 'S38',
     name: 'group cuts: a node in an outage blames its peers',
-    file: 'store/liveness/contacts.ts',
+    file: 'store/server/liveness/evidence/contacts.ts',
     find: ': -DOUBT.stepMs',
     replace: ': DOUBT.stepMs',
     test: 'test/unit/store/liveness/broken-paths.test.ts'
@@ -43,7 +43,7 @@ export const GROUP_CUT_MUTANTS: readonly Mutant[] = [
   {
     rule: 'S38',
     name: 'group cuts: only calls find the paths that no member observes',
-    file: 'store/liveness/contacts.ts',
+    file: 'store/server/liveness/evidence/contacts.ts',
     find: 'SURVEY_AFTER_MS = 5000',
     replace: 'SURVEY_AFTER_MS = 500_000',
     test: 'test/sim/store/group-cuts.test.ts'
@@ -51,7 +51,7 @@ export const GROUP_CUT_MUTANTS: readonly Mutant[] = [
   {
     rule: 'S38',
     name: 'group cuts: a relay that has failed is chosen again',
-    file: 'store/liveness/detours.ts',
+    file: 'store/server/liveness/detours.ts',
     find: '?.failed.add(relay)',
     replace: '?.failed.delete(relay)',
     test: 'test/sim/store/group-cuts.test.ts'

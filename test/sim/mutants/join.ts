@@ -7,8 +7,8 @@ import { type Mutant, mutantsOf } from './mutant.ts'
 const TREE = { rule: 'M18', file: 'membership/dissemination/tree.ts', test: 'test/sim/membership/tree.test.ts' }
 const DELAY = { rule: 'M6', file: 'membership/cut-detection/proposal-delay.ts' }
 const PUSH_TEST = 'test/unit/store/replication/transfer/push.test.ts'
-const PUSH = { rule: 'S20', file: 'store/replication/transfer/sender.ts', test: PUSH_TEST }
-const UNTOUCHED = { rule: 'S21', file: 'store/replication/state/replica-state.ts', test: PUSH_TEST }
+const PUSH = { rule: 'S20', file: 'store/server/replication/transfer/sender.ts', test: PUSH_TEST }
+const UNTOUCHED = { rule: 'S21', file: 'store/server/replication/state/replica-state.ts', test: PUSH_TEST }
 const PROBES = { rule: 'M10', test: 'test/unit/membership/detection/monitor.test.ts' }
 const REJOIN = { rule: 'M12', test: 'test/sim/membership/rejoin.test.ts' }
 const RELAY = {
@@ -96,7 +96,7 @@ export const JOIN_MUTANTS: readonly Mutant[] = [
   mutant('a later leader pushes again', PUSH, 'ballot.epoch < this.#slotEpoch &&', ''),
   mutant(
     'a comparison counts although its receiver is no copy',
-    { rule: 'D6', file: 'store/replication/transfer/verification.ts', test: PUSH_TEST },
+    { rule: 'D6', file: 'store/server/replication/transfer/verification.ts', test: PUSH_TEST },
     'copyOf(store) === sent',
     'true'
   ),
@@ -104,13 +104,13 @@ export const JOIN_MUTANTS: readonly Mutant[] = [
   mutant('a confirmation outlasts a process', UNTOUCHED, 'after.live.get(store) === before.live.get(store)', 'true'),
   mutant(
     'an untouched group is confirmed again',
-    { ...UNTOUCHED, file: 'store/replication/leader/leader.ts', test: COST },
+    { ...UNTOUCHED, file: 'store/server/replication/leader/leader.ts', test: COST },
     'wasSettled && isUntouched(before, this.view)',
     'false'
   ),
   mutant(
     'packets before the first view are lost',
-    { rule: 'S20', file: 'store/peers/early-packets.ts', test: COST },
+    { rule: 'S20', file: 'store/server/peers/early-packets.ts', test: COST },
     'packets: 256',
     'packets: 0'
   ),

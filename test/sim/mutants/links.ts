@@ -4,7 +4,7 @@ import { type Mutant, mutantsOf } from './mutant.ts'
 const mutant = mutantsOf('links')
 const inFile = (file: string): Pick<Mutant, 'rule' | 'file' | 'test'> => ({
   rule: 'S24',
-  file: `store/replication/${file}.ts`,
+  file: `store/server/replication/${file}.ts`,
   test: 'test/sim/store/links.test.ts'
 })
 const FOLLOWERS = inFile('leader/followers')

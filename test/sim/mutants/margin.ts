@@ -3,11 +3,11 @@ import { type Mutant, mutantsOf } from './mutant.ts'
 
 const mutant = mutantsOf('margin')
 const inSimulation = (file: string) => ({ rule: 'S31', file, test: 'test/sim/store/margin.test.ts' })
-const MANAGER = inSimulation('store/partitions/space-manager.ts')
-const HANDOVER = inSimulation('store/replication/transfer/handover.ts')
+const MANAGER = inSimulation('store/server/partitions/disk/space-manager.ts')
+const HANDOVER = inSimulation('store/server/replication/transfer/handover.ts')
 const ADMISSION = {
   rule: 'S31',
-  file: 'store/partitions/replica-admission.ts',
+  file: 'store/server/partitions/disk/replica-admission.ts',
   test: 'test/unit/store/partitions/replica-admission.test.ts'
 }
 
@@ -33,7 +33,7 @@ export const MARGIN_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'a refused partial copy keeps its space',
-    inSimulation('store/replication/replica.ts'),
+    inSimulation('store/server/replication/replica.ts'),
     'this.receiver.refuse()',
     ''
   ),

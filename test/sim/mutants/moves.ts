@@ -3,18 +3,18 @@ import { type Mutant, mutantsOf } from './mutant.ts'
 
 const mutant = mutantsOf('moves')
 const PROGRESS = { rule: 'S25', test: 'test/sim/store/move-progress.test.ts' }
-const PACE = { rule: 'S18', file: 'store/partitions/host.ts', test: 'test/sim/store/move-pace.test.ts' }
-const SENDER = 'store/replication/transfer/sender.ts'
+const PACE = { rule: 'S18', file: 'store/server/partitions/host.ts', test: 'test/sim/store/move-pace.test.ts' }
+const SENDER = 'store/server/replication/transfer/sender.ts'
 const COPY = {
   rule: 'health',
-  file: 'store/replication/transfer/copy-progress.ts',
+  file: 'store/server/replication/transfer/copy-progress.ts',
   test: 'test/unit/store/replication/transfer/copy-progress.test.ts'
 }
 
 export const MOVE_MUTANTS: readonly Mutant[] = [
   mutant(
     'streamed entries take the whole rate',
-    { ...PROGRESS, file: 'store/partitions/token-bucket.ts' },
+    { ...PROGRESS, file: 'store/server/partitions/transfers/token-bucket.ts' },
     'added / 2',
     'added'
   ),
@@ -33,14 +33,14 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'a comparison chases inserts',
-    { ...PROGRESS, file: 'store/scrub/scrubber.ts' },
+    { ...PROGRESS, file: 'store/server/scrub/scrubber.ts' },
     'pageBytes - recentBytes',
     'pageBytes - 0 * recentBytes'
   ),
   mutant('a queue for the disk is ignored', PACE, 'rate.committed(tookMs)', 'rate.committed(0 * tookMs)'),
   mutant(
     'a slow disk counts as load',
-    { ...PACE, file: 'store/partitions/transfer-rate.ts' },
+    { ...PACE, file: 'store/server/partitions/transfers/transfer-rate.ts' },
     'return meanMs - DELAY_SPREAD * normalMs',
     'return meanMs'
   ),
@@ -52,7 +52,7 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'a late page is requested again',
-    { rule: 'S24', file: 'store/scrub/replica-pages.ts', test: PROGRESS.test },
+    { rule: 'S24', file: 'store/server/scrub/replica-pages.ts', test: PROGRESS.test },
     'isProbing = !wait.signal.aborted',
     'isProbing = false'
   )

@@ -5,7 +5,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a cluster change is applied again from a stale tag',
     rule: 'C1',
-    file: 'store/protocol/cluster-change.ts',
+    file: 'store/protocol/cluster/cluster-change.ts',
     find: 'proposal?.revision !== revision',
     replace: 'proposal === undefined',
     test: 'test/sim/store/configure.test.ts'
@@ -20,7 +20,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: "a forced recovery ignores the partition's latest era",
     rule: 'S12',
-    file: 'store/protocol/force-order.ts',
+    file: 'store/protocol/cluster/force-order.ts',
     find: 'Math.max(before, order.era)',
     replace: 'before',
     test: 'test/unit/store/admin/force.test.ts'
@@ -28,7 +28,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a node counts as drained while it still has replicas',
     rule: 'S5',
-    file: 'store/admin/drain.ts',
+    file: 'store/server/admin/drain.ts',
     find: 'leading + members + copies + seats === 0 && this.#components.isStorageEmpty()',
     replace: 'leading + seats === 0',
     test: 'test/sim/store/drain.test.ts'
@@ -36,7 +36,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a node counts as drained before it has deleted its replicas',
     rule: 'S6',
-    file: 'store/admin/drain.ts',
+    file: 'store/server/admin/drain.ts',
     find: ' && this.#components.isStorageEmpty()',
     replace: '',
     test: 'test/sim/store/deletions.test.ts'
@@ -44,7 +44,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a drain starts although too few other nodes can take the data',
     rule: 'S5',
-    file: 'store/admin/drain.ts',
+    file: 'store/server/admin/drain.ts',
     find: "if (blocked !== undefined) throw new StoreError('STORE_TOO_FEW_STORES', `this",
     replace: "if (blocked === '') throw new StoreError('STORE_TOO_FEW_STORES', `this",
     test: 'test/sim/store/drain.test.ts'
@@ -52,7 +52,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a node leaves although a group that awaits its handover needs it',
     rule: 'S5',
-    file: 'store/admin/leave-check.ts',
+    file: 'store/server/admin/leave-check.ts',
     find: 'return needed.length === 0',
     replace: 'return true',
     test: 'test/sim/store/leave-check.test.ts'
@@ -60,7 +60,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'two nodes leave with their replicas at the same time',
     rule: 'C3',
-    file: 'store/admin/leave-check.ts',
+    file: 'store/server/admin/leave-check.ts',
     find: "return hasClaim ? 'leave' : 'next'",
     replace: "return 'leave'",
     test: 'test/sim/store/operators.test.ts'
@@ -68,7 +68,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a handover counts on a node that has begun to leave',
     rule: 'C3',
-    file: 'store/replication/transfer/next-group.ts',
+    file: 'store/server/replication/transfer/next-group.ts',
     find: ' && leaving?.has(store) !== true',
     replace: '',
     test: 'test/sim/store/leave-check.test.ts'
@@ -76,7 +76,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a node leaves while the cancellation of its drain is pending',
     rule: 'C3',
-    file: 'store/admin/leave-preparation.ts',
+    file: 'store/server/admin/leave-preparation.ts',
     find: 'if (!weight.isSettled) return false',
     replace: '',
     test: 'test/sim/store/leave-check.test.ts'
@@ -84,7 +84,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'the last voter leaves its agents behind',
     rule: 'C3',
-    file: 'store/admin/voter-check.ts',
+    file: 'store/server/admin/voter-check.ts',
     find: "if (!leavers.has(this.#self)) return 'waiting'",
     replace: '',
     test: 'test/sim/store/leave-check.test.ts'
@@ -92,7 +92,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'the members dissolve a cluster although a node is only down',
     rule: 'C3',
-    file: 'store/admin/remaining-nodes.ts',
+    file: 'store/server/admin/remaining-nodes.ts',
     find: 'departedEpoch !== 0 && weight > 0',
     replace: 'departedEpoch < 0 && weight > 0',
     test: 'test/sim/store/leave-check.test.ts'
@@ -100,7 +100,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'leave on stop: a node leaves without a drain',
     rule: 'C3',
-    file: 'store/admin/leave-on-stop.ts',
+    file: 'store/server/admin/leave-on-stop.ts',
     find: "leaving.leave('drained', { signal })",
     replace: "leaving.leave('now', { signal })",
     test: 'test/sim/store/leave-on-stop.test.ts'
@@ -108,7 +108,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'leave on stop: a node gives up although its transfers advance',
     rule: 'C3',
-    file: 'store/admin/stop-check.ts',
+    file: 'store/server/admin/stop-check.ts',
     find: 'if (isMoving) this.progressed(now)',
     replace: 'if (isMoving) this.#waitedAt = -Infinity',
     test: 'test/sim/store/leave-on-stop.test.ts'
@@ -116,7 +116,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'leave on stop: nodes do not notice that all of them are stopping',
     rule: 'C3',
-    file: 'store/admin/stop-check.ts',
+    file: 'store/server/admin/stop-check.ts',
     find: 'others.every(store => stopping.has(store) || view.closing.has(store))',
     replace: 'others.length < 0',
     test: 'test/sim/store/leave-on-stop.test.ts'
@@ -124,7 +124,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'leave on stop: a node that gave up says that it has left',
     rule: 'health',
-    file: 'store/node/node.ts',
+    file: 'store/server/node/node.ts',
     find: "this.#running?.leaving.status?.state === 'left'",
     replace: 'this.#running?.leaving.status !== undefined',
     test: 'test/sim/store/left-reports.test.ts'
@@ -132,7 +132,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'leave on stop: a closed node says that it has left',
     rule: 'health',
-    file: 'store/node/running-node.ts',
+    file: 'store/server/node/running-node.ts',
     find: 'owner.hasStopped() || this.placement.view === undefined',
     replace: 'this.placement.view === undefined',
     test: 'test/sim/store/left-reports.test.ts'
@@ -140,7 +140,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'leave on stop: a node that died in mid-drain is logged as drained',
     rule: 'health',
-    file: 'store/cli/node-log.ts',
+    file: 'store/cli/cluster/node-log.ts',
     find: 'if (wasHolder && replicas.get(partition)?.isMember !== true) return false',
     replace: '',
     test: 'test/sim/store/left-reports.test.ts'
@@ -148,7 +148,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'leave on stop: a node that died in mid-drain is not missing',
     rule: 'health',
-    file: 'store/admin/former-members.ts',
+    file: 'store/server/admin/former-members.ts',
     find: 'if (released.has(storeId)) continue',
     replace: 'if (metadata.weight === 0) continue',
     test: 'test/sim/store/left-reports.test.ts'
@@ -164,7 +164,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'health: lost replicas count as rebuilt',
     rule: 'health',
-    file: 'store/admin/partition-states.ts',
+    file: 'store/health/partition-states.ts',
     find: 'present(group.members) < present(seats)',
     replace: 'false',
     test: 'test/sim/store/health.test.ts'
@@ -172,7 +172,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'health: a report counts for the member at its address, whatever its store ID',
     rule: 'health',
-    file: 'store/admin/member-states.ts',
+    file: 'store/health/member-states.ts',
     find: ' || report.status.storeId !== store',
     replace: '',
     test: 'test/unit/store/admin/cluster-health.test.ts'
@@ -180,7 +180,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'health: fault tolerance ignores the voters',
     rule: 'health',
-    file: 'store/admin/fault-tolerance.ts',
+    file: 'store/health/fault-tolerance.ts',
     find: '[voters, ...partitions, ...current]',
     replace: '[...partitions, ...current]',
     test: 'test/unit/store/admin/fault-tolerance.test.ts'
@@ -188,7 +188,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'health: fault tolerance ignores the groups that have not moved yet',
     rule: 'health',
-    file: 'store/admin/fault-tolerance.ts',
+    file: 'store/health/fault-tolerance.ts',
     find: '[voters, ...partitions, ...current]',
     replace: '[voters, ...partitions]',
     test: 'test/unit/store/admin/cluster-health.test.ts'
@@ -196,7 +196,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'health: a node warns about the layout while a machine restarts',
     rule: 'health',
-    file: 'store/admin/layout-notice.ts',
+    file: 'store/server/admin/layout-notice.ts',
     find: 'if (this.#hasMissing()) {',
     replace: 'if (false) {',
     test: 'test/sim/store/fault-tolerance.test.ts'
@@ -204,7 +204,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'health: a replacement node is ready while partitions still lack replicas',
     rule: 'health',
-    file: 'store/http/health.ts',
+    file: 'store/http/reports/health.ts',
     find: 'if (lacking > 0) {',
     replace: 'if (false) {',
     test: 'test/unit/store/admin/cluster-health.test.ts'
@@ -212,7 +212,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'damage found during a graceful shutdown is not recorded',
     rule: 'S2',
-    file: 'store/node/node.ts',
+    file: 'store/server/node/node.ts',
     find: 'this.#isHandingOver = true',
     replace: 'this.#isHandingOver = false',
     test: 'test/sim/store/disks.test.ts'
@@ -220,7 +220,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a node serves requests for another cluster',
     rule: 'S13',
-    file: 'store/node/client-handler.ts',
+    file: 'store/server/node/handlers/client-handler.ts',
     find: 'if (request.cluster !== responder.cluster && ',
     replace: 'if (request.cluster < 0 && ',
     test: 'test/unit/store/node/client-handler.test.ts'
@@ -244,7 +244,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a stalled partition holds back the other responses of a load',
     rule: 'S9',
-    file: 'store/node/client-handler.ts',
+    file: 'store/server/node/handlers/client-handler.ts',
     find: 'if (load.connectionId === remote.connectionId) load.release()',
     replace: 'void load',
     test: 'test/sim/store/loads.test.ts'
@@ -268,7 +268,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a large write can overtake a load',
     rule: 'S9',
-    file: 'store/client/writes/write-order.ts',
+    file: 'store/client/calls/write-order.ts',
     find: 'call.isSmall && this.#host.isUnderway(earlier.call)',
     replace: 'this.#host.isUnderway(earlier.call)',
     test: 'test/unit/store/client/writes/loads.test.ts'
@@ -276,7 +276,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a large command can overtake a load',
     rule: 'S9',
-    file: 'store/client/writes/write-order.ts',
+    file: 'store/client/calls/write-order.ts',
     find: '(item === turn ? [] : item)',
     replace: '(item ? [] : item)',
     test: 'test/unit/store/client/writes/loads.test.ts'
@@ -284,7 +284,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a relayed request can be relayed again',
     rule: 'S9',
-    file: 'store/node/client-relay.ts',
+    file: 'store/server/node/calls/client-relay.ts',
     find: 'const { relay, ...rest } = request',
     replace: 'const { relay } = request, rest = request',
     test: 'test/unit/store/node/client-relay.test.ts'
@@ -292,7 +292,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a relayed write that may have arrived fails with a definite error',
     rule: 'S9',
-    file: 'store/node/client-relay.ts',
+    file: 'store/server/node/calls/client-relay.ts',
     find: "const mayTakeEffect = 'id' in request && request.id.base >= 0",
     replace: 'const mayTakeEffect = false',
     test: 'test/unit/store/node/client-relay.test.ts'
@@ -300,7 +300,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'the relay accepts a response from any node',
     rule: 'S9',
-    file: 'store/node/client-relay.ts',
+    file: 'store/server/node/calls/client-relay.ts',
     find: 'if (forwarded === undefined || forwarded.to !== from) return',
     replace: 'if (forwarded === undefined) return',
     test: 'test/unit/store/node/client-relay.test.ts'
@@ -308,7 +308,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a retried read reserves no room for its response',
     rule: 'overload',
-    file: 'store/node/data-handler.ts',
+    file: 'store/server/node/handlers/data-handler.ts',
     find: 'this.#responder.budget.reserve(remote, expects)',
     replace: 'this.#responder.budget.reserve(remote, 1)',
     test: 'test/sim/store/large-reads.test.ts'
@@ -316,7 +316,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a retried read of a snapshot reserves no room for its response',
     rule: 'overload',
-    file: 'store/node/snapshot-handler.ts',
+    file: 'store/server/node/handlers/snapshot-handler.ts',
     find: 'responder.budget.reserve(remote, expects)',
     replace: 'responder.budget.reserve(remote, 1)',
     test: 'test/sim/store/large-reads.test.ts'
@@ -324,7 +324,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'one slow client takes all the room for large responses',
     rule: 'overload',
-    file: 'store/node/response-budget.ts',
+    file: 'store/server/node/calls/response-budget.ts',
     find: 'isLarge && own > this.#nodeBytesMax * CONNECTION_SHARE',
     replace: 'own < 0 * CONNECTION_SHARE',
     test: 'test/sim/store/large-reads.test.ts'
@@ -332,7 +332,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a cancelled read keeps the room for its response',
     rule: 'overload',
-    file: 'store/node/data-handler.ts',
+    file: 'store/server/node/handlers/data-handler.ts',
     find: 'this.#responder.budget.release(reservation)',
     replace: 'void reservation',
     test: 'test/unit/store/node/client-handler.test.ts'

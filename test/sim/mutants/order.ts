@@ -5,8 +5,8 @@ const SIMULATED = 'test/sim/store/staggered-joins.test.ts'
 const PLANNED = 'test/sim/store/planned-changes.test.ts'
 const WINDOW = 'test/unit/store/partitions/receive-order.test.ts'
 const DEFERRAL = 'test/unit/store/replication/transfer/deferral.test.ts'
-const ORDER = 'store/partitions/receive-order.ts'
-const SENDER = 'store/replication/transfer/sender.ts'
+const ORDER = 'store/server/partitions/transfers/receive-order.ts'
+const SENDER = 'store/server/replication/transfer/sender.ts'
 
 const mutant = (name: string, file: string, find: string, replace: string, test: string): Mutant => ({
   name: `order: ${name}`,
@@ -31,13 +31,13 @@ export const ORDER_MUTANTS: readonly Mutant[] = [
   ),
   planned(
     'an announcement delays a repair',
-    'store/protocol/announcement.ts',
+    'store/protocol/cluster/announcement.ts',
     'return isWaiting &&',
     'return false &&'
   ),
   planned(
     'an old timer ends a new announcement',
-    'store/protocol/cluster-change.ts',
+    'store/protocol/cluster/cluster-change.ts',
     'change.epoch !== undefined &&',
     'false &&'
   ),
@@ -51,14 +51,14 @@ export const ORDER_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'senders ignore the order',
-    'store/partitions/transfer-schedule.ts',
+    'store/server/partitions/transfers/transfer-schedule.ts',
     'ranks.get(partition) ?? 0',
     '0',
     'test/unit/store/partitions/transfer-schedule.test.ts'
   ),
   mutant(
     'receivers ignore the order',
-    'store/node/placement-tracker.ts',
+    'store/server/node/placement-tracker.ts',
     'keepOrder(placement, self)',
     '[]',
     SIMULATED
@@ -70,7 +70,7 @@ export const ORDER_MUTANTS: readonly Mutant[] = [
   mutant('a receiver slows down a repair', SENDER, '#nextChunkAt && !this.isRepair', '#nextChunkAt', DEFERRAL),
   mutant(
     'records cost no work',
-    'store/partitions/transfer-rate.ts',
+    'store/server/partitions/transfers/transfer-rate.ts',
     'records * WORK_MS.record',
     '0 * records',
     'test/unit/store/partitions/transfer-schedule.test.ts'

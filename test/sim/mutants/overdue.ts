@@ -3,7 +3,7 @@ import { type Mutant, mutantsOf } from './mutant.ts'
 
 const mutant = mutantsOf('overdue')
 
-const LEADER = 'store/replication/leader'
+const LEADER = 'store/server/replication/leader'
 const staged = (file: string): Pick<Mutant, 'rule' | 'file' | 'test'> => ({
   rule: 'S10',
   file: `${LEADER}/${file}`,
@@ -37,7 +37,7 @@ export const OVERDUE_MUTANTS: readonly Mutant[] = [
   mutant('a check passes', staged('transactions/gate.ts'), 'this.#expiry.tryRemove(overdue)', ''),
   mutant(
     'a scan shows the value',
-    simulated('store/partitions/scan-server.ts'),
+    simulated('store/server/partitions/reads/scan-server.ts'),
     'overdueTimes.set(partition, overdueTime)',
     'overdueTimes.clear()'
   )

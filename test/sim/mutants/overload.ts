@@ -36,35 +36,35 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
   {
     ...SIMULATED,
     name: 'overload: a leader without a quorum reports that it is working',
-    file: 'store/node/request-control.ts',
+    file: 'store/server/node/handlers/request-control.ts',
     find: 'confirmed.has(partition)',
     replace: 'true'
   },
   {
     ...SIMULATED,
     name: 'overload: a node keeps the requests of a closed connection',
-    file: 'store/node/request-control.ts',
+    file: 'store/server/node/handlers/request-control.ts',
     find: 'if (remote.connectionId === connectionId)',
     replace: 'if (remote.connectionId === -1)'
   },
   {
     ...SIMULATED,
     name: 'overload: cancelled reads go to the disk',
-    file: 'store/storage/reads/key-reader.ts',
+    file: 'store/server/storage/reads/key-reader.ts',
     find: 'list.isCancelled?.() === true',
     replace: 'false'
   },
   {
     ...SIMULATED,
     name: 'overload: a cancelled write is logged after its wait',
-    file: 'store/replication/leader/writes.ts',
+    file: 'store/server/replication/leader/writes.ts',
     find: 'if (this.#state.isCancelled(request))',
     replace: 'if (request.ticket === 0)'
   },
   {
     ...SIMULATED,
     name: 'overload: a relay gives up on a working leader',
-    file: 'store/node/client-relay.ts',
+    file: 'store/server/node/calls/client-relay.ts',
     find: 'if (forwarded?.to === from) this.#startTimeout',
     replace: "if (forwarded?.to === '') this.#startTimeout"
   },
@@ -94,7 +94,7 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
   {
     name: 'slow link: a leader reports a write that it is replicating as stalled',
     rule: 'overload',
-    file: 'store/node/request-control.ts',
+    file: 'store/server/node/handlers/request-control.ts',
     find: '(partition) >= since',
     replace: '(partition) >= since + Infinity',
     test: 'test/sim/store/large-values.test.ts'
@@ -102,7 +102,7 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
   {
     name: 'slow link: a leader counts followers that have stopped receiving',
     rule: 'overload',
-    file: 'store/node/request-control.ts',
+    file: 'store/server/node/handlers/request-control.ts',
     find: '(partition) >= since',
     replace: '(partition) >= since - Infinity',
     test: 'test/sim/store/large-values.test.ts'
@@ -110,7 +110,7 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
   {
     name: 'slow link: a relay gives up while data is moving',
     rule: 'overload',
-    file: 'store/node/client-relay.ts',
+    file: 'store/server/node/calls/client-relay.ts',
     find: '!forwarded.isStalled && isAlive',
     replace: 'false',
     test: 'test/sim/store/large-values.test.ts'

@@ -6,7 +6,7 @@ const ring = (file: string) => ({ rule: 'R4', file: `ring/${file}.ts`, test: 'te
 const store = (file: string) => ({ rule: 'S34', file: `store/${file}.ts`, test: 'test/sim/store/restarts.test.ts' })
 const grace = store('replication/transfer/grace-period')
 const waste = (file: string) => ({ rule: 'S34', file: `${file}.ts`, test: 'test/sim/store/waste.test.ts' })
-const wasteInGrace = waste('store/replication/transfer/grace-period')
+const wasteInGrace = waste('store/server/replication/transfer/grace-period')
 
 export const OWNERSHIP_MUTANTS: readonly Mutant[] = [
   mutant(
@@ -42,7 +42,7 @@ export const OWNERSHIP_MUTANTS: readonly Mutant[] = [
   mutant('waste: only owners are awaited', wasteInGrace, '&& chain.some(isAwaited)', '&& isAwaited(chain[0]!)'),
   mutant(
     'waste: a returning store gets a full transfer',
-    waste('store/replication/transfer/sender'),
+    waste('store/server/replication/transfer/sender'),
     'if (complete && canContinue) {',
     `this.#admission = { kind: 'accepted' }
     if (complete && this.#delivery === 'none' && this.#acquirePermit()) return this.#sendChunksAfter(now, null)
@@ -52,7 +52,7 @@ export const OWNERSHIP_MUTANTS: readonly Mutant[] = [
     'a pushed chunk is sent although its receiver has reported a replica',
     {
       rule: 'S20',
-      file: 'store/replication/transfer/sender.ts',
+      file: 'store/server/replication/transfer/sender.ts',
       test: 'test/unit/store/replication/transfer/push.test.ts'
     },
     'if (this.#isComplete) return this.#continue(now)',

@@ -3,7 +3,7 @@ import { type Mutant, mutantsOf } from './mutant.ts'
 
 const mutant = mutantsOf('few partitions')
 const test = 'test/sim/store/few-partitions.test.ts'
-const HOST = { rule: 'S9', file: 'store/partitions/host.ts', test }
+const HOST = { rule: 'S9', file: 'store/server/partitions/host.ts', test }
 const BATCHES = { rule: 'overload', file: 'store/client/writes/batches.ts', test }
 const QUEUE = { ...BATCHES, file: 'store/client/writes/batch-queue.ts' }
 const LIMITER = { ...BATCHES, file: 'store/client/calls/call-limiter.ts' }
@@ -13,7 +13,7 @@ export const PARTITION_COUNT_MUTANTS: readonly Mutant[] = [
   mutant('the default overrides the option', HOST, 'this.#givenLogEntries ??', ''),
   mutant(
     'a quiet watch lags by more than a short log',
-    { rule: 'watch', file: 'store/node/watch/handler.ts', test },
+    { rule: 'watch', file: 'store/server/node/watch/handler.ts', test },
     'LOG_ENTRIES.min',
     'LOG_ENTRIES.max'
   ),

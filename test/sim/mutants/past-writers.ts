@@ -4,7 +4,7 @@ import { type Mutant, mutantsOf } from './mutant.ts'
 const mutant = mutantsOf('past writers')
 const unit = (file: string) => ({
   rule: 'S9',
-  file: `store/log/${file}.ts`,
+  file: `store/server/log/${file}.ts`,
   test: 'test/unit/store/log/past-writers.test.ts'
 })
 const simulated = (file: string) => ({

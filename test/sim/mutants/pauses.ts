@@ -7,7 +7,7 @@ export const PAUSE_MUTANTS: readonly Mutant[] = [
   {
     ...PAUSES,
     name: 'pauses: a two-phase call counts a pause as silence',
-    file: 'store/node/call-exchange.ts',
+    file: 'store/server/node/calls/call-exchange.ts',
     find: ' + this.#timer.pausedMs(call.aliveAt))',
     replace: ')',
     test: 'test/unit/store/node/call-exchange.test.ts'

@@ -4,9 +4,9 @@
  */
 import type { Mutant } from './mutant.ts'
 
-const DELIVERIES = 'store/commands/queue/deliveries.ts'
-const ENDINGS = 'store/commands/queue/endings.ts'
-const VERDICTS = 'store/protocol/job-attempts.ts'
+const DELIVERIES = 'store/server/commands/queue/deliveries.ts'
+const ENDINGS = 'store/server/commands/queue/endings.ts'
+const VERDICTS = 'store/protocol/records/job-attempts.ts'
 const LINK = 'store/client/queue/shard-link.ts'
 const SLOTS = 'store/client/queue/slots.ts'
 const GATE = 'store/client/queue/process-gate.ts'
@@ -17,21 +17,21 @@ const BLAME = 'store/client/calls/blame.ts'
 const TRAITS = 'store/base/error-traits.ts'
 const JOB_ERRORS = 'store/client/queue/job-errors.ts'
 const HELD_LOCK = 'store/client/locks/held-lock.ts'
-const RETRIES = 'store/commands/queue/retries.ts'
-const SHARD = 'store/commands/queue/shard.ts'
-const COMMAND = 'store/commands/queue/queue.ts'
+const RETRIES = 'store/server/commands/queue/retries.ts'
+const SHARD = 'store/server/commands/queue/shard.ts'
+const COMMAND = 'store/server/commands/queue/queue.ts'
 const WORKER = 'store/client/queue/worker.ts'
 const NEWS = 'store/client/queue/news.ts'
-const FOLLOWED = 'store/node/watch/followed-shard.ts'
-const DISPATCHER = 'store/node/watch/dispatcher.ts'
-const WAKES = 'store/node/watch/shard-wakes.ts'
+const FOLLOWED = 'store/server/node/watch/followed-shard.ts'
+const DISPATCHER = 'store/server/node/watch/dispatcher.ts'
+const WAKES = 'store/server/node/watch/shard-wakes.ts'
 const RETRY_LOOP = 'store/client/transactions/retry-loop.ts'
 const GUARDED = 'store/client/transactions/guarded-commit.ts'
-const LOCK_FENCE = 'store/client/locks/lock-fence.ts'
-const SESSION = 'store/client/writes/ephemeral-keys.ts'
-const BATCHER = 'store/node/heartbeat-batcher.ts'
-const REAPER = 'store/node/session-reaper.ts'
-const LEADER = 'store/replication/leader'
+const LOCK_FENCE = 'store/client/requests/lock-fence.ts'
+const SESSION = 'store/client/transactions/ephemeral-keys.ts'
+const BATCHER = 'store/server/node/sessions/heartbeat-batcher.ts'
+const REAPER = 'store/server/node/sessions/session-reaper.ts'
+const LEADER = 'store/server/replication/leader'
 
 const SIMULATED = 'test/sim/store/queues.test.ts'
 const RACES = 'test/sim/store/queue-races.test.ts'
@@ -287,7 +287,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   ephemeral(
     'E1',
     'a page of lasting keys has them',
-    'store/storage/reads/page-reader.ts',
+    'store/server/storage/reads/page-reader.ts',
     "scan.only === 'lasting'",
     'false',
     LASTING
@@ -347,7 +347,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   ephemeral(
     'E5',
     'renewals share the limits of the node',
-    'store/node/data-handler.ts',
+    'store/server/node/handlers/data-handler.ts',
     '(request, account, bytes)',
     '(request, kind, bytes)',
     RENEWALS

@@ -3,8 +3,8 @@ import { type Mutant, mutantsOf } from './mutant.ts'
 
 const SCRUB = 'test/sim/store/scrub.test.ts'
 const SENT_TEST = 'test/unit/store/log/sent-items.test.ts'
-const CHECK = { rule: 'D6', file: 'store/scrub/copy-check.ts', test: SCRUB }
-const SENT = { rule: 'D6', file: 'store/log/sent-items.ts', test: SENT_TEST }
+const CHECK = { rule: 'D6', file: 'store/server/scrub/copy-check.ts', test: SCRUB }
+const SENT = { rule: 'D6', file: 'store/server/log/sent-items.ts', test: SENT_TEST }
 const LIMIT = { rule: 'S18', test: 'test/sim/store/replica-count.test.ts' }
 const BATCH = { rule: 'S8', test: 'test/unit/store/storage/database/checkpoints.test.ts' }
 
@@ -17,13 +17,13 @@ export const RECORD_MUTANTS: readonly Mutant[] = [
   mutant('keys that changed during the transfer are compared', CHECK, '[changed, changedIn', '[changedIn'),
   mutant(
     'a copy needs no witness',
-    { ...CHECK, file: 'store/scrub/scrubber.ts' },
+    { ...CHECK, file: 'store/server/scrub/scrubber.ts' },
     'majorityOf(leader.group.members.length) - 1',
     '0'
   ),
   mutant(
     'a copy that differs counts as intact if its leader is',
-    { ...CHECK, file: 'store/replication/transfer/handover.ts' },
+    { ...CHECK, file: 'store/server/replication/transfer/handover.ts' },
     'sender.forgetSent(copiesDiffer)',
     'sender.forgetSent(false)'
   ),
@@ -32,25 +32,25 @@ export const RECORD_MUTANTS: readonly Mutant[] = [
   mutant('the fingerprints have no limit', SENT, 'this.#pages.length >= SENT_MAX.pages', 'false'),
   mutant(
     'a raised replica count is a repair',
-    { ...LIMIT, file: 'store/partitions/transfer-schedule.ts' },
+    { ...LIMIT, file: 'store/server/partitions/transfers/transfer-schedule.ts' },
     'placement.replicas > replicasBefore',
     'false'
   ),
   mutant(
     'the log waits for a whole checkpoint',
-    { ...BATCH, file: 'store/storage/database/store-index.ts' },
+    { ...BATCH, file: 'store/server/storage/database/store-index.ts' },
     'this.#onRoom?.()',
     ''
   ),
   mutant(
     'the memtable that is being written does not hold back the log',
-    { ...BATCH, file: 'store/storage/database/store-index.ts' },
+    { ...BATCH, file: 'store/server/storage/database/store-index.ts' },
     'this.#frozenLeft = isLast ? 0 :',
     'this.#frozenLeft = true ? 0 :'
   ),
   mutant(
     'a replica is registered only with its first record',
-    { ...BATCH, file: 'store/storage/database/store-index.ts' },
+    { ...BATCH, file: 'store/server/storage/database/store-index.ts' },
     'of memtable.replicas)',
     'of memtable.replicas.slice(0, 1))'
   )

@@ -5,7 +5,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a recovery without a quorum skips no epochs',
     rule: 'M17',
-    file: 'store/admin/recovery.ts',
+    file: 'store/server/admin/recovery.ts',
     find: ': newlyLost * EPOCHS_PER_LOST_STORE',
     replace: ': Math.min(newlyLost, 1)',
     test: 'test/sim/store/lost-quorum.test.ts'
@@ -13,7 +13,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a repeated recovery without a quorum reuses the epoch of the first',
     rule: 'M17',
-    file: 'store/admin/recovery.ts',
+    file: 'store/server/admin/recovery.ts',
     find: 'newlyLost * EPOCHS_PER_LOST_STORE',
     replace: 'Math.min(newlyLost, 1) * EPOCHS_PER_LOST_STORE',
     test: 'test/sim/store/lost-quorum.test.ts'
@@ -21,7 +21,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a repeated recovery without a quorum reuses the versions of the first',
     rule: 'S14',
-    file: 'store/admin/recovery.ts',
+    file: 'store/server/admin/recovery.ts',
     find: 'Math.floor((epoch - order.epoch) / EPOCHS_PER_LOST_STORE)',
     replace: '0',
     test: 'test/sim/store/lost-quorum.test.ts'
@@ -61,7 +61,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a recovery applies although the quorum has returned',
     rule: 'S14',
-    file: 'store/admin/recovery.ts',
+    file: 'store/server/admin/recovery.ts',
     find: "membership.status !== 'isolated' && membership.status !== 'joining'",
     replace: "membership.status === 'closed'",
     test: 'test/sim/store/lost-quorum.test.ts'
@@ -69,7 +69,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a recovery is planned although a majority of the voters is restarting',
     rule: 'S14',
-    file: 'store/admin/recovery.ts',
+    file: 'store/server/admin/recovery.ts',
     find: 'hasQuorum(quorum, new Set(voting.map(({ storeId }) => storeId)))',
     replace: 'false',
     test: 'test/sim/store/lost-quorum.test.ts'
@@ -77,7 +77,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a recovery drops a silent member that was not named',
     rule: 'S14',
-    file: 'store/admin/recovery.ts',
+    file: 'store/server/admin/recovery.ts',
     find: '!addresses.has(storeId) && !abandoned.includes(storeId)',
     replace: 'false',
     test: 'test/sim/store/lost-quorum.test.ts'
@@ -85,7 +85,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a recovery is planned beside a silent voter that was not named',
     rule: 'S14',
-    file: 'store/admin/recovery.ts',
+    file: 'store/server/admin/recovery.ts',
     find: 'of quorum.absent ?? []',
     replace: 'of quorum.absent?.slice(0, 0) ?? []',
     test: 'test/sim/store/two-of-three.test.ts'
@@ -93,7 +93,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a forced replica serves reads before its log is applied',
     rule: 'S12',
-    file: 'store/replication/generations.ts',
+    file: 'store/server/replication/generations.ts',
     find: 'forced.data.beginInstall()',
     replace: '(): void => {}',
     test: 'test/sim/store/forced-reads.test.ts'
@@ -101,7 +101,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a recovery ignores a stop sign that leads to the lost stores',
     rule: 'S14',
-    file: 'store/admin/force.ts',
+    file: 'store/server/admin/force.ts',
     find: 'next !== undefined && next.filter',
     replace: 'next?.length === 0 && next.filter',
     test: 'test/unit/store/admin/recovery.test.ts'
@@ -109,7 +109,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a recovery ignores a former holder that may be in a later group',
     rule: 'S14',
-    file: 'store/admin/survey.ts',
+    file: 'store/health/survey.ts',
     find: '<= (groupEpoch ?? 0)',
     replace: '<= (groupEpoch ?? 0) + 1',
     test: 'test/unit/store/admin/recovery.test.ts'
@@ -117,7 +117,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a recovery ignores partitions that wait for a lost store that an earlier recovery chose',
     rule: 'S12',
-    file: 'store/admin/force.ts',
+    file: 'store/server/admin/force.ts',
     find: 'forcedTo !== undefined && lost.has(forcedTo)',
     replace: 'forcedTo !== undefined && lost.size === 0',
     test: 'test/sim/store/file-snapshots.test.ts'
@@ -125,7 +125,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a second recovery from snapshots skips fewer epochs if it abandons fewer stores',
     rule: 'S14',
-    file: 'store/admin/recovery.ts',
+    file: 'store/server/admin/recovery.ts',
     find: 'quorum.members.length * EPOCHS_PER_LOST_STORE',
     replace: 'newlyLost * EPOCHS_PER_LOST_STORE',
     test: 'test/sim/store/file-snapshots.test.ts'
@@ -141,7 +141,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a recovery from snapshots forces only partitions without a majority',
     rule: 'S14',
-    file: 'store/admin/force.ts',
+    file: 'store/server/admin/force.ts',
     find: 'if (!isAffected && !forcesAll) continue',
     replace: 'if (!isAffected) continue',
     test: 'test/sim/store/file-snapshots.test.ts'
@@ -149,7 +149,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a second recovery from the same snapshots reuses versions',
     rule: 'S14',
-    file: 'store/admin/recovery.ts',
+    file: 'store/server/admin/recovery.ts',
     find: 'seconds * VERSIONS_PER_SECOND',
     replace: '0 * VERSIONS_PER_SECOND',
     test: 'test/sim/store/file-snapshots.test.ts'
@@ -157,7 +157,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a recovery from snapshots keeps the incarnations that were rolled back',
     rule: 'S14',
-    file: 'store/admin/recovery.ts',
+    file: 'store/server/admin/recovery.ts',
     find: 'incarnations.get(record.store) ?? record.incarnation',
     replace: 'Math.max(incarnations.get(record.store) ?? 0, record.incarnation)',
     test: 'test/sim/store/file-snapshots.test.ts'
@@ -165,7 +165,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'the marks from before a recovery refuse the restored nodes',
     rule: 'S15',
-    file: 'store/peers/write-marks.ts',
+    file: 'store/server/peers/write-marks.ts',
     find: 'this.#peers.clear()',
     replace: '',
     test: 'test/sim/store/file-snapshots.test.ts'
@@ -173,7 +173,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a rolled-back node is accepted by its peers',
     rule: 'S15',
-    file: 'store/peers/write-marks.ts',
+    file: 'store/server/peers/write-marks.ts',
     find: 'if (known !== undefined && start < known.mark) return false',
     replace: '',
     test: 'test/unit/store/peers/channel.test.ts'
@@ -181,7 +181,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'the marks that expose a rolled-back node are not stored',
     rule: 'S15',
-    file: 'store/partitions/host.ts',
+    file: 'store/server/partitions/host.ts',
     find: 'if (marks !== undefined) journal.put(marksKey, marks)',
     replace: '',
     test: 'test/sim/store/file-snapshots.test.ts'
@@ -189,7 +189,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'a late message makes a node stop as rolled-back',
     rule: 'S15',
-    file: 'store/peers/channel.ts',
+    file: 'store/server/peers/channel.ts',
     find: 'rolledBack.run === marks.run &&',
     replace: '',
     test: 'test/unit/store/peers/channel.test.ts'

@@ -1,8 +1,14 @@
 /** Mutants of scans and of the key index. The rules are in store/docs/internals/scans.md. */
 import type { Mutant } from './mutant.ts'
 
-const SERVER = { file: 'store/partitions/scan-server.ts', test: 'test/unit/store/partitions/scan-server.test.ts' }
-const READER = { file: 'store/storage/reads/page-reader.ts', test: 'test/unit/store/storage/reads/page-reader.test.ts' }
+const SERVER = {
+  file: 'store/server/partitions/reads/scan-server.ts',
+  test: 'test/unit/store/partitions/scan-server.test.ts'
+}
+const READER = {
+  file: 'store/server/storage/reads/page-reader.ts',
+  test: 'test/unit/store/storage/reads/page-reader.test.ts'
+}
 const MERGE = { file: 'store/client/ranges/scan.ts', test: 'test/unit/store/client/ranges/scan.test.ts' }
 
 export const SCAN_MUTANTS: readonly Mutant[] = [
@@ -31,7 +37,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     ...SERVER,
     name: 'scan: a response to an earlier lease request confirms a page',
     rule: 'S7',
-    file: 'store/replication/state/leases.ts',
+    file: 'store/server/replication/state/leases.ts',
     find: 'response !== undefined && response.request > lastRequest',
     replace: 'response !== undefined'
   },
@@ -39,7 +45,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     ...SERVER,
     name: 'scan: a response confirms a page although its lease number changed',
     rule: 'S7',
-    file: 'store/replication/leader/read-lease.ts',
+    file: 'store/server/replication/leader/guards/read-lease.ts',
     find: 'if (leaseNumber === this.#leaseNumbers.get(member)) count++',
     replace: 'if (leaseNumber >= 0) count++'
   },
@@ -82,7 +88,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     ...READER,
     name: 'scan: a dead span outlasts a checkpoint',
     rule: 'S10',
-    file: 'store/storage/database/store-index.ts',
+    file: 'store/server/storage/database/store-index.ts',
     find: 'this.#version++',
     replace: ''
   },
@@ -90,7 +96,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     ...READER,
     name: 'scan: a dead span hides the keys of other replicas',
     rule: 'S10',
-    file: 'store/storage/reads/dead-spans.ts',
+    file: 'store/server/storage/reads/dead-spans.ts',
     find: 'hasStart(one) && covers(one, replicas)',
     replace: 'hasStart(one)'
   },
@@ -98,7 +104,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     ...READER,
     name: 'scan: a listed key counts as deleted',
     rule: 'S10',
-    file: 'store/storage/reads/dead-spans.ts',
+    file: 'store/server/storage/reads/dead-spans.ts',
     find: 'if (!isDeleted(key))',
     replace: 'if (false)'
   },
@@ -113,7 +119,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     ...READER,
     name: 'scan: a checkpoint overtakes a page',
     rule: 'S10',
-    file: 'store/storage/database/store-index.ts',
+    file: 'store/server/storage/database/store-index.ts',
     find: 'await earlierReads',
     replace: ''
   },
@@ -121,7 +127,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     ...READER,
     name: 'scan: a page lacks the memtable that is being checkpointed',
     rule: 'S10',
-    file: 'store/storage/database/store-index.ts',
+    file: 'store/server/storage/database/store-index.ts',
     find: 'this.#frozen?.memtable.copyRangeTo([], replicas, range) ?? []',
     replace: '[]'
   },
@@ -129,14 +135,14 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     ...READER,
     name: 'scan: deleting a key from one replica removes it from the key index for all',
     rule: 'S8',
-    file: 'store/storage/database/key-index.ts',
+    file: 'store/server/storage/database/key-index.ts',
     find: 'entry.partition !== partition || entry.dataId !== dataId',
     replace: 'entry.partition !== partition'
   },
   {
     name: 'scan: a migration keeps the key index of an interrupted attempt',
     rule: 'S8',
-    file: 'store/storage/directory/migration.ts',
+    file: 'store/server/storage/directory/migration.ts',
     find: 'await deleteRange(database, clock, ranges.index)',
     replace: '',
     test: 'test/unit/store/storage/directory/migration.test.ts'
@@ -188,7 +194,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   {
     name: 'scan: a clear deletes keys beyond its prefix',
     rule: 'S10',
-    file: 'store/protocol/key-range.ts',
+    file: 'store/protocol/records/key-range.ts',
     find: 'to: end !== null && isBelow(end, to) ? end : to',
     replace: 'to',
     test: 'test/unit/store/client/ranges/iterator.test.ts'

@@ -5,11 +5,11 @@ const SCRUB = 'test/sim/store/scrub.test.ts'
 const REPLICA_COUNT = 'test/sim/store/replica-count.test.ts'
 const VERIFICATION = 'test/unit/store/replication/transfer/verification.test.ts'
 const NEXT_GROUP = 'test/unit/store/replication/transfer/next-group.test.ts'
-const HANDOVER = 'store/replication/transfer/handover.ts'
+const HANDOVER = 'store/server/replication/transfer/handover.ts'
 const RESIZE = 'test/unit/ring/resize.test.ts'
 const DAMAGED = 'test/process/damaged-directories.test.ts'
-const MISPLACED = { rule: 'D7', file: 'store/storage/leveldb/misplaced-versions.ts', test: DAMAGED }
-const LOOKUPS = { rule: 'D8', file: 'store/storage/reads/lookup-check.ts', test: DAMAGED }
+const MISPLACED = { rule: 'D7', file: 'store/server/storage/leveldb/misplaced-versions.ts', test: DAMAGED }
+const LOOKUPS = { rule: 'D8', file: 'store/server/storage/reads/lookup-check.ts', test: DAMAGED }
 const undone = mutantsOf('undone writes')
 
 export const SCRUB_MUTANTS: readonly Mutant[] = [
@@ -17,7 +17,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   undone('a repair hides a later write in the log', MISPLACED, 'if (logged.has(newest.key)) continue', ''),
   undone(
     'the segments are not recounted',
-    { rule: 'D7', file: 'store/storage/segments/segment-table.ts', test: DAMAGED },
+    { rule: 'D7', file: 'store/server/storage/segments/segment-table.ts', test: DAMAGED },
     'usage.live = weights.get(usage.segment) ?? 0',
     ''
   ),
@@ -25,7 +25,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'scrub: keys that changed during a page are compared',
     rule: 'D1',
-    file: 'store/scrub/tally.ts',
+    file: 'store/server/scrub/tally.ts',
     find: 'const changed = changedIn(pages.values())',
     replace: 'const changed = changedIn([])',
     test: SCRUB
@@ -33,7 +33,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: "scrub: a follower reads before it has reached the leader's applied index",
     rule: 'D1',
-    file: 'store/scrub/replica-pages.ts',
+    file: 'store/server/scrub/replica-pages.ts',
     find: '|| data.commit < message.commit',
     replace: '',
     test: SCRUB
@@ -41,7 +41,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'scrub: replicas are found damaged without a majority',
     rule: 'D2',
-    file: 'store/scrub/tally.ts',
+    file: 'store/server/scrub/tally.ts',
     find: '.length >= this.#majority',
     replace: '.length >= Math.min(1, this.#majority)',
     test: SCRUB
@@ -49,7 +49,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'scrub: a leader rebuilds a marked follower without being known to be good',
     rule: 'D3',
-    file: 'store/replication/transfer/damaged-members.ts',
+    file: 'store/server/replication/transfer/damaged-members.ts',
     find: "if (!this.#members.has(member)) this.#members.set(member, 'reported')",
     replace: "this.#members.set(member, 'rebuild')",
     test: SCRUB
@@ -57,7 +57,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'scrub: a marked replica serves stale reads',
     rule: 'D3',
-    file: 'store/replication/follower-reads.ts',
+    file: 'store/server/replication/follower-reads.ts',
     find: 'isDamaged ||',
     replace: '',
     test: SCRUB
@@ -65,7 +65,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'scrub: the mark is lost in a restart',
     rule: 'D3',
-    file: 'store/storage/database/layout.ts',
+    file: 'store/server/storage/base/layout.ts',
     find: 'if (state.isDamaged === true) record.damaged = true',
     replace: '',
     test: SCRUB
@@ -73,7 +73,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'scrub: a rebuilt replica forgets entries that it acknowledged',
     rule: 'D3',
-    file: 'store/replication/transfer/receiver.ts',
+    file: 'store/server/replication/transfer/receiver.ts',
     find: 'if (common && isDamaged && !carryOverLog(live, partial.data, writes)) return',
     replace: '',
     test: SCRUB
@@ -89,7 +89,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'verification: a doubt is judged without the members that were left out',
     rule: 'D6',
-    file: 'store/scrub/comparison.ts',
+    file: 'store/server/scrub/comparison.ts',
     find: 'this.#stopsAtDoubt = true',
     replace: '',
     test: SCRUB
@@ -97,7 +97,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'verification: the good replicas leave the group before the rebuild',
     rule: 'D6',
-    file: 'store/replication/transfer/verification.ts',
+    file: 'store/server/replication/transfer/verification.ts',
     find: 'next.filter(isIntact).length >= majorityOf(next.length)',
     replace: 'members.some(isIntact)',
     test: VERIFICATION
@@ -105,7 +105,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'verification: a conflict is settled by copying the leader',
     rule: 'D6',
-    file: 'store/scrub/tally.ts',
+    file: 'store/server/scrub/tally.ts',
     find: 'this.isDisputed ||=',
     replace: 'this.isDisputed &&=',
     test: SCRUB
@@ -113,7 +113,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: "verification: a receiver's old replica counts as a copy of the leader's",
     rule: 'D6',
-    file: 'store/replication/transfer/sender.ts',
+    file: 'store/server/replication/transfer/sender.ts',
     find: "return this.#isComplete && this.#delivery === 'fromScratch' &&",
     replace: 'return this.#isComplete &&',
     test: SCRUB
@@ -121,7 +121,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'verification: a receiver that ignores a first chunk counts as a copy',
     rule: 'D6',
-    file: 'store/replication/transfer/sender.ts',
+    file: 'store/server/replication/transfer/sender.ts',
     find: 'first && this.#progress === undefined',
     replace: 'first',
     test: 'test/unit/store/replication/transfer/copies.test.ts'
@@ -129,7 +129,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'verification: a forced store releases the other replicas at once',
     rule: 'D6',
-    file: 'store/replication/transfer/replica-release.ts',
+    file: 'store/server/replication/transfer/replica-release.ts',
     find: 'if (group.generation === group.forced && settledEpoch === 0) return false',
     replace: '',
     test: VERIFICATION
@@ -137,7 +137,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'interim group: a full store holds back the other new stores',
     rule: 'S16',
-    file: 'store/replication/transfer/next-group.ts',
+    file: 'store/server/replication/transfer/next-group.ts',
     find: 'if (unable.length === added.length) return undefined',
     replace: 'if (unable.length > 0) return undefined',
     test: NEXT_GROUP
@@ -145,7 +145,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'interim group: no member stands in for a full store',
     rule: 'S16',
-    file: 'store/replication/transfer/next-group.ts',
+    file: 'store/server/replication/transfer/next-group.ts',
     find: 'members.filter(store => !slots.includes(store))',
     replace: 'members.filter(() => false)',
     test: NEXT_GROUP
@@ -153,7 +153,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'interim group: generations outrun epochs',
     rule: 'S16',
-    file: 'store/replication/transfer/next-group.ts',
+    file: 'store/server/replication/transfer/next-group.ts',
     find: 'group.generation + 2 <= epoch',
     replace: 'group.generation <= epoch',
     test: NEXT_GROUP
@@ -161,7 +161,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'interim group: a member that misses the next group never asks for it',
     rule: 'S16',
-    file: 'store/replication/election.ts',
+    file: 'store/server/replication/election.ts',
     find: 'view.epoch >= group.epoch &&',
     replace: 'view.epoch > group.epoch &&',
     test: NEXT_GROUP
@@ -169,7 +169,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'an unreachable receiver takes a transfer permit',
     rule: 'S16',
-    file: 'store/replication/transfer/sender.ts',
+    file: 'store/server/replication/transfer/sender.ts',
     find: 'this.#hasResponded && !this.#isComplete',
     replace: '!this.#isComplete',
     test: NEXT_GROUP
@@ -177,7 +177,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'a handover waits for a full member that needs only entries',
     rule: 'S16',
-    file: 'store/replication/transfer/handover.ts',
+    file: 'store/server/replication/transfer/handover.ts',
     find: 'isFull(store) && this.#senders.has(store)',
     replace: 'isFull(store) && this.#senders.get(store)?.matchIndex === -1',
     test: NEXT_GROUP
@@ -185,7 +185,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'a full member keeps its transfer permit',
     rule: 'S16',
-    file: 'store/replication/transfer/sender.ts',
+    file: 'store/server/replication/transfer/sender.ts',
     find: 'if (this.#state.quotas.isFull(this.target) && !this.#isReading) this.#releasePermit()',
     replace: '',
     test: 'test/sim/store/space.test.ts'
@@ -193,7 +193,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'scrub: LevelDB opens a damaged table',
     rule: 'D4',
-    file: 'store/storage/leveldb/level-storage.ts',
+    file: 'store/server/storage/leveldb/level-storage.ts',
     find: 'if (remaining !== undefined) throw',
     replace: 'if (remaining === null) throw',
     test: 'test/unit/store/storage/leveldb/level-tables.test.ts'
@@ -201,7 +201,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'scrub: a damaged store stops while another member of its group is absent',
     rule: 'D5',
-    file: 'store/scrub/replacement.ts',
+    file: 'store/server/scrub/replacement.ts',
     find: '|| !group!.members.every(isRunning)',
     replace: '',
     test: SCRUB
@@ -209,7 +209,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'scrub: a marked replica is a witness against an unmarked replica',
     rule: 'D2',
-    file: 'store/scrub/tally.ts',
+    file: 'store/server/scrub/tally.ts',
     find: '!page.isMarked && page.damage === undefined',
     replace: 'page.damage === undefined',
     test: SCRUB
@@ -217,7 +217,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'scrub: a marked leader serves scans',
     rule: 'D3',
-    file: 'store/partitions/scan-server.ts',
+    file: 'store/server/partitions/reads/scan-server.ts',
     find: '&& !leader.handover.mustYield',
     replace: '',
     test: SCRUB
@@ -225,7 +225,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'scrub: two damaged stores stop together',
     rule: 'D5',
-    file: 'store/scrub/scrubber.ts',
+    file: 'store/server/scrub/scrubber.ts',
     find: 'isNextToStop(host.self, configuration) &&',
     replace: '',
     test: SCRUB
@@ -249,7 +249,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
   {
     name: 'replica count: a node must name the number that the cluster was bootstrapped with',
     rule: 'C1',
-    file: 'store/node/options.ts',
+    file: 'store/server/node/setup/options.ts',
     find: 'partitions === undefined ? {} : { partitions }',
     replace: '{ ...(partitions === undefined ? {} : { partitions }), ...(replicas === undefined ? {} : { replicas }) }',
     test: REPLICA_COUNT

@@ -21,7 +21,7 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
   {
     name: 'folded owners: a view change hashes the partitions again',
     rule: 'T1',
-    file: 'store/protocol/service-owners.ts',
+    file: 'store/protocol/service/service-owners.ts',
     find: '? reassign(before, open)',
     replace: '? assign(partitions, open)',
     test: 'test/unit/store/protocol/service-owners.test.ts'
@@ -29,7 +29,7 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
   {
     name: 'folded owners: the switch to level 5 moves partitions',
     rule: 'T1',
-    file: 'store/protocol/service-owners.ts',
+    file: 'store/protocol/service/service-owners.ts',
     find: ': assign(partitions, open)',
     replace: ': reassign(Array.from({ length: partitions }), open)',
     test: 'test/unit/store/protocol/service-owners.test.ts'
@@ -190,7 +190,7 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a drain does not wait for services',
     rule: 'T8',
-    file: 'store/admin/drain.ts',
+    file: 'store/server/admin/drain.ts',
     find: 'return services.length === 0 ? store :',
     replace: 'return services.length >= 0 ? store :',
     test: 'test/sim/service/drain.test.ts'
@@ -230,7 +230,7 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a service ignores detours',
     rule: 'T10',
-    file: 'store/node/service-routes.ts',
+    file: 'store/server/node/services/service-routes.ts',
     find: 'if (!paths.avoids(address)) return',
     replace: "if (address !== '') return",
     test: 'test/sim/service/cuts.test.ts'
@@ -246,7 +246,7 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a service is relayed at level 5',
     rule: 'T10',
-    file: 'store/node/service-paths.ts',
+    file: 'store/server/node/services/service-paths.ts',
     find: '>= SERVICE_RELAY_LEVEL',
     replace: '>= SERVICE_RELAY_LEVEL - 1',
     test: 'test/sim/service/cuts.test.ts'
@@ -302,7 +302,7 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a member confirms for a granter without the voters',
     rule: 'T12',
-    file: 'store/node/service-paths.ts',
+    file: 'store/server/node/services/service-paths.ts',
     find: '(await membership.confirm({ signal })).id',
     replace: 'membership.configuration.id',
     test: 'test/sim/service/cuts.test.ts'
@@ -326,7 +326,7 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
   {
     name: 'large calls have no window',
     rule: 'T13',
-    file: 'store/node/service-pacer.ts',
+    file: 'store/server/node/services/service-pacer.ts',
     find: 'lane.sentBytes < WINDOW_BYTES && ',
     replace: '',
     test: 'test/sim/service/flow-control.test.ts'
@@ -334,7 +334,7 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
   {
     name: 'small calls ignore the queue of the transport',
     rule: 'T13',
-    file: 'store/node/service-pacer.ts',
+    file: 'store/server/node/services/service-pacer.ts',
     find: 'const QUEUED_SMALL_BYTES_MAX = 16 * MIB',
     replace: 'const QUEUED_SMALL_BYTES_MAX = Infinity',
     test: 'test/sim/service/flow-control.test.ts'

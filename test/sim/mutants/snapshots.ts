@@ -5,12 +5,12 @@ const SIMULATED = 'test/sim/store/snapshots.test.ts'
 const PINS = 'test/unit/store/storage/reads/pin.test.ts'
 const UNDO = 'test/unit/store/storage/reads/undo-log.test.ts'
 const GUARDED = 'test/unit/store/storage/leveldb/snapshot-guard.test.ts'
-const GUARD = 'store/storage/leveldb/snapshot-guard.ts'
-const UNDO_LOG = 'store/storage/reads/undo-log.ts'
-const UNDO_LAYER = 'store/storage/reads/undo-layer.ts'
-const HOLDS = 'store/partitions/snapshots/holds.ts'
-const SERVER = 'store/partitions/snapshots/snapshot-server.ts'
-const PINNED = 'store/partitions/snapshots/pinned-partitions.ts'
+const GUARD = 'store/server/storage/leveldb/snapshot-guard.ts'
+const UNDO_LOG = 'store/server/storage/reads/undo-log.ts'
+const UNDO_LAYER = 'store/server/storage/reads/undo-layer.ts'
+const HOLDS = 'store/server/partitions/reads/holds.ts'
+const SERVER = 'store/server/partitions/reads/snapshot-server.ts'
+const PINNED = 'store/server/partitions/reads/pinned-partitions.ts'
 const SHARED = 'store/client/snapshot/shared-snapshot.ts'
 
 const mutant = (rule: string, name: string, file: string, find: string, replace: string, test = SIMULATED): Mutant => ({
@@ -26,7 +26,7 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
   mutant(
     'B1',
     'writes are acknowledged between two pins',
-    'store/replication/leader/leader.ts',
+    'store/server/replication/leader/leader.ts',
     '&& !this.hold.stopsCommits',
     ''
   ),
@@ -45,7 +45,7 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
   mutant(
     'B3',
     'a pin lacks the memtable',
-    'store/storage/reads/pin.ts',
+    'store/server/storage/reads/pin.ts',
     'index.bufferedChanges()',
     'index.bufferedChanges().slice(0, 0)',
     PINS
@@ -53,7 +53,7 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
   mutant(
     'B3',
     'a pin reads the current database after its replica has moved',
-    'store/storage/reads/pins.ts',
+    'store/server/storage/reads/pins.ts',
     'replicas, view)',
     'replicas, recordsOf(this.#components.database))'
   ),
@@ -88,7 +88,7 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
   mutant(
     'B3',
     'the collector deletes a pinned segment',
-    'store/storage/engine.ts',
+    'store/server/storage/engine.ts',
     'if (this.pins.keeps(segment)) return',
     ''
   ),
@@ -112,7 +112,7 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
   mutant(
     'B4',
     'an uncommitted decision counts',
-    'store/replication/leader/transactions/decisions.ts',
+    'store/server/replication/leader/transactions/decisions.ts',
     '|| seq > this.#context.term.data.commit',
     ''
   ),

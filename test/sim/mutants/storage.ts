@@ -5,7 +5,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'directory: the lock is taken after the engine has opened',
     rule: 'S22',
-    file: 'store/node/data-directory.ts',
+    file: 'store/server/node/setup/data-directory.ts',
     find: 'await lock()\nconst guard',
     replace: 'const guard',
     test: 'test/process/directory-lock.test.ts'
@@ -13,7 +13,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: "directory: another container's lock is ignored",
     rule: 'S22',
-    file: 'store/storage/directory/directory-lock.ts',
+    file: 'store/server/storage/locks/directory-lock.ts',
     find: 'if (result === false) throw lockedError(directory, false)',
     replace: '',
     test: 'test/process/directory-lock.test.ts'
@@ -21,7 +21,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'manifest: the compaction pointers of different levels replace each other',
     rule: 'S36',
-    file: 'store/storage/leveldb/level-manifest.ts',
+    file: 'store/server/storage/leveldb/level-manifest.ts',
     find: 'keyOf(tag, level)',
     replace: 'keyOf(tag)',
     test: 'test/unit/store/storage/leveldb/manifest-history.test.ts'
@@ -29,7 +29,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'manifest: its replacement is not synced',
     rule: 'S36',
-    file: 'store/storage/leveldb/manifest-history.ts',
+    file: 'store/server/storage/leveldb/manifest-history.ts',
     find: 'await syncFile(file)',
     replace: '',
     test: 'test/process/old-directory.test.ts'
@@ -37,7 +37,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'manifest: it is replaced while another program has it open',
     rule: 'S36',
-    file: 'store/storage/leveldb/manifest-history.ts',
+    file: 'store/server/storage/leveldb/manifest-history.ts',
     find: 'await requireUnlocked()',
     replace: '',
     test: 'test/process/old-directory.test.ts'
@@ -45,7 +45,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'directory: a copy on the same machine counts as the original',
     rule: 'S23',
-    file: 'store/node/dev-copy.ts',
+    file: 'store/server/node/setup/dev-copy.ts',
     find: 'home.path === here.path && home.inode === here.inode &&',
     replace: '',
     test: 'test/process/dev-copy.test.ts'
@@ -53,7 +53,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'directory: a development node that was moved counts as a copy',
     rule: 'S23',
-    file: 'store/node/dev-copy.ts',
+    file: 'store/server/node/setup/dev-copy.ts',
     find: 'here.path || home.inode',
     replace: 'here.path && home.inode',
     test: 'test/process/dev-copy.test.ts'
@@ -61,7 +61,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'directory: the copy of a development cluster ignores a running original',
     rule: 'S23',
-    file: 'store/node/dev-copy.ts',
+    file: 'store/server/node/setup/dev-copy.ts',
     find: 'if (original !== undefined)',
     replace: 'if (false)',
     test: 'test/process/dev-copy.test.ts'
@@ -69,7 +69,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'directory: an original starts beside a waiting copy',
     rule: 'S23',
-    file: 'store/node/data-directory.ts',
+    file: 'store/server/node/setup/data-directory.ts',
     find: 'await copyCheck.refuseOriginal()',
     replace: '',
     test: 'test/process/dev-copy.test.ts'
@@ -77,7 +77,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'directory: a socket file counts as the lock although a rival listens',
     rule: 'S22',
-    file: 'store/storage/directory/socket-files.ts',
+    file: 'store/server/storage/locks/socket-files.ts',
     find: ' && !(await hasRival(stem, own))',
     replace: '',
     test: 'test/process/socket-files.test.ts'
@@ -85,14 +85,14 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the writer continues after a failed write',
     rule: 'S8',
-    file: 'store/storage/wal/writer.ts',
+    file: 'store/server/storage/wal/writer.ts',
     find: '      this.#stopped = true\nthis.#components.failed(error)\nreturn\n',
     replace: '\n'
   },
   {
     name: 'storage: commits are not synced',
     rule: 'S8',
-    file: 'store/storage/wal/writer.ts',
+    file: 'store/server/storage/wal/writer.ts',
     find: 'journal.commit(sync)',
     replace: 'journal.commit(false)',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -100,14 +100,14 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: "storage: an empty batch writes an unsynced frame with durability 'sync'",
     rule: 'S8',
-    file: 'store/partitions/host.ts',
+    file: 'store/server/partitions/host.ts',
     find: "effect.synced || this.#components.durability === 'sync'",
     replace: 'effect.synced'
   },
   {
     name: 'storage: old entries keep their values beyond the log budget',
     rule: 'S2',
-    file: 'store/storage/segments/retention.ts',
+    file: 'store/server/storage/segments/retention.ts',
     find: '(isUrgent || garbage >= budget)',
     replace: 'isUrgent',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -115,7 +115,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a snapshot omits expiry times',
     rule: 'S6',
-    file: 'store/storage/reads/reader.ts',
+    file: 'store/server/storage/reads/reader.ts',
     find: 'seqIn(record), expiresIn(record),',
     replace: 'seqIn(record), undefined,',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -123,7 +123,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a failed start binds the directory to its cluster name',
     rule: 'S13',
-    file: 'store/storage/directory/open.ts',
+    file: 'store/server/storage/directory/open.ts',
     find: 'known.clusterId === undefined ? { ...known, clusterName } : known',
     replace: 'known',
     test: 'test/bad-input/wrong-cluster.test.ts'
@@ -131,7 +131,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: reads and checkpoints miss the frames that wait to be indexed',
     rule: 'S10',
-    file: 'store/storage/database/frame-backlog.ts',
+    file: 'store/server/storage/database/frame-backlog.ts',
     find: 'if (frames.length === 0) return',
     replace: 'if (frames.length < 2) return',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -139,7 +139,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a checkpoint does not sync the log',
     rule: 'S8',
-    file: 'store/storage/database/store-index.ts',
+    file: 'store/server/storage/database/store-index.ts',
     find: ', this.#components.syncLog()])',
     replace: '])',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -147,7 +147,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a segment ends without a sync',
     rule: 'S8',
-    file: 'store/storage/wal/wal.ts',
+    file: 'store/server/storage/wal/wal.ts',
     find: '[sync || isLast, this.hasUnsynced]',
     replace: '[sync, this.hasUnsynced]',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -155,7 +155,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a synced frame does not cover the frames before it',
     rule: 'S8',
-    file: 'store/storage/wal/wal.ts',
+    file: 'store/server/storage/wal/wal.ts',
     find: 'if (isSynced && hadUnsynced) await this.#sync(true)',
     replace: '',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -163,7 +163,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: recovery trusts a frame whose sync has failed',
     rule: 'S8',
-    file: 'store/storage/wal/wal.ts',
+    file: 'store/server/storage/wal/wal.ts',
     find: 'unproven.bytes.length > 0',
     replace: 'unproven.bytes.length < 0',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -171,7 +171,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a sync counts although an overlapping sync has failed',
     rule: 'S8',
-    file: 'store/storage/wal/wal.ts',
+    file: 'store/server/storage/wal/wal.ts',
     find: 'this.#syncs.then(',
     replace: 'Promise.resolve().then(',
     test: 'test/unit/store/storage/engine-faults.test.ts'
@@ -179,7 +179,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: damage before a synced frame is truncated as a torn tail',
     rule: 'S8',
-    file: 'store/storage/wal/wal.ts',
+    file: 'store/server/storage/wal/wal.ts',
     find: ' || wasSynced(bytes, { salt, ...position })',
     replace: '',
     test: 'test/unit/store/storage/engine-faults.test.ts'
@@ -187,7 +187,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a missing old segment is not detected',
     rule: 'S8',
-    file: 'store/storage/engine.ts',
+    file: 'store/server/storage/engine.ts',
     find: '      checkSegments(table, sizes, checkpoint)',
     replace: '',
     test: 'test/unit/store/storage/engine-faults.test.ts'
@@ -195,7 +195,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a truncation does not reach into earlier segments after a restart',
     rule: 'S8',
-    file: 'store/storage/database/log-index.ts',
+    file: 'store/server/storage/database/log-index.ts',
     find: 'this.#start(log, segment, from)',
     replace: '',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -203,7 +203,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the collector deletes segments with unapplied entries',
     rule: 'S8',
-    file: 'store/storage/engine.ts',
+    file: 'store/server/storage/engine.ts',
     find: 'state?.dataId === dataId && seq > state.applied',
     replace: 'false',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -211,7 +211,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the collector does not announce that values are gone',
     rule: 'S8',
-    file: 'store/storage/segments/collector.ts',
+    file: 'store/server/storage/collector.ts',
     find: 'for (const entry of index.logs.lastEntriesIn(segment)) dropValues(entry)',
     replace: '',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -219,7 +219,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the collector moves an overwritten value',
     rule: 'S8',
-    file: 'store/storage/segments/collector.ts',
+    file: 'store/server/storage/collector.ts',
     find: ' && pointer.segment === from && pointer.offset === offset',
     replace: '',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -227,7 +227,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the collector does not sync the values that it moves',
     rule: 'S8',
-    file: 'store/storage/segments/collector.ts',
+    file: 'store/server/storage/collector.ts',
     find: 'start, false), true)',
     replace: 'start, false), false)',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -235,7 +235,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the collector does not wait for a checkpoint',
     rule: 'S8',
-    file: 'store/storage/segments/collector.ts',
+    file: 'store/server/storage/collector.ts',
     find: 'await index.checkpoint()',
     replace: '',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -243,7 +243,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a segment is deleted during a read',
     rule: 'S8',
-    file: 'store/storage/engine.ts',
+    file: 'store/server/storage/engine.ts',
     find: 'await this.#values.drain()',
     replace: '',
     test: 'test/unit/store/storage/engine-faults.test.ts'
@@ -251,7 +251,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the migration commits before it copies the logs',
     rule: 'S8',
-    file: 'store/storage/directory/open.ts',
+    file: 'store/server/storage/directory/open.ts',
     find: 'await createLog(engineComponents, options)',
     replace:
       'await translateWriteErrors(directory, writeIdentity(database, identity)); await createLog(engineComponents, options)',
@@ -260,7 +260,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the migration skips unapplied entries',
     rule: 'S8',
-    file: 'store/storage/directory/migration.ts',
+    file: 'store/server/storage/directory/migration.ts',
     find: 'next: compactedIndex + 1, last })',
     replace: 'next: compactedIndex + 1, last: applied })',
     test: 'test/unit/store/storage/directory/migration.test.ts'
@@ -268,7 +268,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the migration keeps the leftovers of an interrupted attempt',
     rule: 'S8',
-    file: 'store/storage/directory/migration.ts',
+    file: 'store/server/storage/directory/migration.ts',
     find: '  await discardLog(components)\n',
     replace: '',
     test: 'test/unit/store/storage/directory/migration.test.ts'
@@ -276,7 +276,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: recovery applies the first entry that was logged at an index',
     rule: 'S2',
-    file: 'store/storage/wal/entry-finder.ts',
+    file: 'store/server/storage/reads/entry-finder.ts',
     find: 'this.#replayed.get(key)!.set(seq,',
     replace: 'if (!this.#replayed.get(key)!.has(seq)) this.#replayed.get(key)!.set(seq,',
     test: 'test/unit/store/storage/wal/entry-finder.test.ts'
@@ -284,7 +284,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: recovery applies a stored entry that a later segment has replaced',
     rule: 'S2',
-    file: 'store/storage/wal/entry-finder.ts',
+    file: 'store/server/storage/reads/entry-finder.ts',
     find: 'seq >= from && seq < end',
     replace: 'seq >= from',
     test: 'test/unit/store/storage/engine-faults.test.ts'
@@ -292,7 +292,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: recovery looks for the entries of records that the checkpoint covers',
     rule: 'S8',
-    file: 'store/storage/wal/entry-finder.ts',
+    file: 'store/server/storage/reads/entry-finder.ts',
     find: 'if (!isNew) return []',
     replace: '',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -300,7 +300,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: recovery misses an entry that the first frame of a segment applies',
     rule: 'S8',
-    file: 'store/storage/wal/entry-finder.ts',
+    file: 'store/server/storage/reads/entry-finder.ts',
     find: 'if (replayed !== undefined) return replayed',
     replace:
       'if (replayed !== undefined) { if (this.#components.table.get(replayed.segment) === undefined) throw damaged("an entry is missing"); return replayed }',
@@ -309,7 +309,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: recovery logs the runs that a follower has not taken',
     rule: 'S17',
-    file: 'store/storage/wal/frames.ts',
+    file: 'store/server/storage/wal/frames.ts',
     find: 'if (cursor.dataId !== NOT_LOGGED) while',
     replace: 'while',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -317,7 +317,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: an applied record is written at level 1',
     rule: 'U2',
-    file: 'store/storage/wal/journal.ts',
+    file: 'store/server/storage/wal/journal.ts',
     find: 'this.level >= BLOCK_LEVEL ?',
     replace: 'true ?',
     test: 'test/unit/store/storage/engine-faults.test.ts'
@@ -325,7 +325,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the collector finds no values in entries with TTLs or results',
     rule: 'S8',
-    file: 'store/storage/segments/collector.ts',
+    file: 'store/server/storage/collector.ts',
     find: 'if (bodyEnd - bodyStart < valueBytesMin) return',
     replace: 'if (bodyEnd - bodyStart < valueBytesMin || frame[bodyStart] === 0) return',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -333,7 +333,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a value that was read before its checkpoint gets no expiry record',
     rule: 'S6',
-    file: 'store/storage/database/update-builder.ts',
+    file: 'store/server/storage/database/update-builder.ts',
     find: 'if (record !== null) this.#indexExpiry(replica, name, record, 0)',
     replace: '',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -341,7 +341,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the checksums of frames and entries omit very large values',
     rule: 'S8',
-    file: 'store/storage/checksum.ts',
+    file: 'store/server/storage/base/checksum.ts',
     find: ' ^ checksum) >>> 0',
     replace: ') >>> 0',
     test: 'test/unit/store/storage/wal/large-values.test.ts'
@@ -349,7 +349,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: very large values are hashed once at level 1',
     rule: 'U2',
-    file: 'store/storage/wal/journal.ts',
+    file: 'store/server/storage/wal/journal.ts',
     find: 'this.level >= BLOCK_LEVEL && form.complete',
     replace: 'form.complete',
     test: 'test/unit/store/storage/wal/large-values.test.ts'
@@ -357,7 +357,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a deletion does not wait for a checkpoint',
     rule: 'S6',
-    file: 'store/storage/database/deleter.ts',
+    file: 'store/server/storage/database/deleter.ts',
     find: 'await this.#components.index.checkpoint()',
     replace: '',
     test: 'test/unit/store/storage/database/deleter.test.ts'
@@ -365,7 +365,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a deletion skips the rest of a replica that takes several steps',
     rule: 'S6',
-    file: 'store/storage/database/deleter.ts',
+    file: 'store/server/storage/database/deleter.ts',
     find: 'if (rest.length > 0)',
     replace: 'if (rest.length > 3)',
     test: 'test/unit/store/storage/database/deleter.test.ts'
@@ -373,7 +373,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a compaction pays only for its range',
     rule: 'S35',
-    file: 'store/storage/database/compactor.ts',
+    file: 'store/server/storage/database/compactor.ts',
     find: 'this.#priceOf(bytes) - this.#balance',
     replace: '0',
     test: 'test/unit/store/storage/database/compactor.test.ts'
@@ -381,7 +381,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a compaction that exceeds its price leaves no debt',
     rule: 'S35',
-    file: 'store/storage/database/compactor.ts',
+    file: 'store/server/storage/database/compactor.ts',
     find: 'price) - written',
     replace: 'price) - Math.min(price, written)',
     test: 'test/unit/store/storage/database/compactor.test.ts'
@@ -389,7 +389,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a restart does not finish deletions',
     rule: 'S6',
-    file: 'store/storage/engine.ts',
+    file: 'store/server/storage/engine.ts',
     find: 'await this.deleter.run()',
     replace: '',
     test: 'test/unit/store/storage/database/deleter.test.ts'
@@ -397,7 +397,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: deletions wait although the disk is short of space',
     rule: 'S6',
-    file: 'store/storage/engine.ts',
+    file: 'store/server/storage/engine.ts',
     find: 'return this.#isShortOfSpace || this.#replicas === 0',
     replace: 'return this.#replicas === 0',
     test: 'test/unit/store/storage/database/deleter.test.ts'
@@ -405,7 +405,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: deletions wait although the node has no replica left',
     rule: 'S6',
-    file: 'store/storage/engine.ts',
+    file: 'store/server/storage/engine.ts',
     find: 'return this.#isShortOfSpace || this.#replicas === 0',
     replace: 'return this.#isShortOfSpace',
     test: 'test/unit/store/storage/database/deleter.test.ts'
@@ -413,7 +413,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: deletions ignore the work limit',
     rule: 'S6',
-    file: 'store/partitions/host.ts',
+    file: 'store/server/partitions/host.ts',
     find: 'paceDeletion: records => this.#waker.paceDeletion(records),',
     replace: '',
     test: 'test/sim/store/deletions.test.ts'
@@ -421,7 +421,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: deletions do not count towards the work limit',
     rule: 'S6',
-    file: 'store/partitions/transfer-waker.ts',
+    file: 'store/server/partitions/transfers/transfer-waker.ts',
     find: '{ bytes: 0, records, replicas: 0 }',
     replace: '{ bytes: 0, records: 0 * records, replicas: 0 }',
     test: 'test/sim/store/deletions.test.ts'
@@ -429,7 +429,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the highest key of a replica is overwritten without a read',
     rule: 'S8',
-    file: 'store/storage/database/stored-replicas.ts',
+    file: 'store/server/storage/database/stored-replicas.ts',
     find: 'name <= keys.highest',
     replace: 'name < keys.highest',
     test: 'test/unit/store/storage/engine-crashes.test.ts'
@@ -437,7 +437,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a slot still counts as empty after a record is stored in it',
     rule: 'S8',
-    file: 'store/storage/database/stored-replicas.ts',
+    file: 'store/server/storage/database/stored-replicas.ts',
     find: 'return emptySlots.delete(name)',
     replace: 'return emptySlots.has(name)',
     test: 'test/unit/store/storage/database/stored-replicas.test.ts'
@@ -445,7 +445,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: the key index forgets the other replica of a partition',
     rule: 'S8',
-    file: 'store/storage/database/stored-replicas.ts',
+    file: 'store/server/storage/database/stored-replicas.ts',
     find: '?.size === 1',
     replace: '?.size !== 0',
     test: 'test/unit/store/storage/database/deleter.test.ts'
@@ -453,7 +453,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: 'storage: a restart takes the stored replicas for empty',
     rule: 'S8',
-    file: 'store/storage/database/stored-replicas.ts',
+    file: 'store/server/storage/database/stored-replicas.ts',
     find: 'highest: UNKNOWN',
     replace: 'highest: UNKNOWN.slice(1)',
     test: 'test/unit/store/storage/engine-crashes.test.ts'

@@ -4,7 +4,7 @@
  */
 import type { Mutant } from './mutant.ts'
 
-const LEADER = 'store/replication/leader'
+const LEADER = 'store/server/replication/leader'
 const COMMITS = `${LEADER}/transactions/commits.ts`
 const COORDINATOR = `${LEADER}/transactions/coordinator.ts`
 const DECISIONS = `${LEADER}/transactions/decisions.ts`
@@ -16,9 +16,9 @@ const ATOMIC_READ = 'store/client/transactions/atomic-read.ts'
 const RESERVATIONS = `${LEADER}/transactions/reservations.ts`
 const STALE_READS = `${LEADER}/stale-reads.ts`
 const TRANSACTIONS = `${LEADER}/transactions/transactions.ts`
-const EXCHANGE = 'store/node/call-exchange.ts'
-const PARTITION_CALLS = 'store/node/partition-calls.ts'
-const SCAN_SERVER = 'store/partitions/scan-server.ts'
+const EXCHANGE = 'store/server/node/calls/call-exchange.ts'
+const PARTITION_CALLS = 'store/server/node/calls/partition-calls.ts'
+const SCAN_SERVER = 'store/server/partitions/reads/scan-server.ts'
 
 const STAGED = 'test/unit/store/replication/leader/transactions/transactions.test.ts'
 const STAGED_READS = 'test/unit/store/replication/leader/transactions/reads.test.ts'
@@ -428,7 +428,7 @@ const MUTANTS: readonly Mutant[] = [
   {
     name: 'a forced home that has lost its decision leaves the participant locked',
     rule: 'X13',
-    file: 'store/replication/leader/transactions/participant.ts',
+    file: 'store/server/replication/leader/transactions/participant.ts',
     find: "if (response.kind !== 'resolved' || !response.aborted ||",
     replace: "if (response.kind !== 'resolved' || !response.aborted || response.forced === true ||",
     test: 'test/sim/store/transactions.test.ts'
@@ -499,7 +499,7 @@ const MUTANTS: readonly Mutant[] = [
   {
     name: 'call blocks: the fields of a call are not validated',
     rule: 'X1',
-    file: 'store/node/call-block.ts',
+    file: 'store/server/node/calls/call-block.ts',
     find: 'const message = validateMessage(fields)',
     replace: 'const message = fields as ReturnType<typeof validateMessage>',
     test: 'test/unit/store/node/call-block.test.ts'

@@ -1,7 +1,7 @@
 /** Mutants of cluster levels and of the compatibility between releases. */
 import type { Mutant } from './mutant.ts'
 
-const LEVELS = 'store/protocol/levels.ts'
+const LEVELS = 'store/protocol/cluster/levels.ts'
 const SIMULATION = 'test/sim/store/upgrade.test.ts'
 const LEVEL_FLOOR = 'test/sim/store/level-floor.test.ts'
 const LATER_RELEASES = 'test/unit/store/protocol/levels.test.ts'
@@ -50,7 +50,7 @@ export const UPGRADE_MUTANTS: readonly Mutant[] = [
   {
     name: 'upgrade: a member advertises a level before it is on disk',
     rule: 'U5',
-    file: 'store/node/level-recorder.ts',
+    file: 'store/server/node/level-recorder.ts',
     find: 'try { await this.#identity.update({ level })',
     replace: 'try { this.#advertise(level); await this.#identity.update({ level })',
     test: 'test/unit/store/node/level-recorder.test.ts'
@@ -58,7 +58,7 @@ export const UPGRADE_MUTANTS: readonly Mutant[] = [
   {
     name: 'upgrade: a joiner advertises a level that is already in effect',
     rule: 'U5',
-    file: 'store/node/level-recorder.ts',
+    file: 'store/server/node/level-recorder.ts',
     find: 'if (level > cluster.level) this.#advertise(level)',
     replace: 'this.#advertise(level)',
     test: SIMULATION
@@ -66,7 +66,7 @@ export const UPGRADE_MUTANTS: readonly Mutant[] = [
   {
     name: 'upgrade: a joiner applies its view before the level is on disk',
     rule: 'U5',
-    file: 'store/node/level-recorder.ts',
+    file: 'store/server/node/level-recorder.ts',
     find: ' && this.#held[0]!.level <= this.#recorded',
     replace: '',
     test: SIMULATION
@@ -74,7 +74,7 @@ export const UPGRADE_MUTANTS: readonly Mutant[] = [
   {
     name: 'upgrade: an old release opens a directory of a higher level',
     rule: 'U5',
-    file: 'store/storage/directory/open.ts',
+    file: 'store/server/storage/directory/open.ts',
     find: 'checkLevel(directory, known, levels)',
     replace: '',
     test: SIMULATION
@@ -90,7 +90,7 @@ export const UPGRADE_MUTANTS: readonly Mutant[] = [
   {
     name: 'upgrade: the store gets a view below the lowest level',
     rule: 'U8',
-    file: 'store/node/node.ts',
+    file: 'store/server/node/node.ts',
     find: 'if (change.state.controls.level >= levels.min) ',
     replace: '',
     test: LEVEL_FLOOR
@@ -98,7 +98,7 @@ export const UPGRADE_MUTANTS: readonly Mutant[] = [
   {
     name: 'upgrade: a node does not wait for an older member to be removed',
     rule: 'U8',
-    file: 'store/node/level-floor.ts',
+    file: 'store/server/node/setup/level-floor.ts',
     find: 'ms: OLDER_MEMBER_MS',
     replace: 'ms: 0',
     test: LEVEL_FLOOR
@@ -106,7 +106,7 @@ export const UPGRADE_MUTANTS: readonly Mutant[] = [
   {
     name: 'upgrade: nodes raise an older cluster to their highest level',
     rule: 'U8',
-    file: 'store/node/node.ts',
+    file: 'store/server/node/node.ts',
     find: 'const { min } = this.#plugins.levels',
     replace: 'const min = this.#plugins.levels.max',
     test: LEVEL_FLOOR
@@ -114,7 +114,7 @@ export const UPGRADE_MUTANTS: readonly Mutant[] = [
   {
     name: 'upgrade: a restarted old node stores the state of a higher level',
     rule: 'U7',
-    file: 'store/node/running-node.ts',
+    file: 'store/server/node/running-node.ts',
     find: 'fold: restrictToLevels(fold, plugins.levels),',
     replace: 'fold,',
     test: SIMULATION

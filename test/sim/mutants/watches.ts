@@ -53,7 +53,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   {
     name: 'watch: a leader lookup has a deadline',
     rule: 'watch',
-    file: 'store/client/watch/links.ts',
+    file: 'store/client/calls/links.ts',
     find: '0, Infinity, found',
     replace: '0, this.components.clock.now() + 2000, found',
     test: 'test/unit/store/client/calls/deadlines.test.ts'
@@ -61,7 +61,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   {
     name: 'watch: a watch never uses a relay',
     rule: 'watch',
-    file: 'store/client/watch/links.ts',
+    file: 'store/client/calls/links.ts',
     find: 'unreachable.map(',
     replace: 'unreachable.slice(0, 0).map(',
     test: 'test/sim/store/watches.test.ts'
@@ -109,7 +109,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   {
     name: 'watch: a node sends a watch uncommitted entries',
     rule: 'watch',
-    file: 'store/node/watch/publisher.ts',
+    file: 'store/server/node/watch/publisher.ts',
     find: 'entryAt, data.commit, data.commit',
     replace: 'entryAt, data.log.last, data.commit',
     test: 'test/unit/store/node/watch/publisher.test.ts'
@@ -117,7 +117,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   {
     name: 'watch: a watch skips entries whose values were dropped',
     rule: 'watch',
-    file: 'store/node/watch/entry-changes.ts',
+    file: 'store/server/node/watch/entry-changes.ts',
     find: '? VALUES_DROPPED : undefined',
     replace: '? undefined : undefined',
     test: 'test/unit/store/node/watch/publisher.test.ts'
@@ -125,7 +125,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   {
     name: 'watch: a watch skips entries that have left memory',
     rule: 'watch',
-    file: 'store/node/watch/stream.ts',
+    file: 'store/server/node/watch/stream.ts',
     find: 'if (this.#scanned[index]! < commit) this.#behind.add(partition) else if (unreported',
     replace: 'if (unreported',
     test: 'test/unit/store/node/watch/publisher.test.ts'
@@ -133,7 +133,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   {
     name: 'watch: a node ignores the credit of a stream',
     rule: 'watch',
-    file: 'store/node/watch/stream.ts',
+    file: 'store/server/node/watch/stream.ts',
     find: 'this.#usedCredit + bytes <= this.#credit',
     replace: 'bytes >= 0',
     test: 'test/unit/store/node/watch/publisher.test.ts'
@@ -141,7 +141,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   {
     name: 'watch: small entries starve a large entry that waits for credit',
     rule: 'watch',
-    file: 'store/node/watch/stream.ts',
+    file: 'store/server/node/watch/stream.ts',
     find: 'if (this.#blocked !== undefined && this.#blocked.partition !== partition) return false',
     replace: '',
     test: 'test/unit/store/node/watch/publisher.test.ts'
@@ -149,7 +149,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   {
     name: 'watch: a congested stream loses its batch',
     rule: 'watch',
-    file: 'store/node/watch/stream.ts',
+    file: 'store/server/node/watch/stream.ts',
     find: 'this.#scanned[index] = this.#reported[index] = after',
     replace: 'this.#reported[index] = after',
     test: 'test/unit/store/node/watch/publisher.test.ts'
@@ -157,7 +157,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   {
     name: 'watch: a quiet watch is not told its position',
     rule: 'watch',
-    file: 'store/node/watch/stream.ts',
+    file: 'store/server/node/watch/stream.ts',
     find: '|| unreported >= this.#options.progressEntries',
     replace: '',
     test: 'test/unit/store/node/watch/publisher.test.ts'
@@ -165,7 +165,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   {
     name: 'watch: heartbeats do not audit the leadership',
     rule: 'watch',
-    file: 'store/node/watch/handler.ts',
+    file: 'store/server/node/watch/handler.ts',
     find: 'this.#publisher.audit(open.heartbeatMs * AUDIT_SHARE)',
     replace: '',
     test: 'test/sim/store/watches.test.ts'
@@ -173,7 +173,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   {
     name: 'watch: the streams of a silent client are kept',
     rule: 'watch',
-    file: 'store/node/watch/handler.ts',
+    file: 'store/server/node/watch/handler.ts',
     find: '> 2 * open.heartbeatMs + EXPIRY_GRACE_MS',
     replace: '> Infinity',
     test: 'test/sim/store/watches.test.ts'
@@ -181,7 +181,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   {
     name: 'watch: any lease number vouches for a leader',
     rule: 'watch',
-    file: 'store/partitions/leader-verifier.ts',
+    file: 'store/server/partitions/reads/leader-verifier.ts',
     find: "=== 'confirmed'",
     replace: "!== 'pending'",
     test: 'test/unit/store/partitions/leader-verifier.test.ts'
@@ -189,7 +189,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   {
     name: 'watch: a read confirms a verification that started after it',
     rule: 'watch',
-    file: 'store/partitions/leader-verifier.ts',
+    file: 'store/server/partitions/reads/leader-verifier.ts',
     find: 'if (next.size > 0) this.#read(partition, next)',
     replace: 'for (const later of next) this.#report(later, [partition], [])',
     test: 'test/unit/store/partitions/leader-verifier.test.ts'
@@ -197,7 +197,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   {
     name: 'watch: a subscription joins a round that began before it arrived',
     rule: 'watch',
-    file: 'store/partitions/shared-verifier.ts',
+    file: 'store/server/partitions/reads/shared-verifier.ts',
     find: 'for (const request of requests) if',
     replace: 'for (const request of [...requests, ...this.#waiting]) if',
     test: 'test/unit/store/partitions/shared-verifier.test.ts'

@@ -5,8 +5,8 @@ const MODEL = 'test/sim/store/write-order.test.ts'
 const WAITS = 'test/sim/store/write-waits.test.ts'
 const PLACES = 'test/unit/store/commands/client-order.test.ts'
 const TURNS = 'test/unit/store/client/writes/write-order.test.ts'
-const NODE = 'store/commands/client-order.ts'
-const CLIENT = 'store/client/writes/write-order.ts'
+const NODE = 'store/server/commands/client-order.ts'
+const CLIENT = 'store/client/calls/write-order.ts'
 const CLEAR = 'store/client/ranges/clear.ts'
 
 const mutant = (name: string, file: string, find: string, replace: string, test = MODEL): Mutant => ({
@@ -19,7 +19,12 @@ const mutant = (name: string, file: string, find: string, replace: string, test 
 })
 
 export const WRITE_ORDER_MUTANTS: readonly Mutant[] = [
-  mutant('a parked write is overtaken', 'store/node/data-handler.ts', 'this.#order.delayed(request)', 'void 0'),
+  mutant(
+    'a parked write is overtaken',
+    'store/server/node/handlers/data-handler.ts',
+    'this.#order.delayed(request)',
+    'void 0'
+  ),
   mutant(
     'a write overtakes a group of increments',
     CLIENT,
@@ -27,7 +32,7 @@ export const WRITE_ORDER_MUTANTS: readonly Mutant[] = [
     'if (false)',
     'test/sim/store/shared-increments.test.ts'
   ),
-  mutant('a parked command is overtaken', 'store/commands/runner.ts', 'else order.delayed(job)', ''),
+  mutant('a parked command is overtaken', 'store/server/commands/runner.ts', 'else order.delayed(job)', ''),
   mutant('a write that waited too long for a lock loses its place', NODE, "code === 'NOT_READY' ||", ''),
   mutant('a write with an old base takes no place', NODE, 'this.delayed(request)', 'void 0', PLACES),
   mutant(
@@ -44,7 +49,13 @@ export const WRITE_ORDER_MUTANTS: readonly Mutant[] = [
     '?? []) void earlier'
   ),
   mutant('a write overtakes one whose resend is late', NODE, 'this.#resume(waiting, false)', 'void waiting', PLACES),
-  mutant('a relay reorders writes', 'store/node/client-relay.ts', 'isOrdered(request) ?', 'false ?', WAITS),
+  mutant(
+    'a relay reorders writes',
+    'store/server/node/calls/client-relay.ts',
+    'isOrdered(request) ?',
+    'false ?',
+    WAITS
+  ),
   mutant('a command overtakes a clear of its tag', CLIENT, '|| sameKey(tagOfRange(range) ?? null, routing)', ''),
   mutant(
     'clears with limits run side by side',
@@ -63,7 +74,7 @@ export const WRITE_ORDER_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'a late command is overtaken',
-    'store/commands/runner.ts',
+    'store/server/commands/runner.ts',
     'lane.isOverloaded ? now : -Infinity',
     'now',
     WAITS

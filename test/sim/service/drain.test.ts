@@ -1,7 +1,7 @@
 /** A node that drains or leaves waits for its services, however slow their `release` is. */
 import { describe, expect, test } from 'vitest'
 import { delay } from '../../../membership/environment/index.ts'
-import type { StoreNode } from '../../../store/node/node.ts'
+import type { StoreNode } from '../../../store/server/node/node.ts'
 import { createService } from '../../../store/service/create-service.ts'
 import { StoreCluster } from '../store/cluster.ts'
 import { addToAll, type Counter, counting, keysOf, logOf, lossesIn } from './hosts.ts'

@@ -13,7 +13,7 @@
 import { wire, type Moment } from '../../../membership/base/index.ts'
 import type { Address, Clock } from '../../../membership/environment/environment.ts'
 import type { Configuration, Member, MemberId, StoreId } from '../../../membership/model/configuration.ts'
-import { invalidServiceMessage, OwnershipMessage } from '../../../store/protocol/ownership-messages.ts'
+import { invalidServiceMessage, OwnershipMessage } from '../../../store/protocol/service/ownership-messages.ts'
 import { computeAssignment, instanceId, tagValue } from '../../../store/service/assignment.ts'
 import {
   type ReleasedState,

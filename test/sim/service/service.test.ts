@@ -11,7 +11,7 @@ import { seedsToRun } from '../../effort.ts'
 import { addToAll, type Count, type Counter, counting, logOf, lossesIn } from './hosts.ts'
 import { runServiceScenario } from './scenario.ts'
 import { StoreCluster } from '../store/cluster.ts'
-import { LEVELS, levelTags } from '../../../store/protocol/levels.ts'
+import { LEVELS, levelTags } from '../../../store/protocol/cluster/levels.ts'
 
 // member-service.test.ts and ownership.test.ts run the same protocol with many more seeds, without the cost of a store.
 test.each(seedsToRun(8))(

@@ -5,7 +5,7 @@
  */
 import { expect, test } from 'vitest'
 import { isVoter } from '../../../membership/model/configuration.ts'
-import { resolveNodeOptions } from '../../../store/node/options.ts'
+import { resolveNodeOptions } from '../../../store/server/node/setup/options.ts'
 import { StoreCluster } from './cluster.ts'
 
 const KEYS = 60

@@ -8,7 +8,7 @@ import { partitionOf } from '../../../ring/index.ts'
 import { StoreError } from '../../../store/base/errors.ts'
 import { Client } from '../../../store/client/client.ts'
 import type { Transaction } from '../../../store/client/transactions/transaction.ts'
-import { WIRE_LIMITS } from '../../../store/protocol/wire-limits.ts'
+import { WIRE_LIMITS } from '../../../store/protocol/records/wire-limits.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 

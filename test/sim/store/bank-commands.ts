@@ -4,7 +4,7 @@
  *
  * Pure.
  */
-import type { Commands, CommandStore } from '../../../store/commands/command.ts'
+import type { Commands, CommandStore } from '../../../store/server/commands/command.ts'
 
 export const ACCOUNTS = 4
 export const SUM = 400

@@ -1,7 +1,7 @@
 /** Counts how writes reach the followers of all nodes in this process: as runs of blocks, or in appends. */
 import { onTestFinished, vi } from 'vitest'
-import { BlockReceiver } from '../../../store/partitions/block-receiver.ts'
-import { Follower } from '../../../store/replication/follower.ts'
+import { BlockReceiver } from '../../../store/server/partitions/block-receiver.ts'
+import { Follower } from '../../../store/server/replication/follower.ts'
 
 export interface BlockCounts {
   /** The blocks that nodes received. */

@@ -1,6 +1,6 @@
 /** Store nodes that restart beside a broken link (rules M6, M20 and M22). */
 import { expect, test } from 'vitest'
-import { OWNERSHIP_LEVEL } from '../../../store/protocol/levels.ts'
+import { OWNERSHIP_LEVEL } from '../../../store/protocol/cluster/levels.ts'
 import { StoreCluster } from './cluster.ts'
 import { Disaster, KEYS } from './disaster.ts'
 

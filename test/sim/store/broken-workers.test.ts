@@ -2,7 +2,7 @@
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { Slots } from '../../../store/client/queue/slots.ts'
 import { type Job, type JobOptions, type Queue, RetryLaterError } from '../../../store/index.ts'
-import { Dispatcher } from '../../../store/node/watch/dispatcher.ts'
+import { Dispatcher } from '../../../store/server/node/watch/dispatcher.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster } from './cluster.ts'
 

@@ -8,8 +8,8 @@ import type { ViewChange } from '../../../membership/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { PartitionIndex, Placement } from '../../../ring/index.ts'
 import type { AgreedState } from '../../../store/protocol/agreed-state.ts'
-import { homeOf } from '../../../store/protocol/cluster-change.ts'
-import { forgottenIn, storesAside } from '../../../store/protocol/repair-controls.ts'
+import { homeOf } from '../../../store/protocol/cluster/cluster-change.ts'
+import { forgottenIn, storesAside } from '../../../store/protocol/cluster/repair-controls.ts'
 
 export type Cause = 'planned change'
 

@@ -1,6 +1,6 @@
 /** Nodes that boot from snapshots of other nodes' directories, beside the originals or in their place (rule M20). */
 import { describe, expect, test } from 'vitest'
-import type { StoreNode } from '../../../store/node/node.ts'
+import type { StoreNode } from '../../../store/server/node/node.ts'
 import type { SortedMap } from '../../../store/testing/world/sorted-map.ts'
 import { Disaster, KEYS } from './disaster.ts'
 

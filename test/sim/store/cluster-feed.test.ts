@@ -1,9 +1,9 @@
 /** What an operator sees of a rebalance: its view changes, the estimate of the time left, and its duration. */
 import { expect, test } from 'vitest'
-import type { ChangeSummary } from '../../../store/admin/change-summary.ts'
-import type { Inspection } from '../../../store/admin/wait.ts'
-import { ClusterFeed } from '../../../store/cli/cluster-feed.ts'
-import { paceOf } from '../../../store/http/rebalance-overview.ts'
+import type { ChangeSummary } from '../../../store/health/change-summary.ts'
+import type { Inspection } from '../../../store/health/wait.ts'
+import { ClusterFeed } from '../../../store/cli/cluster/cluster-feed.ts'
+import { paceOf } from '../../../store/http/reports/rebalance-overview.ts'
 import { createTestWorld } from '../../../store/testing/index.ts'
 import { Simulation } from '../../../store/testing/world/simulation.ts'
 

@@ -1,6 +1,6 @@
 /** The coarse timers of Windows do not look like load, and do not hide it. move-pace.test.ts has their effect on moves. */
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { DelayMeter } from '../../../store/liveness/fitness/delay-meter.ts'
+import { DelayMeter } from '../../../store/server/liveness/fitness/delay-meter.ts'
 import { createTestWorld } from '../../../store/testing/index.ts'
 import { coarsenTimers, WINDOWS_TICK_MS } from '../coarse-timers.ts'
 

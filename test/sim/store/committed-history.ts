@@ -4,8 +4,8 @@
  *
  * Pure.
  */
-import { type Entry, operationName, OUTCOME_KEPT_BYTES_MAX, timeOf } from '../../../store/log/entries.ts'
-import { isExpiring } from '../../../store/protocol/ephemeral-records.ts'
+import { type Entry, operationName, OUTCOME_KEPT_BYTES_MAX, timeOf } from '../../../store/server/log/entries.ts'
+import { isExpiring } from '../../../store/protocol/records/ephemeral-records.ts'
 
 export const hex = (bytes: Uint8Array): string => (Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes)).toString('hex')
 

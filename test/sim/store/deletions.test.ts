@@ -1,9 +1,9 @@
 /** The deletion of released replicas in a whole cluster: it shares the work limit of transfers. */
 import { afterEach, expect, test, vi } from 'vitest'
-import { TransferRate } from '../../../store/partitions/transfer-rate.ts'
-import { STEP } from '../../../store/storage/database/deleter.ts'
-import { DELETION_WAIT } from '../../../store/storage/engine.ts'
-import { isDataKey } from '../../../store/storage/database/layout.ts'
+import { TransferRate } from '../../../store/server/partitions/transfers/transfer-rate.ts'
+import { STEP } from '../../../store/server/storage/database/deleter.ts'
+import { DELETION_WAIT } from '../../../store/server/storage/engine.ts'
+import { isDataKey } from '../../../store/server/storage/base/layout.ts'
 import { StoreCluster } from './cluster.ts'
 
 /** Each of three nodes gives a quarter of the keys to a fourth, which takes more than one step to delete. */

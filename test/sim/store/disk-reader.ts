@@ -6,13 +6,13 @@
  *
  * Owns: the frames that it has parsed. They are reused for later contents of the same disk.
  */
-import { isExpiring } from '../../../store/protocol/ephemeral-records.ts'
-import type { DurableState } from '../../../store/log/store-writes.ts'
-import type { Entry } from '../../../store/log/entries.ts'
-import { decodeBody } from '../../../store/log/entry-codec.ts'
-import { type Item, unpackItems } from '../../../store/log/item-block.ts'
-import { entryOf, readSummaries } from '../../../store/log/entry-summary.ts'
-import { frameAt, isLastFrame, saltOf, visitFrame } from '../../../store/storage/wal/frames.ts'
+import { isExpiring } from '../../../store/protocol/records/ephemeral-records.ts'
+import type { DurableState } from '../../../store/server/log/store-writes.ts'
+import type { Entry } from '../../../store/server/log/entries.ts'
+import { decodeBody } from '../../../store/server/log/entry-codec.ts'
+import { type Item, unpackItems } from '../../../store/server/log/item-block.ts'
+import { entryOf, readSummaries } from '../../../store/server/log/entry-summary.ts'
+import { frameAt, isLastFrame, saltOf, visitFrame } from '../../../store/server/storage/wal/frames.ts'
 import {
   checkpointKey,
   chunkKey,
@@ -39,10 +39,10 @@ import {
   stateKey,
   userKeyLength,
   userKeyOf
-} from '../../../store/storage/database/layout.ts'
-import { weightOf } from '../../../store/storage/segments/segment-table.ts'
-import type { Checkpoint } from '../../../store/storage/database/store-index.ts'
-import { positionAfter, type WalPosition } from '../../../store/storage/wal/wal.ts'
+} from '../../../store/server/storage/base/layout.ts'
+import { weightOf } from '../../../store/server/storage/segments/segment-table.ts'
+import type { Checkpoint } from '../../../store/server/storage/database/store-index.ts'
+import { positionAfter, type WalPosition } from '../../../store/server/storage/wal/wal.ts'
 import { compareBytes, SortedMap } from '../../../store/testing/world/sorted-map.ts'
 import { keyIndexProblem } from '../../unit/store/storage/reads/page-harness.ts'
 import { hex } from './committed-history.ts'

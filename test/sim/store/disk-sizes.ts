@@ -3,8 +3,8 @@
  * third of them are crowded: they have room for writes, but hardly any for new replicas (rule S31).
  */
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
-import type { DiskGauge } from '../../../store/partitions/disk-monitor.ts'
-import { marginOf, reserveOf } from '../../../store/protocol/disk-reserve.ts'
+import type { DiskGauge } from '../../../store/server/partitions/disk/disk-monitor.ts'
+import { marginOf, reserveOf } from '../../../store/protocol/cluster/disk-reserve.ts'
 import { drawScale } from './sites.ts'
 
 const TOTAL_BYTES = [2 ** 33, 2 ** 40] as const

@@ -7,7 +7,7 @@
  */
 import { once } from 'node:events'
 import { describe, expect, test } from 'vitest'
-import { replicaRange, userKeyOf } from '../../../store/storage/database/layout.ts'
+import { replicaRange, userKeyOf } from '../../../store/server/storage/base/layout.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { addressOf, StoreCluster, type StoreClusterOptions } from './cluster.ts'
 

@@ -5,11 +5,11 @@
  * Owns the contents that disks had before a power loss.
  */
 import type { StoreId } from '../../../membership/model/configuration.ts'
-import type { DurableState } from '../../../store/log/store-writes.ts'
-import type { Ballot } from '../../../store/protocol/log-position.ts'
-import { compareBallots, type Entry } from '../../../store/log/entries.ts'
-import { isExpiring } from '../../../store/protocol/ephemeral-records.ts'
-import { replicaOf, decodeExpiring, expiryKey, ranges } from '../../../store/storage/database/layout.ts'
+import type { DurableState } from '../../../store/server/log/store-writes.ts'
+import type { Ballot } from '../../../store/protocol/records/log-position.ts'
+import { compareBallots, type Entry } from '../../../store/server/log/entries.ts'
+import { isExpiring } from '../../../store/protocol/records/ephemeral-records.ts'
+import { replicaOf, decodeExpiring, expiryKey, ranges } from '../../../store/server/storage/base/layout.ts'
 import { contentOf, contentOfValue, hex } from './committed-history.ts'
 import { DiskReader } from './disk-reader.ts'
 import type { SortedMap } from '../../../store/testing/world/sorted-map.ts'

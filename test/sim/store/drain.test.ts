@@ -7,7 +7,7 @@
  * kept.
  */
 import { expect, test } from 'vitest'
-import type { StoreNode } from '../../../store/node/node.ts'
+import type { StoreNode } from '../../../store/server/node/node.ts'
 import { seedsToRun } from '../../effort.ts'
 import { addressOf, StoreCluster, type StoreClusterOptions } from './cluster.ts'
 

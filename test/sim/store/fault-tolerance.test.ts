@@ -1,8 +1,8 @@
 /** The fault tolerance that a cluster reports, compared with what happens when a machine is lost. */
 import { describe, expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
-import type { NodeOptions } from '../../../store/node/options.ts'
-import type { StoreNode } from '../../../store/node/node.ts'
+import type { NodeOptions } from '../../../store/server/node/setup/options.ts'
+import type { StoreNode } from '../../../store/server/node/node.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster } from './cluster.ts'
 import { checkHealth, expectHealthy } from './health-check.ts'

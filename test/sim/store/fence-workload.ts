@@ -5,9 +5,9 @@
  * Owns the record of the writes that have committed or were refused.
  */
 import type { SeededRandom } from '../../../membership/environment/index.ts'
-import type { Lock } from '../../../store/client/locks/lock-types.ts'
-import type { EntryChange } from '../../../store/log/entries.ts'
-import { decodeLock, isHeld } from '../../../store/protocol/lock-records.ts'
+import type { Lock } from '../../../store/client/base/lock-types.ts'
+import type { EntryChange } from '../../../store/server/log/entries.ts'
+import { decodeLock, isHeld } from '../../../store/protocol/records/lock-records.ts'
 import type { Actor, Fail } from './actor.ts'
 import type { StoreCluster } from './cluster.ts'
 import type { State } from './true-state.ts'

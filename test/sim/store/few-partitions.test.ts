@@ -3,7 +3,7 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
 import { CallLimiter } from '../../../store/client/calls/call-limiter.ts'
 import type { NodeOptions, StoreError } from '../../../store/index.ts'
-import { defaultLogEntries } from '../../../store/log/log.ts'
+import { defaultLogEntries } from '../../../store/server/log/log.ts'
 import { createTestWorld, type TestWorld } from '../../../store/testing/index.ts'
 import { seedsToRun } from '../../effort.ts'
 

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { INTERNALS } from '../../../store/client/internals.ts'
 import { takeClusterSnapshot } from '../../../store/client/snapshot/backup-snapshot.ts'
-import { planForce } from '../../../store/admin/force.ts'
+import { planForce } from '../../../store/server/admin/force.ts'
 import type { SortedMap } from '../../../store/testing/world/sorted-map.ts'
 import { seedsToRun } from '../../effort.ts'
 import { Disaster, KEYS } from './disaster.ts'

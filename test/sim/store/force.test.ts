@@ -11,7 +11,7 @@ import type { StoreId } from '../../../membership/model/configuration.ts'
 import { partitionOf } from '../../../ring/index.ts'
 import type { Client } from '../../../store/client/client.ts'
 import type { StoreError } from '../../../store/base/errors.ts'
-import { type ForcePlan, planForce } from '../../../store/admin/force.ts'
+import { type ForcePlan, planForce } from '../../../store/server/admin/force.ts'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
 import { StoreCluster } from './cluster.ts'
 

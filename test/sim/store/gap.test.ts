@@ -9,10 +9,10 @@
  * request the next view; leadership returns to a store that has just started.
  */
 import { expect, test } from 'vitest'
-import type { Ballot } from '../../../store/protocol/log-position.ts'
-import { compareBallots, NO_BALLOT } from '../../../store/log/entries.ts'
-import { readiness } from '../../../store/http/health.ts'
-import { type NodeOptions, REPLICATION_DEFAULTS } from '../../../store/node/options.ts'
+import type { Ballot } from '../../../store/protocol/records/log-position.ts'
+import { compareBallots, NO_BALLOT } from '../../../store/server/log/entries.ts'
+import { readiness } from '../../../store/http/reports/health.ts'
+import { type NodeOptions, REPLICATION_DEFAULTS } from '../../../store/server/node/setup/options.ts'
 import { seedsToRun } from '../../effort.ts'
 import { type Gap, GapMeter } from './gap-meter.ts'
 import { StoreCluster } from './cluster.ts'

@@ -3,7 +3,7 @@
  * and new replicas if it does not.
  */
 import { describe, expect, test } from 'vitest'
-import type { RebalanceStatus } from '../../../store/admin/status.ts'
+import type { RebalanceStatus } from '../../../store/health/status.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 
 const GRACE_MS = 20_000

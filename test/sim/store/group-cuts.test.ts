@@ -4,9 +4,9 @@
  */
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
-import { brokenLinks } from '../../../store/admin/broken-links.ts'
+import { brokenLinks } from '../../../store/health/broken-links.ts'
 import type { Client } from '../../../store/client/client.ts'
-import type { StoreNode } from '../../../store/node/node.ts'
+import type { StoreNode } from '../../../store/server/node/node.ts'
 import { createTestWorld, type TestWorld } from '../../../store/testing/index.ts'
 import { seedsToRun } from '../../effort.ts'
 

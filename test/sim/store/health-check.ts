@@ -4,12 +4,12 @@
  */
 import type { StoreId } from '../../../membership/model/configuration.ts'
 import { majorityOf } from '../../../membership/model/voters.ts'
-import { readiness } from '../../../store/http/health.ts'
-import type { PartitionState } from '../../../store/admin/partition-states.ts'
-import { partitionStatesOf, type Health, assessHealth, type NodeReport } from '../../../store/admin/cluster-health.ts'
-import { membersOf } from '../../../store/admin/fault-tolerance.ts'
-import { summarizeReplicas } from '../../../store/admin/own-status.ts'
-import type { StoreNode } from '../../../store/node/node.ts'
+import { readiness } from '../../../store/http/reports/health.ts'
+import type { PartitionState } from '../../../store/health/partition-states.ts'
+import { partitionStatesOf, type Health, assessHealth, type NodeReport } from '../../../store/health/cluster-health.ts'
+import { membersOf } from '../../../store/health/fault-tolerance.ts'
+import { summarizeReplicas } from '../../../store/server/admin/own-status.ts'
+import type { StoreNode } from '../../../store/server/node/node.ts'
 import type { StoreCluster } from './cluster.ts'
 
 export interface Reported {

@@ -7,9 +7,9 @@
  */
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
-import { isCatchingUp } from '../../../store/admin/status.ts'
+import { isCatchingUp } from '../../../store/health/status.ts'
 import type { Client } from '../../../store/client/client.ts'
-import { readiness, ReadinessProbe } from '../../../store/http/health.ts'
+import { readiness, ReadinessProbe } from '../../../store/http/reports/health.ts'
 import { checkHealth, expectHealthy, reportedHealth } from './health-check.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 

@@ -1,9 +1,9 @@
 /** An operator's hold delays the repairs of absent stores, and nothing else, until it ends (rule S33). */
 import { describe, expect, test } from 'vitest'
-import type { Health } from '../../../store/admin/cluster-health.ts'
-import { reportCluster } from '../../../store/admin/cluster-report.ts'
-import { fetchReports } from '../../../store/http/members.ts'
-import type { ClusterChange } from '../../../store/protocol/cluster-change.ts'
+import type { Health } from '../../../store/health/cluster-health.ts'
+import { reportCluster } from '../../../store/health/cluster-report.ts'
+import { fetchReports } from '../../../store/http/reports/members.ts'
+import type { ClusterChange } from '../../../store/protocol/cluster/cluster-change.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 
 const GRACE_MS = 3000

@@ -1,8 +1,8 @@
 /** Rule S37: the stamps of an idle cluster share their syncs, and are neither rarer nor slower for that. */
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
-import { isStamp } from '../../../store/log/entries.ts'
-import { REPLICATION_DEFAULTS } from '../../../store/node/options.ts'
+import { isStamp } from '../../../store/server/log/entries.ts'
+import { REPLICATION_DEFAULTS } from '../../../store/server/node/setup/options.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 

@@ -1,6 +1,6 @@
 /** What a join costs in messages between stores, per partition, without clients and with unlimited CPU. */
 import { expect, test, vi } from 'vitest'
-import { PeerChannel } from '../../../store/peers/channel.ts'
+import { PeerChannel } from '../../../store/server/peers/channel.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster } from './cluster.ts'
 

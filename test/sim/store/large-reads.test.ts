@@ -5,11 +5,11 @@
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
 import type { Client } from '../../../store/index.ts'
-import { type Recipient, type Reservation, ResponseBudget } from '../../../store/node/response-budget.ts'
-import { Responder } from '../../../store/node/responder.ts'
-import { PinnedPartitions } from '../../../store/partitions/snapshots/pinned-partitions.ts'
-import { KeyLookup } from '../../../store/replication/leader/reads.ts'
-import type { ReplicaResponse } from '../../../store/replication/protocol/effects.ts'
+import { type Recipient, type Reservation, ResponseBudget } from '../../../store/server/node/calls/response-budget.ts'
+import { Responder } from '../../../store/server/node/calls/responder.ts'
+import { PinnedPartitions } from '../../../store/server/partitions/reads/pinned-partitions.ts'
+import { KeyLookup } from '../../../store/server/replication/leader/reads.ts'
+import type { ReplicaResponse } from '../../../store/server/replication/protocol/effects.ts'
 import { createTestWorld } from '../../../store/testing/index.ts'
 
 const NODES = ['a', 'b', 'c']

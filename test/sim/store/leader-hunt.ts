@@ -2,7 +2,7 @@
  * Crashes leaders at the worst moments, which random faults rarely hit. This exercises the comparison of logs in
  * elections, and the re-proposal of stop signs (rule S3).
  */
-import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
+import type { GroupMessage } from '../../../store/server/replication/protocol/messages.ts'
 import { addressOf, type StoreCluster } from './cluster.ts'
 import type { Victims } from './victims.ts'
 

@@ -2,8 +2,8 @@
 import { describe, expect, test, vi } from 'vitest'
 import { seedsToRun } from '../../effort.ts'
 import { MembershipError } from '../../../membership/index.ts'
-import { NO_TRANSFERS } from '../../../store/admin/rebalance-progress.ts'
-import { StoreNode } from '../../../store/node/node.ts'
+import { NO_TRANSFERS } from '../../../store/server/admin/rebalance-progress.ts'
+import { StoreNode } from '../../../store/server/node/node.ts'
 import { StoreCluster } from './cluster.ts'
 import { indexes, stoppable } from './stopping.ts'
 

@@ -5,10 +5,10 @@
 import { describe } from 'vitest'
 import type { Transport } from '../../../membership/environment/index.ts'
 import { Client } from '../../../store/client/client.ts'
-import { StoreNode } from '../../../store/node/node.ts'
+import { StoreNode } from '../../../store/server/node/node.ts'
 import { decodeAgreedState, encodeAgreedState } from '../../../store/protocol/agreed-state.ts'
 import type { ClusterView } from '../../../store/protocol/client-messages.ts'
-import { LEVELS } from '../../../store/protocol/levels.ts'
+import { LEVELS } from '../../../store/protocol/cluster/levels.ts'
 import { testLevelFloor } from './level-floor.ts'
 
 const SEEDS_PER_LEVEL = 3

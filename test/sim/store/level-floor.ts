@@ -1,7 +1,7 @@
 /** Defines the tests of rule U8: this release opens the cluster of an older one, and refuses to run beside it. */
 import { expect, test } from 'vitest'
-import { planForce } from '../../../store/admin/force.ts'
-import { LEVELS } from '../../../store/protocol/levels.ts'
+import { planForce } from '../../../store/server/admin/force.ts'
+import { LEVELS } from '../../../store/protocol/cluster/levels.ts'
 import { seedsToRun } from '../../effort.ts'
 import { OlderCluster, type Release, THIS_RELEASE } from './older-cluster.ts'
 

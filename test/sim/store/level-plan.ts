@@ -2,7 +2,7 @@
  * The cluster level of a random run. Most seeds run at the highest level. Of every 13 seeds, one stays at the
  * previous release's level, and two are upgraded from it in the middle of the faults.
  */
-import { LEVELS } from '../../../store/protocol/levels.ts'
+import { LEVELS } from '../../../store/protocol/cluster/levels.ts'
 import type { StoreCluster } from './cluster.ts'
 import { formWithPast } from './past.ts'
 import type { Victims } from './victims.ts'

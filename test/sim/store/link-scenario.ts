@@ -8,7 +8,7 @@
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { StoreError } from '../../../store/base/errors.ts'
-import type { Durability } from '../../../store/replication/protocol/effects.ts'
+import type { Durability } from '../../../store/server/replication/protocol/effects.ts'
 import { StoreCluster } from './cluster.ts'
 import { formWithPast } from './past.ts'
 import { drawScale, drawSites } from './sites.ts'

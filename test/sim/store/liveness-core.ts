@@ -8,7 +8,7 @@
  */
 import { membersAndAbsent, type StoreId } from '../../../membership/model/configuration.ts'
 import { majorityOf } from '../../../membership/model/voters.ts'
-import type { StoreNode } from '../../../store/node/node.ts'
+import type { StoreNode } from '../../../store/server/node/node.ts'
 import { NO_FAULTS } from '../../../store/testing/world/faults.ts'
 import { addressOf, type StoreCluster } from './cluster.ts'
 import type { Victims } from './victims.ts'

@@ -7,7 +7,7 @@
  * Nodes and clients have their default timing. The oracle checks safety throughout, and a second client's history must
  * be linearizable.
  */
-import type { Durability } from '../../../store/replication/protocol/effects.ts'
+import type { Durability } from '../../../store/server/replication/protocol/effects.ts'
 import { checkHistory } from '../../../store/testing/verify/checker.ts'
 import { runWorkload, type WorkloadResult } from '../../../store/testing/verify/workload.ts'
 import { StoreCluster } from './cluster.ts'

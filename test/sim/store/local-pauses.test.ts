@@ -2,7 +2,7 @@
 import { expect, test, vi } from 'vitest'
 import { NodeHealth } from '../../../store/client/routing/node-health.ts'
 import { Subscriptions } from '../../../store/client/watch/subscriptions.ts'
-import { Detours } from '../../../store/liveness/detours.ts'
+import { Detours } from '../../../store/server/liveness/detours.ts'
 import type { SimulatedHost } from '../../../store/testing/world/host.ts'
 import { seedsToRun } from '../../effort.ts'
 import { ObservedCluster } from './observed-cluster.ts'

@@ -2,12 +2,12 @@
  * The queue of a lock: its order and its cost in log entries, while waiters die, pause, time out or abort, and while
  * nodes fail.
  *
- * Mutations caught: see the mutants of store/commands/lock.ts and store/client/locks/waiter-group.ts.
+ * Mutations caught: see the mutants of store/server/commands/built-in/lock.ts and store/client/locks/waiter-group.ts.
  */
 import { expect, test } from 'vitest'
 import type { Client } from '../../../store/client/client.ts'
 import type { LockOptions } from '../../../store/client/locks/coordination.ts'
-import type { Lock } from '../../../store/client/locks/lock-types.ts'
+import type { Lock } from '../../../store/client/base/lock-types.ts'
 import { StoreError } from '../../../store/base/errors.ts'
 import { seedsToRun } from '../../effort.ts'
 import type { SimulatedHost } from '../../../store/testing/world/host.ts'

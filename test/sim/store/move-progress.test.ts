@@ -1,8 +1,8 @@
 /** One large partition moves at a predictable pace, whatever clients write to it (rule S25). */
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
-import type { StoreNode } from '../../../store/node/node.ts'
-import { ReplicaPages } from '../../../store/scrub/replica-pages.ts'
+import type { StoreNode } from '../../../store/server/node/node.ts'
+import { ReplicaPages } from '../../../store/server/scrub/replica-pages.ts'
 import { createTestWorld, type TestWorld } from '../../../store/testing/index.ts'
 
 const RATE = 50_000

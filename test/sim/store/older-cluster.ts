@@ -5,10 +5,10 @@
 import { expect } from 'vitest'
 import { delay } from '../../../membership/environment/index.ts'
 import { Client } from '../../../store/client/client.ts'
-import { StoreNode } from '../../../store/node/node.ts'
-import type { NodeOptions } from '../../../store/node/options.ts'
+import { StoreNode } from '../../../store/server/node/node.ts'
+import type { NodeOptions } from '../../../store/server/node/setup/options.ts'
 import type { AgreedState } from '../../../store/protocol/agreed-state.ts'
-import { type LevelRange, LEVELS } from '../../../store/protocol/levels.ts'
+import { type LevelRange, LEVELS } from '../../../store/protocol/cluster/levels.ts'
 import { Simulation } from '../../../store/testing/world/simulation.ts'
 
 export interface Release {

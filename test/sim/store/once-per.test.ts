@@ -4,8 +4,8 @@
  * Mutations caught: claims are compared by the numbers of their periods; an outage ends the job.
  */
 import { expect, test, vi } from 'vitest'
-import { claim } from '../../../store/commands/claim.ts'
-import type { CommandStore } from '../../../store/commands/command.ts'
+import { claim } from '../../../store/server/commands/built-in/claim.ts'
+import type { CommandStore } from '../../../store/server/commands/command.ts'
 import type { SimulatedHost } from '../../../store/testing/world/host.ts'
 import { StoreCluster } from './cluster.ts'
 

@@ -5,7 +5,7 @@
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
 import { Client } from '../../../store/client/client.ts'
-import { BUILT_IN } from '../../../store/protocol/built-in-inputs.ts'
+import { BUILT_IN } from '../../../store/protocol/records/built-in-inputs.ts'
 import { requestsIn } from '../../unit/store/client/fixture.ts'
 import { StoreCluster } from './cluster.ts'
 

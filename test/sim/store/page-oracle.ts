@@ -9,9 +9,9 @@
  */
 import type { Transport } from '../../../membership/environment/index.ts'
 import { decodeRequest, decodeResponse } from '../../../store/protocol/client-codec.ts'
-import { isEphemeral } from '../../../store/protocol/ephemeral-records.ts'
-import { isInternalKey, isListedKey } from '../../../store/protocol/internal-keys.ts'
-import { isWithin, upTo } from '../../../store/protocol/key-range.ts'
+import { isEphemeral } from '../../../store/protocol/records/ephemeral-records.ts'
+import { isInternalKey, isListedKey } from '../../../store/protocol/records/internal-keys.ts'
+import { isWithin, upTo } from '../../../store/protocol/records/key-range.ts'
 import { NOT_COVERED, type Page, type ScanSpec } from '../../../store/protocol/scan-messages.ts'
 import { unpackPage } from '../../unit/store/storage/reads/page-harness.ts'
 import { hex } from './committed-history.ts'

@@ -3,7 +3,7 @@
  * soon as the wait is over.
  */
 import { afterEach, expect, test, vi } from 'vitest'
-import { Replica } from '../../../store/replication/replica.ts'
+import { Replica } from '../../../store/server/replication/replica.ts'
 import { StoreCluster } from './cluster.ts'
 import { StoreFaults } from './faults.ts'
 

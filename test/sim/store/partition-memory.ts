@@ -1,8 +1,8 @@
 /** What the simulator's oracle remembers of one partition. */
 import type { StoreId } from '../../../membership/model/configuration.ts'
-import type { Ballot } from '../../../store/protocol/log-position.ts'
-import type { Group } from '../../../store/log/entries.ts'
-import type { Leader } from '../../../store/replication/leader/leader.ts'
+import type { Ballot } from '../../../store/protocol/records/log-position.ts'
+import type { Group } from '../../../store/server/log/entries.ts'
+import type { Leader } from '../../../store/server/replication/leader/leader.ts'
 import { CommittedHistory } from './committed-history.ts'
 
 export const ballotText = ({ epoch, attempt, store }: Ballot): string => `${epoch}.${attempt}.${store}`

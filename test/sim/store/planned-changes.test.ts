@@ -1,8 +1,8 @@
 /** What an operator controls about a rebalance: announced changes (rule C2), pauses and the rate. */
 import { describe, expect, test } from 'vitest'
 import { plan } from '../../../ring/index.ts'
-import { burstOf } from '../../../store/admin/burst.ts'
-import type { ClusterChange } from '../../../store/protocol/cluster-change.ts'
+import { burstOf } from '../../../store/health/burst.ts'
+import type { ClusterChange } from '../../../store/protocol/cluster/cluster-change.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 import { runStoreScenario } from './scenario.ts'

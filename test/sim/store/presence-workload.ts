@@ -6,8 +6,8 @@
  */
 import type { SeededRandom } from '../../../membership/environment/index.ts'
 import type { Client } from '../../../store/client/client.ts'
-import type { EntryChange } from '../../../store/log/entries.ts'
-import { leaseKey, sessionRecordOf, stateKey } from '../../../store/protocol/ephemeral-records.ts'
+import type { EntryChange } from '../../../store/server/log/entries.ts'
+import { leaseKey, sessionRecordOf, stateKey } from '../../../store/protocol/records/ephemeral-records.ts'
 import type { Actor, Fail } from './actor.ts'
 import type { StoreCluster } from './cluster.ts'
 import type { State } from './true-state.ts'

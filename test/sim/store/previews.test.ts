@@ -4,10 +4,10 @@
  */
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
-import type { NodeReport } from '../../../store/admin/member-states.ts'
-import { summarizeReplicas } from '../../../store/admin/own-status.ts'
+import type { NodeReport } from '../../../store/health/member-states.ts'
+import { summarizeReplicas } from '../../../store/server/admin/own-status.ts'
 import type { Client } from '../../../store/client/client.ts'
-import { forecast } from '../../../store/http/forecast.ts'
+import { forecast } from '../../../store/http/reports/forecast.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster } from './cluster.ts'
 

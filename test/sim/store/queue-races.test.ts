@@ -5,10 +5,10 @@
 import { describe, expect, test, vi } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
 import type { Client } from '../../../store/client/client.ts'
-import { runCommand } from '../../../store/client/commands.ts'
+import { runCommand } from '../../../store/client/requests/commands.ts'
 import { INTERNALS } from '../../../store/client/internals.ts'
 import { ShardLink } from '../../../store/client/queue/shard-link.ts'
-import { SESSIONS_PREFIX } from '../../../store/protocol/ephemeral-records.ts'
+import { SESSIONS_PREFIX } from '../../../store/protocol/records/ephemeral-records.ts'
 import {
   QUEUE_COMMAND,
   type QueueInput,
@@ -17,7 +17,7 @@ import {
   shardPrefix,
   STAGES,
   type WorkRound
-} from '../../../store/protocol/queue-records.ts'
+} from '../../../store/protocol/records/queue-records.ts'
 import type { SimulatedHost } from '../../../store/testing/world/host.ts'
 import { addressOf, StoreCluster } from './cluster.ts'
 import { TrueState } from './true-state.ts'

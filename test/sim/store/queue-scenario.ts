@@ -8,7 +8,7 @@
  * lived through them must finish all jobs, and no record of a job, a session or a transaction may be left. Last,
  * healthy-oracle.ts checks that a healthy cluster excuses no job.
  */
-import type { Durability } from '../../../store/replication/protocol/effects.ts'
+import type { Durability } from '../../../store/server/replication/protocol/effects.ts'
 import { Actor } from './actor.ts'
 import { StoreCluster } from './cluster.ts'
 import { StoreFaults } from './faults.ts'

@@ -1,7 +1,7 @@
 /** A normal start logs no warning, however long it takes. A start that is stuck warns, with the right counts. */
 import { describe, expect, test, vi } from 'vitest'
-import { NodeLog } from '../../../store/cli/node-log.ts'
-import type { NodeOptions } from '../../../store/node/options.ts'
+import { NodeLog } from '../../../store/cli/cluster/node-log.ts'
+import type { NodeOptions } from '../../../store/server/node/setup/options.ts'
 import { seedsToRun } from '../../effort.ts'
 import { addressOf, StoreCluster } from './cluster.ts'
 

@@ -1,6 +1,6 @@
 /** What a rolling restart copies, and that `coterie verify --upgrade-from` accepts exactly that. */
 import { expect, test } from 'vitest'
-import type { NodeStatus } from '../../../store/admin/status.ts'
+import type { NodeStatus } from '../../../store/health/status.ts'
 import { restartMoves, type RestartMoves } from '../../../store/testing/verify/restart-moves.ts'
 import { StoreCluster } from './cluster.ts'
 

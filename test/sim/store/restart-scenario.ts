@@ -6,7 +6,7 @@
  * logs always reach back.
  */
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
-import type { Durability } from '../../../store/replication/protocol/effects.ts'
+import type { Durability } from '../../../store/server/replication/protocol/effects.ts'
 import { StoreCluster } from './cluster.ts'
 import { DiskSizes } from './disk-sizes.ts'
 import { LevelPlan } from './level-plan.ts'

@@ -7,7 +7,7 @@ import { describe, expect, test } from 'vitest'
 import type { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import type { Client } from '../../../store/client/client.ts'
 import type { StoreError } from '../../../store/base/errors.ts'
-import { readiness } from '../../../store/http/health.ts'
+import { readiness } from '../../../store/http/reports/health.ts'
 import { seedsToRun } from '../../effort.ts'
 import { addressOf, StoreCluster } from './cluster.ts'
 

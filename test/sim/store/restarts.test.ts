@@ -2,7 +2,7 @@
 import { describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import { foldPlacement, plan } from '../../../ring/index.ts'
-import { previewChange } from '../../../store/admin/preview.ts'
+import { previewChange } from '../../../store/health/preview.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 

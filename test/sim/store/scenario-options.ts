@@ -1,5 +1,5 @@
 /** Derives the cluster of the store's random scenario from its seed. */
-import type { Durability } from '../../../store/replication/protocol/effects.ts'
+import type { Durability } from '../../../store/server/replication/protocol/effects.ts'
 import type { StoreClusterOptions } from './cluster.ts'
 
 /** The minimum size of a large cluster. */

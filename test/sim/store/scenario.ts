@@ -15,7 +15,7 @@ import type { SeededRandom } from '../../../membership/environment/seeded-random
 import { partitionOf } from '../../../ring/index.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { StoreError } from '../../../store/base/errors.ts'
-import type { Durability } from '../../../store/replication/protocol/effects.ts'
+import type { Durability } from '../../../store/server/replication/protocol/effects.ts'
 import { checkHealth, expectHealthy } from './health-check.ts'
 import { checkSessions, type ClientRead } from './session-check.ts'
 import { SimulatedBank } from './simulated-bank.ts'

@@ -2,17 +2,17 @@
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { delay } from '../../../membership/environment/index.ts'
 import { partitionOf } from '../../../ring/index.ts'
-import { scrubFindings } from '../../../store/admin/scrub-status.ts'
+import { scrubFindings } from '../../../store/health/scrub-status.ts'
 import type { CheckReport } from '../../../store/client/scrub.ts'
 import type { Client } from '../../../store/client/client.ts'
-import { packItems, unpackItems } from '../../../store/log/item-block.ts'
-import type { StoreNode } from '../../../store/node/node.ts'
-import { Follower } from '../../../store/replication/follower.ts'
-import type { Replica } from '../../../store/replication/replica.ts'
-import { Handover } from '../../../store/replication/transfer/handover.ts'
-import { isExpendable, ReplaceableDamage } from '../../../store/scrub/replacement.ts'
-import { Inspector } from '../../../store/storage/reads/inspector.ts'
-import { StoreReader } from '../../../store/storage/reads/reader.ts'
+import { packItems, unpackItems } from '../../../store/server/log/item-block.ts'
+import type { StoreNode } from '../../../store/server/node/node.ts'
+import { Follower } from '../../../store/server/replication/follower.ts'
+import type { Replica } from '../../../store/server/replication/replica.ts'
+import { Handover } from '../../../store/server/replication/transfer/handover.ts'
+import { isExpendable, ReplaceableDamage } from '../../../store/server/scrub/replacement.ts'
+import { Inspector } from '../../../store/server/storage/reads/inspector.ts'
+import { StoreReader } from '../../../store/server/storage/reads/reader.ts'
 import {
   dataKey,
   decodeValue,
@@ -22,7 +22,7 @@ import {
   replicaRange,
   endOfChunk,
   segmentOf
-} from '../../../store/storage/database/layout.ts'
+} from '../../../store/server/storage/base/layout.ts'
 import { seedsToRun } from '../../effort.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'
 import { runStoreScenario } from './scenario.ts'

@@ -9,9 +9,9 @@
  */
 import type { Clock, Database } from '../../../membership/environment/environment.ts'
 import type { SeededRandom } from '../../../membership/environment/seeded-random.ts'
-import { chunkKey } from '../../../store/storage/database/layout.ts'
-import { DatabaseSegments } from '../../../store/storage/segments/database-segments.ts'
-import { isLogSegment, type SegmentAppender } from '../../../store/storage/segments/segment-store.ts'
+import { chunkKey } from '../../../store/server/storage/base/layout.ts'
+import { DatabaseSegments } from '../../../store/server/storage/segments/database-segments.ts'
+import { isLogSegment, type SegmentAppender } from '../../../store/server/storage/segments/segment-store.ts'
 
 /** The share of frames that reach the disk in two steps. */
 const SPLIT_PROBABILITY = 0.2

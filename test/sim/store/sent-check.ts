@@ -4,11 +4,11 @@
  * store/docs/internals/invariants.md.
  */
 import type { StoreId } from '../../../membership/model/configuration.ts'
-import type { Ballot } from '../../../store/protocol/log-position.ts'
-import { compareBallots } from '../../../store/log/entries.ts'
-import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
+import type { Ballot } from '../../../store/protocol/records/log-position.ts'
+import { compareBallots } from '../../../store/server/log/entries.ts'
+import type { GroupMessage } from '../../../store/server/replication/protocol/messages.ts'
 import { majorityOf } from '../../../membership/model/voters.ts'
-import type { Replica } from '../../../store/replication/replica.ts'
+import type { Replica } from '../../../store/server/replication/replica.ts'
 import { ballotText, type PartitionMemory } from './partition-memory.ts'
 import type { StoreDisks } from './disks.ts'
 

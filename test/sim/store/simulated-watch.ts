@@ -9,7 +9,7 @@ import type { Random } from '../../../membership/environment/environment.ts'
 import { partitionOf } from '../../../ring/index.ts'
 import { decodeCursor, type WatchPlace } from '../../../store/client/watch/cursor.ts'
 import type { Client } from '../../../store/client/client.ts'
-import type { Entry } from '../../../store/log/entries.ts'
+import type { Entry } from '../../../store/server/log/entries.ts'
 import type { StoreCluster } from './cluster.ts'
 
 /** What a watch delivered without a gap. */

@@ -5,7 +5,7 @@
  * are granted in order of arrival (second test).
  */
 import { expect, test } from 'vitest'
-import type { TransfersStatus } from '../../../store/protocol/status-parts.ts'
+import type { TransfersStatus } from '../../../store/protocol/cluster/status-parts.ts'
 import { seedsToRun } from '../../effort.ts'
 import { logUniform, type Sent, worstExcess } from '../../unit/rate-model.ts'
 import { StoreCluster } from './cluster.ts'

@@ -3,10 +3,10 @@
  * and every transfer advances (rule S25, invariant 38).
  */
 import type { Address } from '../../../membership/environment/environment.ts'
-import { type Entry, entryBytes } from '../../../store/log/entries.ts'
-import { type Item, unpackItems } from '../../../store/log/item-block.ts'
-import { keyText } from '../../../store/protocol/key-range.ts'
-import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
+import { type Entry, entryBytes } from '../../../store/server/log/entries.ts'
+import { type Item, unpackItems } from '../../../store/server/log/item-block.ts'
+import { keyText } from '../../../store/protocol/records/key-range.ts'
+import type { GroupMessage } from '../../../store/server/replication/protocol/messages.ts'
 
 /** A new leader or generation does not know what the previous one has in flight, so a little is repeated. */
 const REPEATED_SHARE_MAX = 0.1

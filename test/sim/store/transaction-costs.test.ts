@@ -1,7 +1,7 @@
 /** Counts the steps that a transaction sends, and the records that checkpoints read for it. */
 import { afterEach, expect, test, vi } from 'vitest'
-import { DataHandler } from '../../../store/node/data-handler.ts'
-import { UpdateBuilder } from '../../../store/storage/database/update-builder.ts'
+import { DataHandler } from '../../../store/server/node/handlers/data-handler.ts'
+import { UpdateBuilder } from '../../../store/server/storage/database/update-builder.ts'
 import { NEW, OLD, UpgradingCluster } from './upgrading.ts'
 
 const KEYS = Array.from({ length: 20 }, (_, number) => `key ${number}`)

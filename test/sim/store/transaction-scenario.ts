@@ -7,10 +7,10 @@
  * call must succeed, and no lock or record may be left.
  */
 import type { Client } from '../../../store/client/client.ts'
-import { plainEntry } from '../../../store/log/entries.ts'
+import { plainEntry } from '../../../store/server/log/entries.ts'
 import { isRecordKey } from '../../../store/protocol/transaction-records.ts'
-import type { Durability } from '../../../store/replication/protocol/effects.ts'
-import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
+import type { Durability } from '../../../store/server/replication/protocol/effects.ts'
+import type { GroupMessage } from '../../../store/server/replication/protocol/messages.ts'
 import { StoreCluster } from './cluster.ts'
 import { DiskSizes } from './disk-sizes.ts'
 import { StoreFaults } from './faults.ts'

@@ -13,7 +13,7 @@ import { StoreError } from '../../../store/base/errors.ts'
 import type { Swap } from './bank-commands.ts'
 import type { StoreCluster } from './cluster.ts'
 import type { State, TrueState } from './true-state.ts'
-import type { PutOptions } from '../../../store/client/options.ts'
+import type { PutOptions } from '../../../store/client/base/options.ts'
 
 export const PREFIX = 't'
 const TAGGED_PREFIX = `${PREFIX}{tag}`

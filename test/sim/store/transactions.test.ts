@@ -4,7 +4,7 @@
  */
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
-import { planForce } from '../../../store/admin/force.ts'
+import { planForce } from '../../../store/server/admin/force.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { StoreError } from '../../../store/base/errors.ts'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'

@@ -7,10 +7,10 @@
  *
  * Owns the states. The simulation calls `update` after every event.
  */
-import { type EntryChange, type Entry, plainEntry } from '../../../store/log/entries.ts'
+import { type EntryChange, type Entry, plainEntry } from '../../../store/server/log/entries.ts'
 import { isWrite, type TransactionStep } from '../../../store/protocol/client-messages.ts'
-import { isWithin } from '../../../store/protocol/key-range.ts'
-import { isLockKey, type LockRecord } from '../../../store/protocol/lock-records.ts'
+import { isWithin } from '../../../store/protocol/records/key-range.ts'
+import { isLockKey, type LockRecord } from '../../../store/protocol/records/lock-records.ts'
 import {
   type CommitRecord,
   decodeRecord,

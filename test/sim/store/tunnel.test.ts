@@ -1,12 +1,12 @@
 /** `waitFor` on a client that reaches one node. The simulator has no HTTP, so a second client makes that node's report. */
 import { describe, expect, test, vi } from 'vitest'
 import { seedsToRun } from '../../effort.ts'
-import { reportCluster } from '../../../store/admin/cluster-report.ts'
-import type { ReportOfNode } from '../../../store/admin/reach.ts'
-import { WAIT_GOALS } from '../../../store/admin/wait.ts'
+import { reportCluster } from '../../../store/health/cluster-report.ts'
+import type { ReportOfNode } from '../../../store/health/reach.ts'
+import { WAIT_GOALS } from '../../../store/health/wait.ts'
 import { Client } from '../../../store/client/client.ts'
-import type { ByteClient } from '../../../store/http/keys.ts'
-import { fetchReports } from '../../../store/http/members.ts'
+import type { ByteClient } from '../../../store/http/data/keys.ts'
+import { fetchReports } from '../../../store/http/reports/members.ts'
 import { StoreCluster } from './cluster.ts'
 import { indexes } from './stopping.ts'
 

@@ -7,9 +7,9 @@
  */
 import { expect, test } from 'vitest'
 import type { Metadata } from '../../../membership/model/configuration.ts'
-import type { StartableDetector } from '../../../store/node/detector.ts'
-import { StoreNode } from '../../../store/node/node.ts'
-import { FIRST_LEVEL, LEVELS, levelTags } from '../../../store/protocol/levels.ts'
+import type { StartableDetector } from '../../../store/server/node/setup/detector.ts'
+import { StoreNode } from '../../../store/server/node/node.ts'
+import { FIRST_LEVEL, LEVELS, levelTags } from '../../../store/protocol/cluster/levels.ts'
 import { StoreCluster } from './cluster.ts'
 
 const PARTITIONS = 32

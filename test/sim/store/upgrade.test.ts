@@ -1,8 +1,8 @@
 /** Rules U2 to U7: nodes of two releases share a cluster, and its level rises only when an operator says so. */
 import { expect, test } from 'vitest'
-import { unfinishedUpgrade } from '../../../store/admin/upgrade-findings.ts'
+import { unfinishedUpgrade } from '../../../store/health/upgrade-findings.ts'
 import { decodeAgreedState } from '../../../store/protocol/agreed-state.ts'
-import { requiredLevel } from '../../../store/protocol/levels.ts'
+import { requiredLevel } from '../../../store/protocol/cluster/levels.ts'
 import { NEW, OLD, UpgradingCluster } from './upgrading.ts'
 
 const findings = ({ nodes }: UpgradingCluster): string[] =>

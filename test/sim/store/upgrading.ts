@@ -1,9 +1,9 @@
 /** A simulated cluster whose nodes run one of two releases, with the invariants of levels checked after every event. */
 import { expect } from 'vitest'
-import type { StoreNode } from '../../../store/node/node.ts'
-import type { NodeOptions } from '../../../store/node/options.ts'
-import { type LevelRange, LEVELS, requiredLevel } from '../../../store/protocol/levels.ts'
-import { decodeIdentity, identityKey } from '../../../store/storage/database/layout.ts'
+import type { StoreNode } from '../../../store/server/node/node.ts'
+import type { NodeOptions } from '../../../store/server/node/setup/options.ts'
+import { type LevelRange, LEVELS, requiredLevel } from '../../../store/protocol/cluster/levels.ts'
+import { decodeIdentity, identityKey } from '../../../store/server/storage/base/layout.ts'
 import { checkHistory } from '../../../store/testing/verify/checker.ts'
 import { runWorkload, type WorkloadResult } from '../../../store/testing/verify/workload.ts'
 import { StoreCluster, type StoreClusterOptions } from './cluster.ts'

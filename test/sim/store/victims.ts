@@ -5,7 +5,7 @@
  * Owns the record of which node has which fault, and ends each fault.
  */
 import { MembershipError } from '../../../membership/base/errors.ts'
-import type { StoreNode } from '../../../store/node/node.ts'
+import type { StoreNode } from '../../../store/server/node/node.ts'
 import { StoreError } from '../../../store/base/errors.ts'
 import type { Disk } from '../../../store/testing/world/disk.ts'
 import { addressOf, type StoreCluster } from './cluster.ts'

@@ -1,12 +1,12 @@
 /** Taps the transports of a cluster's nodes, and reports the messages between replicas that they send. */
 import { type Address, CHANNELS, type Environment } from '../../../membership/environment/environment.ts'
 import { PARTITIONS_MAX } from '../../../ring/index.ts'
-import { BodyBytes } from '../../../store/log/body-bytes.ts'
-import { BytePool } from '../../../store/log/byte-pool.ts'
-import type { RunHeader } from '../../../store/log/entry-block.ts'
-import { appendedOf, appendOfRun, decodeBlockMessage } from '../../../store/peers/block-messages.ts'
-import { type Packet, unpack } from '../../../store/peers/packets.ts'
-import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
+import { BodyBytes } from '../../../store/server/log/body-bytes.ts'
+import { BytePool } from '../../../store/server/log/byte-pool.ts'
+import type { RunHeader } from '../../../store/server/log/entry-block.ts'
+import { appendedOf, appendOfRun, decodeBlockMessage } from '../../../store/server/peers/block-messages.ts'
+import { type Packet, unpack } from '../../../store/server/peers/packets.ts'
+import type { GroupMessage } from '../../../store/server/replication/protocol/messages.ts'
 
 /** @param isRun true for the `append` that a run stands for, and for the `appended` that its block's ack stands for */
 export type Listener = (partition: number, message: GroupMessage, isRun: boolean, to: Address) => void

@@ -15,21 +15,21 @@ import {
 import { encodeMessage } from '../../../membership/transport/index.ts'
 import { decodeHello, decodeMove, encodeHello, encodeMove } from '../../../membership/transport/websocket/hello.ts'
 import { partitionOf } from '../../../ring/index.ts'
-import type { ReplicaSummary } from '../../../store/admin/replica-summary.ts'
+import type { ReplicaSummary } from '../../../store/health/replica-summary.ts'
 import { decodeCursor, encodeCursor } from '../../../store/client/watch/cursor.ts'
 import { createToken } from '../../../store/index.ts'
-import { BodyBytes } from '../../../store/log/body-bytes.ts'
-import { type CallBlockItem, CallBlockWriter, decodeCallBlock } from '../../../store/node/call-block.ts'
+import { BodyBytes } from '../../../store/server/log/body-bytes.ts'
+import { type CallBlockItem, CallBlockWriter, decodeCallBlock } from '../../../store/server/node/calls/call-block.ts'
 import {
   appendOfRun,
   type BlockAck,
   decodeBlockMessage,
   encodeBlockMessage,
   linkOf
-} from '../../../store/peers/block-messages.ts'
-import { PacketBuilder, unpack } from '../../../store/peers/packets.ts'
+} from '../../../store/server/peers/block-messages.ts'
+import { PacketBuilder, unpack } from '../../../store/server/peers/packets.ts'
 import { decodeRecords, encodeRecords } from '../../../store/protocol/backup-page.ts'
-import type { ClaimInput, IncrementInput, TouchInput } from '../../../store/protocol/built-in-inputs.ts'
+import type { ClaimInput, IncrementInput, TouchInput } from '../../../store/protocol/records/built-in-inputs.ts'
 import { bundleRequests, packResponses, unpackResponses, unpackWrites } from '../../../store/protocol/bundles.ts'
 import {
   decodeRequest,
@@ -39,13 +39,13 @@ import {
   type WriteRequest
 } from '../../../store/protocol/client-codec.ts'
 import type { ClientRequest, NodeResponse, TwoPhaseMessage } from '../../../store/protocol/client-messages.ts'
-import { clusterNumber } from '../../../store/protocol/cluster-number.ts'
+import { clusterNumber } from '../../../store/protocol/cluster/cluster-number.ts'
 import { decodeOutcome, encodeFailure, encodeResult } from '../../../store/protocol/command-outcome.ts'
-import { PACKED_STEPS_LEVEL } from '../../../store/protocol/levels.ts'
-import type { LockRefusal, TakeInput } from '../../../store/protocol/lock-records.ts'
+import { PACKED_STEPS_LEVEL } from '../../../store/protocol/cluster/levels.ts'
+import type { LockRefusal, TakeInput } from '../../../store/protocol/records/lock-records.ts'
 import { ChangeReader, packEntry } from '../../../store/protocol/packed-changes.ts'
-import { decodeUserValue, encodeUserValue } from '../../../store/protocol/user-values.ts'
-import type { GroupMessage } from '../../../store/replication/protocol/messages.ts'
+import { decodeUserValue, encodeUserValue } from '../../../store/protocol/records/user-values.ts'
+import type { GroupMessage } from '../../../store/server/replication/protocol/messages.ts'
 import { blockOf, entriesOf } from '../store/log/blocks.ts'
 import { ballot, computed, del, id, key, message, put, RUNS, type Sample, sample, value } from './format.ts'
 

@@ -2,8 +2,8 @@
  * The formats of a queue. Its inputs, results and records have no codec: their field names are sent and stored as they
  * are. So the sample is a transcript of the queue's command on one shard.
  */
-import { queue } from '../../../store/commands/queue/queue.ts'
-import * as records from '../../../store/protocol/queue-records.ts'
+import { queue } from '../../../store/server/commands/queue/queue.ts'
+import * as records from '../../../store/protocol/records/queue-records.ts'
 import type { RemovalInput } from '../../../store/protocol/queue-removal.ts'
 import { computed, type Sample, value } from './format.ts'
 

@@ -13,36 +13,42 @@ import {
 } from '../../../membership/model/configuration.ts'
 import { MemberStorage } from '../../../membership/view-change/storage.ts'
 import { foldPlacement, type PlacementStrategy, type PlacementTable, tokenRing } from '../../../ring/index.ts'
-import { claim } from '../../../store/commands/claim.ts'
-import type { Entry, EntryBody, Group } from '../../../store/log/entries.ts'
-import { BytePool } from '../../../store/log/byte-pool.ts'
-import { NOT_LOGGED } from '../../../store/log/entry-block.ts'
-import { decodeBody, encodeBody, retainedBody } from '../../../store/log/entry-codec.ts'
-import { entryOf, readSummaries, storedForm, SummaryWriter } from '../../../store/log/entry-summary.ts'
-import { packItems, unpackItems } from '../../../store/log/item-block.ts'
-import type { DurableState } from '../../../store/log/store-writes.ts'
-import type { RebalanceCounts } from '../../../store/protocol/status-parts.ts'
-import { StoredMarks } from '../../../store/peers/write-marks.ts'
+import { claim } from '../../../store/server/commands/built-in/claim.ts'
+import type { Entry, EntryBody, Group } from '../../../store/server/log/entries.ts'
+import { BytePool } from '../../../store/server/log/byte-pool.ts'
+import { NOT_LOGGED } from '../../../store/server/log/entry-block.ts'
+import { decodeBody, encodeBody, retainedBody } from '../../../store/server/log/entry-codec.ts'
+import { entryOf, readSummaries, storedForm, SummaryWriter } from '../../../store/server/log/entry-summary.ts'
+import { packItems, unpackItems } from '../../../store/server/log/item-block.ts'
+import type { DurableState } from '../../../store/server/log/store-writes.ts'
+import type { RebalanceCounts } from '../../../store/protocol/cluster/status-parts.ts'
+import { StoredMarks } from '../../../store/server/peers/write-marks.ts'
 import { createAgreedStateFold, decodeAgreedState, encodeAgreedState } from '../../../store/protocol/agreed-state.ts'
-import { CHANGE_TAG, encodeProposal } from '../../../store/protocol/cluster-change.ts'
+import { CHANGE_TAG, encodeProposal } from '../../../store/protocol/cluster/cluster-change.ts'
 import {
   CLOCK_KEY,
   type ClockRecord,
   decodeClockRecord,
   encodeClockRecord
-} from '../../../store/protocol/clock-record.ts'
-import * as ephemeral from '../../../store/protocol/ephemeral-records.ts'
-import { ordersOf, withOrder } from '../../../store/protocol/force-order.ts'
+} from '../../../store/protocol/records/clock-record.ts'
+import * as ephemeral from '../../../store/protocol/records/ephemeral-records.ts'
+import { ordersOf, withOrder } from '../../../store/protocol/cluster/force-order.ts'
 import { keyLimitTags } from '../../../store/protocol/key-limit.ts'
-import { LEVELS, levelTags } from '../../../store/protocol/levels.ts'
-import * as locks from '../../../store/protocol/lock-records.ts'
+import { LEVELS, levelTags } from '../../../store/protocol/cluster/levels.ts'
+import * as locks from '../../../store/protocol/records/lock-records.ts'
 import * as transactions from '../../../store/protocol/transaction-records.ts'
 import { StateStore } from '../../../store/service/state-store.ts'
-import { checksumOf } from '../../../store/storage/checksum.ts'
-import { FrameBuilder, frameAt, type FrameVisitor, saltOf, visitFrame } from '../../../store/storage/wal/frames.ts'
-import { decodeIndexRecord, encodeIndexRecord } from '../../../store/storage/database/key-index.ts'
-import * as layout from '../../../store/storage/database/layout.ts'
-import type { Checkpoint } from '../../../store/storage/database/store-index.ts'
+import { checksumOf } from '../../../store/server/storage/base/checksum.ts'
+import {
+  FrameBuilder,
+  frameAt,
+  type FrameVisitor,
+  saltOf,
+  visitFrame
+} from '../../../store/server/storage/wal/frames.ts'
+import { decodeIndexRecord, encodeIndexRecord } from '../../../store/server/storage/database/key-index.ts'
+import * as layout from '../../../store/server/storage/base/layout.ts'
+import type { Checkpoint } from '../../../store/server/storage/database/store-index.ts'
 import { blockOf, entriesOf } from '../store/log/blocks.ts'
 import { ballot, computed, del, id, key, message, put, RUNS, type Sample, sample, value } from './format.ts'
 

@@ -7,7 +7,7 @@
  */
 import type { wire } from '../../../membership/base/index.ts'
 import { SeededRandom } from '../../../membership/environment/index.ts'
-import { packItems } from '../../../store/log/item-block.ts'
+import { packItems } from '../../../store/server/log/item-block.ts'
 
 const ATTEMPTS_MAX = 50_000
 /** After this many attempts, optional fields are sometimes left out, because some exclude each other. */

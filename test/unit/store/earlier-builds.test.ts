@@ -13,7 +13,7 @@ import { RELEASE_VERSION } from '../../../membership/base/index.ts'
 import { type Log, silentLog } from '../../../membership/index.ts'
 import { decodeMessage } from '../../../membership/transport/index.ts'
 import { connect } from '../../../store/client/connect.ts'
-import { startNode } from '../../../store/start.ts'
+import { startNode } from '../../../store/launch/start.ts'
 import { transcriptOf } from './cli/terminal.ts'
 
 /** The hellos of a node and a client of commit 3586704. */

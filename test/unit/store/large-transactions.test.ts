@@ -1,7 +1,7 @@
 /** Transactions at the size limits pass through every layer: the wire, the records, the logs and a change of leader. */
 import { expect, onTestFinished, test } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
-import { WIRE_LIMITS } from '../../../store/protocol/wire-limits.ts'
+import { WIRE_LIMITS } from '../../../store/protocol/records/wire-limits.ts'
 import { startTestCluster } from '../../../store/testing/index.ts'
 import { WAIT_TIMEOUT_MS } from '../../../store/testing/verify/eventually.ts'
 

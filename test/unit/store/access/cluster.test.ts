@@ -1,7 +1,7 @@
 /** Tests every feature of the client, and every HTTP route, against a cluster that has a secret. */
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import { CHANNELS, createMemoryHub, createWebSocketTransport } from '../../../../membership/index.ts'
-import { HTTP_ROUTES, type HttpRoute } from '../../../../store/access/authorize.ts'
+import { HTTP_ROUTES, type HttpRoute } from '../../../../store/server/access/authorize.ts'
 import {
   backup,
   type Client,
@@ -12,7 +12,7 @@ import {
   createSecret,
   createService
 } from '../../../../store/index.ts'
-import { encodeServiceMessage } from '../../../../store/protocol/service-messages.ts'
+import { encodeServiceMessage } from '../../../../store/protocol/service/service-messages.ts'
 import { eventually, type Permissions, SecuredCluster } from './cluster.ts'
 
 const FORBIDDEN = { code: 'STORE_FORBIDDEN', definite: true }

@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { silentLog } from '../../../../membership/environment/index.ts'
 import { INTERNALS } from '../../../../store/client/internals.ts'
-import { recordPages, writeRecords } from '../../../../store/client/records.ts'
+import { recordPages, writeRecords } from '../../../../store/client/requests/records.ts'
 import type { Client, ConnectOptions } from '../../../../store/index.ts'
 import {
   ENDED,
@@ -10,8 +10,8 @@ import {
   SESSIONS_PREFIX,
   sessionRecordOf,
   stateKey
-} from '../../../../store/protocol/ephemeral-records.ts'
-import { prefixEnd } from '../../../../store/protocol/key-range.ts'
+} from '../../../../store/protocol/records/ephemeral-records.ts'
+import { prefixEnd } from '../../../../store/protocol/records/key-range.ts'
 import { entriesOf } from '../../../../store/protocol/scan-messages.ts'
 import { eventually, SecuredCluster } from './cluster.ts'
 

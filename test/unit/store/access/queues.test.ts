@@ -1,10 +1,10 @@
 /** Tests queues, fenced writes and ephemeral keys with tokens that have permissions for prefixes. */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { INTERNALS } from '../../../../store/client/internals.ts'
-import { recordPages } from '../../../../store/client/records.ts'
+import { recordPages } from '../../../../store/client/requests/records.ts'
 import type { Client } from '../../../../store/index.ts'
-import { SESSIONS_PREFIX } from '../../../../store/protocol/ephemeral-records.ts'
-import { prefixEnd } from '../../../../store/protocol/key-range.ts'
+import { SESSIONS_PREFIX } from '../../../../store/protocol/records/ephemeral-records.ts'
+import { prefixEnd } from '../../../../store/protocol/records/key-range.ts'
 import { SecuredCluster } from './cluster.ts'
 
 const FORBIDDEN = { code: 'STORE_FORBIDDEN', definite: true }

@@ -1,9 +1,9 @@
 /** The note about members that cannot reach each other. */
 import { expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/index.ts'
-import { brokenLinks, withLinkAdvice } from '../../../../store/admin/broken-links.ts'
-import { type Finding, problem } from '../../../../store/admin/findings.ts'
-import type { NodeStatus } from '../../../../store/admin/status.ts'
+import { brokenLinks, withLinkAdvice } from '../../../../store/health/broken-links.ts'
+import { type Finding, problem } from '../../../../store/health/findings.ts'
+import type { NodeStatus } from '../../../../store/health/status.ts'
 
 /** @param nodes for each node that has responded, the letters of those that it reaches, a dash, and those that it does not */
 function noteOf(nodes: Record<string, string>, changes: Record<string, object> = {}): Finding | undefined {

@@ -1,10 +1,10 @@
 /** The words for a view change in which members have only updated their tags. */
 import { expect, test } from 'vitest'
 import type { ViewChange } from '../../../../membership/index.ts'
-import { summarizeChange } from '../../../../store/admin/change-summary.ts'
-import { describeChange } from '../../../../store/admin/change-words.ts'
-import { CHANGE_TAG, encodeProposal } from '../../../../store/protocol/cluster-change.ts'
-import { NODE_SERVICE_TAGS } from '../../../../store/protocol/service-tags.ts'
+import { summarizeChange } from '../../../../store/health/change-summary.ts'
+import { describeChange } from '../../../../store/health/change-words.ts'
+import { CHANGE_TAG, encodeProposal } from '../../../../store/protocol/cluster/cluster-change.ts'
+import { NODE_SERVICE_TAGS } from '../../../../store/protocol/service/service-tags.ts'
 
 const member = (name: string, tags: object) => ({
   id: name,

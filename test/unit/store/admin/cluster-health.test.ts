@@ -8,16 +8,16 @@ import {
   type Placement,
   type Roster
 } from '../../../../ring/index.ts'
-import { readiness, ReadinessProbe } from '../../../../store/http/health.ts'
+import { readiness, ReadinessProbe } from '../../../../store/http/reports/health.ts'
 import {
   partitionStatesOf,
   assessHealth,
   type KnownCluster,
   type NodeReport
-} from '../../../../store/admin/cluster-health.ts'
-import { plainReport, reportCluster } from '../../../../store/admin/cluster-report.ts'
-import type { ReplicaSummary, ReplicaSummaryEntry } from '../../../../store/admin/replica-summary.ts'
-import type { NodeStatus } from '../../../../store/admin/status.ts'
+} from '../../../../store/health/cluster-health.ts'
+import { plainReport, reportCluster } from '../../../../store/health/cluster-report.ts'
+import type { ReplicaSummary, ReplicaSummaryEntry } from '../../../../store/health/replica-summary.ts'
+import type { NodeStatus } from '../../../../store/health/status.ts'
 import { decodeAgreedState } from '../../../../store/protocol/agreed-state.ts'
 import type { ClusterView } from '../../../../store/protocol/client-messages.ts'
 import { FakeCluster } from '../client/fixture.ts'

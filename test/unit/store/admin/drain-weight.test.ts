@@ -8,7 +8,7 @@
  */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { OwnWeight } from '../../../../store/admin/own-weight.ts'
+import { OwnWeight } from '../../../../store/server/admin/own-weight.ts'
 
 const settled = async (): Promise<void> => {
   for (let turn = 0; turn < 10; turn++) await Promise.resolve()

@@ -9,8 +9,8 @@ import {
   type Layout,
   layoutWarning,
   machineOf
-} from '../../../../store/admin/fault-tolerance.ts'
-import { forecastOutage, type OutageForecast } from '../../../../store/admin/outage-forecast.ts'
+} from '../../../../store/health/fault-tolerance.ts'
+import { forecastOutage, type OutageForecast } from '../../../../store/health/outage-forecast.ts'
 import { seedsToRun } from '../../../effort.ts'
 
 interface Node {

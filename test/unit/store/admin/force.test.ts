@@ -18,13 +18,13 @@ import {
 } from '../../../../membership/model/configuration.ts'
 import { type AgreedState, createAgreedStateFold } from '../../../../store/protocol/agreed-state.ts'
 import type { Membership } from '../../../../membership/index.ts'
-import { applyForceOrder, planForce } from '../../../../store/admin/force.ts'
-import type { Survey, SurveyRow } from '../../../../store/admin/survey.ts'
+import { applyForceOrder, planForce } from '../../../../store/server/admin/force.ts'
+import type { Survey, SurveyRow } from '../../../../store/health/survey.ts'
 import { decodeRequest } from '../../../../store/protocol/client-codec.ts'
-import { type ForceOrder, ordersOf, withOrder } from '../../../../store/protocol/force-order.ts'
-import { ERA_NUMBERS, NO_BALLOT } from '../../../../store/log/entries.ts'
-import type { LogPosition } from '../../../../store/protocol/log-position.ts'
-import { resolveNodeOptions } from '../../../../store/node/options.ts'
+import { type ForceOrder, ordersOf, withOrder } from '../../../../store/protocol/cluster/force-order.ts'
+import { ERA_NUMBERS, NO_BALLOT } from '../../../../store/server/log/entries.ts'
+import type { LogPosition } from '../../../../store/protocol/records/log-position.ts'
+import { resolveNodeOptions } from '../../../../store/server/node/setup/options.ts'
 
 const validateOrder = (force: unknown): ForceOrder =>
   (decodeRequest({ kind: 'force', request: 1, cluster: 1, force }) as { force: ForceOrder }).force

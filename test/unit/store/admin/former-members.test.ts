@@ -3,7 +3,7 @@
  */
 import { expect, test } from 'vitest'
 import type { Configuration, Member } from '../../../../membership/model/configuration.ts'
-import { DEAD_MS, FormerMembers } from '../../../../store/admin/former-members.ts'
+import { DEAD_MS, FormerMembers } from '../../../../store/server/admin/former-members.ts'
 
 const member = (name: string, weight = 1): Member =>
   ({

@@ -4,7 +4,7 @@
  * Mutation caught: a partition without a majority is reported as waiting for its stop sign.
  */
 import { expect } from 'vitest'
-import { pendingHandovers } from '../../../../store/admin/rebalance-progress.ts'
+import { pendingHandovers } from '../../../../store/server/admin/rebalance-progress.ts'
 import type { ReplicaNet } from '../replication/replica-harness.ts'
 import { formNet, test } from '../replication/routes.ts'
 

@@ -8,7 +8,7 @@
 import { getEventListeners } from 'node:events'
 import { expect, test } from 'vitest'
 import { silentLog } from '../../../../membership/environment/system.ts'
-import { LeaveController } from '../../../../store/admin/leave.ts'
+import { LeaveController } from '../../../../store/server/admin/leave.ts'
 import { StoreError } from '../../../../store/base/errors.ts'
 
 interface Bench {

@@ -1,8 +1,8 @@
 /** Which partitions count as moving, given what their leaders report. */
 import { expect, test } from 'vitest'
-import { movementOf } from '../../../../store/admin/movement.ts'
-import { NO_TRANSFERS } from '../../../../store/admin/rebalance-progress.ts'
-import type { TransfersStatus } from '../../../../store/protocol/status-parts.ts'
+import { movementOf } from '../../../../store/health/movement.ts'
+import { NO_TRANSFERS } from '../../../../store/server/admin/rebalance-progress.ts'
+import type { TransfersStatus } from '../../../../store/protocol/cluster/status-parts.ts'
 
 const of = (...nodes: Partial<TransfersStatus>[]): ReturnType<typeof movementOf> =>
   movementOf(nodes.map(transfers => ({ transfers: { ...NO_TRANSFERS, ...transfers } })))

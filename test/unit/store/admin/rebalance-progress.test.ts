@@ -6,8 +6,8 @@
  */
 import { describe, expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/configuration.ts'
-import type { PendingHandovers } from '../../../../store/protocol/status-parts.ts'
-import { ProgressReporter, RebalanceMeter } from '../../../../store/admin/rebalance-progress.ts'
+import type { PendingHandovers } from '../../../../store/protocol/cluster/status-parts.ts'
+import { ProgressReporter, RebalanceMeter } from '../../../../store/server/admin/rebalance-progress.ts'
 import { Simulation } from '../../../../store/testing/world/simulation.ts'
 
 const NOTHING = {

@@ -8,14 +8,14 @@ import {
   type MemberId,
   type StoreId
 } from '../../../../membership/model/configuration.ts'
-import { planForce } from '../../../../store/admin/force.ts'
-import type { NodeReport } from '../../../../store/admin/member-states.ts'
-import { findQuorumLoss, quorumLossAdvice } from '../../../../store/admin/quorum-loss.ts'
-import type { AwaitedQuorum, NodeStatus } from '../../../../store/admin/status.ts'
-import type { Survey, SurveyRow } from '../../../../store/admin/survey.ts'
+import { planForce } from '../../../../store/server/admin/force.ts'
+import type { NodeReport } from '../../../../store/health/member-states.ts'
+import { findQuorumLoss, quorumLossAdvice } from '../../../../store/health/quorum-loss.ts'
+import type { AwaitedQuorum, NodeStatus } from '../../../../store/health/status.ts'
+import type { Survey, SurveyRow } from '../../../../store/health/survey.ts'
 import { NodeHealth } from '../../../../store/client/routing/node-health.ts'
 import { Router } from '../../../../store/client/routing/router.ts'
-import { NO_BALLOT } from '../../../../store/log/entries.ts'
+import { NO_BALLOT } from '../../../../store/server/log/entries.ts'
 import { createAgreedStateFold, encodeAgreedState } from '../../../../store/protocol/agreed-state.ts'
 import type { ClusterView } from '../../../../store/protocol/client-messages.ts'
 

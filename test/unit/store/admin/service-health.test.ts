@@ -1,9 +1,9 @@
 /** The summary of services, and their notes. */
 import { describe, expect, test } from 'vitest'
-import { serviceFindings } from '../../../../store/admin/service-findings.ts'
-import { type ServiceReporter, summarizeServices } from '../../../../store/admin/service-health.ts'
+import { serviceFindings } from '../../../../store/health/service-findings.ts'
+import { type ServiceReporter, summarizeServices } from '../../../../store/health/service-health.ts'
 import { createService } from '../../../../store/index.ts'
-import type { ServiceStatus } from '../../../../store/protocol/service-status.ts'
+import type { ServiceStatus } from '../../../../store/protocol/service/service-status.ts'
 import { createTestWorld } from '../../../../store/testing/index.ts'
 import { serviceStatus } from './service-reports.ts'
 

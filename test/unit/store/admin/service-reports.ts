@@ -1,6 +1,6 @@
 /** Made-up statuses of services. */
 import type { CoterieNode } from '../../../../store/index.ts'
-import type { ServiceStatus } from '../../../../store/protocol/service-status.ts'
+import type { ServiceStatus } from '../../../../store/protocol/service/service-status.ts'
 
 export const serviceStatus = (change: Partial<ServiceStatus> = {}): ServiceStatus => ({
   name: 'users',

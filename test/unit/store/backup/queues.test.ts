@@ -6,7 +6,7 @@ import { encodeManifest, readManifest } from '../../../../store/backup/manifest.
 import { INTERNALS } from '../../../../store/client/internals.ts'
 import { ShardReader } from '../../../../store/client/queue/inspect.ts'
 import { backup, type Client, type Job, restore } from '../../../../store/index.ts'
-import { dueOf, shardOfJob, shardPrefix } from '../../../../store/protocol/queue-records.ts'
+import { dueOf, shardOfJob, shardPrefix } from '../../../../store/protocol/records/queue-records.ts'
 import { startTestCluster } from '../../../../store/testing/index.ts'
 import { FIXTURE, scratchPaths } from './scratch.ts'
 

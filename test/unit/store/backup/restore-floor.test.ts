@@ -1,8 +1,8 @@
 /** Where the versions and tokens of a restored cluster start (rule B8). */
 import { describe, expect, test } from 'vitest'
-import { EPOCHS_AFTER_SNAPSHOT, EPOCHS_PER_LOST_STORE } from '../../../../store/admin/recovery.ts'
+import { EPOCHS_AFTER_SNAPSHOT, EPOCHS_PER_LOST_STORE } from '../../../../store/server/admin/recovery.ts'
 import { restoreFloor } from '../../../../store/backup/restore-floor.ts'
-import { ERA_NUMBERS, eraAfter } from '../../../../store/protocol/force-order.ts'
+import { ERA_NUMBERS, eraAfter } from '../../../../store/protocol/cluster/force-order.ts'
 
 const DAY_MS = 86_400_000
 const backup = { highestVersion: 1000, tokenEpoch: 7, takenAt: 100 * DAY_MS }

@@ -2,10 +2,10 @@
 import { cpSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, onTestFinished, test } from 'vitest'
-import { assessHealth } from '../../../../store/admin/cluster-health.ts'
+import { assessHealth } from '../../../../store/health/cluster-health.ts'
 import { encodeManifest, readManifest } from '../../../../store/backup/manifest.ts'
 import { restoreOrder } from '../../../../store/backup/restore-writer.ts'
-import { readiness } from '../../../../store/http/health.ts'
+import { readiness } from '../../../../store/http/reports/health.ts'
 import {
   abortRestore,
   backup,

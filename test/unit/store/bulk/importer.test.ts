@@ -6,7 +6,7 @@ import { setImmediate as turn } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import type { BatchTarget } from '../../../../store/bulk/importer.ts'
 import { SeenKeys } from '../../../../store/bulk/seen-keys.ts'
-import { progressLine } from '../../../../store/cli/progress-bar.ts'
+import { progressLine } from '../../../../store/cli/base/progress-bar.ts'
 import { Importer, type InputRecord, StoreError } from '../../../../store/index.ts'
 
 async function* records(count: number, keyOf: (line: number) => number = line => line): AsyncGenerator<InputRecord> {

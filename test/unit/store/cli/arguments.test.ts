@@ -1,7 +1,7 @@
 /** Tests argument parsing: options, durations, usage errors and help. No test here contacts a node. */
 import { describe, expect, test } from 'vitest'
-import { Arguments, codeOf, type CliCommand, UsageError } from '../../../../store/cli/command.ts'
-import { nextStep } from '../../../../store/cli/advice.ts'
+import { Arguments, codeOf, type CliCommand, UsageError } from '../../../../store/cli/base/command.ts'
+import { nextStep } from '../../../../store/cli/base/advice.ts'
 import { COMMANDS } from '../../../../store/cli/run.ts'
 import { STORE_ERROR_CODES, StoreError } from '../../../../store/base/errors.ts'
 import { runInTerminal } from './terminal.ts'

@@ -5,7 +5,7 @@ import { devNull } from 'node:os'
 import { Writable } from 'node:stream'
 import { expect, test, vi } from 'vitest'
 import { secretCommand } from '../../../../store/cli/commands/access.ts'
-import { OutputStream } from '../../../../store/cli/output.ts'
+import { OutputStream } from '../../../../store/cli/base/output.ts'
 import { runInTerminal } from './terminal.ts'
 
 /** A pipe whose writes fail with `code`. */

@@ -5,7 +5,7 @@ import { list } from '../../../../membership/base/index.ts'
 import type { Database } from '../../../../membership/environment/environment.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { parseRate } from '../../../../store/cli/commands/rebalance.ts'
-import { ViewChangeLog } from '../../../../store/http/view-change-log.ts'
+import { ViewChangeLog } from '../../../../store/http/reports/view-change-log.ts'
 import { type CoterieNode, type NodeOptions, startNode } from '../../../../store/index.ts'
 import { runInTerminal, transcriptOf } from './terminal.ts'
 

@@ -1,7 +1,7 @@
 /** Tests when progress is drawn, printed and erased. */
 import { afterEach, beforeEach, expect, test, vi } from 'vitest'
-import type { Terminal } from '../../../../store/cli/command.ts'
-import { changePrinter, fitLine, ProgressBar } from '../../../../store/cli/progress-bar.ts'
+import type { Terminal } from '../../../../store/cli/base/command.ts'
+import { changePrinter, fitLine, ProgressBar } from '../../../../store/cli/base/progress-bar.ts'
 
 let output: string[]
 

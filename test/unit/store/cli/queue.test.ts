@@ -1,6 +1,6 @@
 /** Tests `coterie queue`, and what a token for monitoring sees of queues. */
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import type { Terminal } from '../../../../store/cli/command.ts'
+import type { Terminal } from '../../../../store/cli/base/command.ts'
 import { type Client, connect } from '../../../../store/index.ts'
 import { WAIT_TIMEOUT_MS } from '../../../../store/testing/verify/eventually.ts'
 import { SecuredCluster } from '../access/cluster.ts'

@@ -1,5 +1,5 @@
 /** Runs the CLI in the test's own process, on a terminal that records the output. */
-import type { Terminal } from '../../../../store/cli/command.ts'
+import type { Terminal } from '../../../../store/cli/base/command.ts'
 import { run } from '../../../../store/cli/run.ts'
 
 interface Output {

@@ -1,9 +1,9 @@
 /** Tests the CLI's text helpers: escaping, tables, suggestions for typos, and nohup detection. */
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { outlivesTerminal } from '../../../../store/cli/hangup.ts'
-import { definitionList, table } from '../../../../store/cli/table.ts'
-import { jsonLine, nearest, printableFields, printableLine } from '../../../../store/cli/text.ts'
+import { outlivesTerminal } from '../../../../store/cli/base/hangup.ts'
+import { definitionList, table } from '../../../../store/cli/base/table.ts'
+import { jsonLine, nearest, printableFields, printableLine } from '../../../../store/cli/base/text.ts'
 import { count, duration, list } from '../../../../membership/base/words.ts'
 
 const CONTROL_CHARACTERS = /[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}]/u

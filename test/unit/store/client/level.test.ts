@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { afterAll, expect, onTestFinished, test } from 'vitest'
 import { createMemoryHub } from '../../../../membership/transport/index.ts'
 import { CoterieLevel, type CoterieLevelOptions } from '../../../../store/client/level.ts'
-import { startNode } from '../../../../store/start.ts'
+import { startNode } from '../../../../store/launch/start.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'coterie-level-'))
 const node = await startNode(

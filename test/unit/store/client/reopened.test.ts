@@ -7,7 +7,7 @@
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import { nextTurn, silentLog } from '../../../../membership/environment/system.ts'
-import { clusterNumber } from '../../../../store/protocol/cluster-number.ts'
+import { clusterNumber } from '../../../../store/protocol/cluster/cluster-number.ts'
 import { Client } from '../../../../store/client/client.ts'
 import { FakeCluster, ManualClock, NotingTransport, read, type Sent, values } from './fixture.ts'
 

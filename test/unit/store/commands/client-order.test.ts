@@ -1,8 +1,8 @@
 /** A node makes a client's request wait only for that client's earlier requests to the same keys (rule S19). */
 import { expect, test } from 'vitest'
-import { ClientOrder, type OrderedRequest } from '../../../../store/commands/client-order.ts'
+import { ClientOrder, type OrderedRequest } from '../../../../store/server/commands/client-order.ts'
 import type { StoreErrorCode } from '../../../../store/base/errors.ts'
-import type { ReplicaResponse } from '../../../../store/replication/protocol/effects.ts'
+import type { ReplicaResponse } from '../../../../store/server/replication/protocol/effects.ts'
 import { bytes, ManualClock } from '../client/fixture.ts'
 
 const idOf = (number: number, client = 'c'): OrderedRequest['id'] => ({ client, number, base: 0 })

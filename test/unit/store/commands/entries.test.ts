@@ -7,11 +7,11 @@
  * from memory.
  */
 import { describe, expect, onTestFinished, vi } from 'vitest'
-import { Conditions } from '../../../../store/replication/leader/conditions.ts'
-import type { CommandReadResult } from '../../../../store/replication/protocol/effects.ts'
-import { compacted, type Entry, inheritedBallot, OUTCOME_KEPT_BYTES_MAX } from '../../../../store/log/entries.ts'
-import { encodeBody } from '../../../../store/log/entry-codec.ts'
-import { entryOf, readSummaries } from '../../../../store/log/entry-summary.ts'
+import { Conditions } from '../../../../store/server/replication/leader/guards/conditions.ts'
+import type { CommandReadResult } from '../../../../store/server/replication/protocol/effects.ts'
+import { compacted, type Entry, inheritedBallot, OUTCOME_KEPT_BYTES_MAX } from '../../../../store/server/log/entries.ts'
+import { encodeBody } from '../../../../store/server/log/entry-codec.ts'
+import { entryOf, readSummaries } from '../../../../store/server/log/entry-summary.ts'
 import type { OperationId } from '../../../../store/protocol/client-messages.ts'
 import { bytes, of, put, type ReplicaNet } from '../replication/replica-harness.ts'
 import { createNet, formNet, test } from '../replication/routes.ts'

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { createSystemClock, silentLog } from '../../../../membership/environment/index.ts'
-import { ClientOrder } from '../../../../store/commands/client-order.ts'
-import { CommandRunner } from '../../../../store/commands/runner.ts'
-import { NO_BALLOT } from '../../../../store/log/entries.ts'
+import { ClientOrder } from '../../../../store/server/commands/client-order.ts'
+import { CommandRunner } from '../../../../store/server/commands/runner.ts'
+import { NO_BALLOT } from '../../../../store/server/log/entries.ts'
 import { encodeInput } from '../../../../store/protocol/command-outcome.ts'
 
 test('commands with many values in their inputs wait for memory in order, and others pass them', async () => {

@@ -4,10 +4,10 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../../../ring/index.ts'
-import { CommandRun } from '../../../../store/commands/run.ts'
-import { NO_BALLOT } from '../../../../store/log/entries.ts'
-import { isInternalKey } from '../../../../store/protocol/internal-keys.ts'
-import { keyText } from '../../../../store/protocol/key-range.ts'
+import { CommandRun } from '../../../../store/server/commands/run.ts'
+import { NO_BALLOT } from '../../../../store/server/log/entries.ts'
+import { isInternalKey } from '../../../../store/protocol/records/internal-keys.ts'
+import { keyText } from '../../../../store/protocol/records/key-range.ts'
 
 const SCOPE = { tag: Buffer.from('a'), partition: partitionOf('a', 2), partitions: 2, keyBytesMax: 20 }
 

@@ -8,13 +8,13 @@ import { expect, test } from 'vitest'
 import type { Clock } from '../../../../membership/environment/environment.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { Call } from '../../../../store/client/calls/call.ts'
-import { ClientOrder } from '../../../../store/commands/client-order.ts'
-import { CommandRunner, type RunRequest } from '../../../../store/commands/runner.ts'
-import type { ReplicaResponse, Ticket } from '../../../../store/replication/protocol/effects.ts'
-import { NO_BALLOT } from '../../../../store/log/entries.ts'
+import { ClientOrder } from '../../../../store/server/commands/client-order.ts'
+import { CommandRunner, type RunRequest } from '../../../../store/server/commands/runner.ts'
+import type { ReplicaResponse, Ticket } from '../../../../store/server/replication/protocol/effects.ts'
+import { NO_BALLOT } from '../../../../store/server/log/entries.ts'
 import { decodeRequest } from '../../../../store/protocol/client-codec.ts'
 import { decodeOutcome, encodeInput } from '../../../../store/protocol/command-outcome.ts'
-import type { Request } from '../../../../store/replication/state/host.ts'
+import type { Request } from '../../../../store/server/replication/state/host.ts'
 
 const PLACE = { partition: 0, partitions: 1, keyBytesMax: 100 }
 const REDIRECT: ReplicaResponse = {

@@ -1,9 +1,9 @@
 /** The scanner accepts every valid batch in any chunks, and refuses a body that would expand at its first bytes. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { parseBatch } from '../../../../store/http/batch.ts'
-import { BatchScanner } from '../../../../store/http/batch-scanner.ts'
-import { WIRE_LIMITS } from '../../../../store/protocol/wire-limits.ts'
+import { parseBatch } from '../../../../store/http/data/batch.ts'
+import { BatchScanner } from '../../../../store/http/data/batch-scanner.ts'
+import { WIRE_LIMITS } from '../../../../store/protocol/records/wire-limits.ts'
 
 const scan = (text: string): void => new BatchScanner().scan(Buffer.from(text))
 

@@ -7,8 +7,8 @@ import {
   STALLED_MS,
   WAIT_MS_MAX,
   WAITING_MAX
-} from '../../../../store/http/byte-budget.ts'
-import { GROWTH_MS, LARGE_MS, LOADS_MIN } from '../../../../store/http/load-gate.ts'
+} from '../../../../store/http/base/byte-budget.ts'
+import { GROWTH_MS, LARGE_MS, LOADS_MIN } from '../../../../store/http/base/load-gate.ts'
 import { ManualClock } from '../client/fixture.ts'
 
 const MIB = 2 ** 20

@@ -1,8 +1,8 @@
 /** How the key browser shows keys and values. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { jsonKey } from '../../../../store/http/key-browser.ts'
-import { bytesOfKey, displayKey, formatOf, parseKey, valueText } from '../../../../store/http/byte-text.ts'
+import { jsonKey } from '../../../../store/http/data/key-browser.ts'
+import { bytesOfKey, displayKey, formatOf, parseKey, valueText } from '../../../../store/http/data/byte-text.ts'
 
 const anyKey = fc.oneof(
   fc.uint8Array(),

@@ -1,6 +1,6 @@
 /** The cache that lets all dashboards share one query of the cluster. */
 import { expect, test } from 'vitest'
-import { cached } from '../../../../store/http/cached.ts'
+import { cached } from '../../../../store/http/base/cached.ts'
 
 test('loads again only when the last result is stale or has failed, and never concurrently', async () => {
   let now = 0

@@ -1,9 +1,9 @@
 /** Event streams share their memory budget fairly. The nodes are scripted, and time is virtual. */
 import { expect, test } from 'vitest'
 import { WATCH_SOURCE } from '../../../../store/client/watch/source.ts'
-import { ByteBudget, WAITING_MAX } from '../../../../store/http/byte-budget.ts'
-import { EventStream, RETRY_MS } from '../../../../store/http/event-stream.ts'
-import type { Transfer } from '../../../../store/http/transfer.ts'
+import { ByteBudget, WAITING_MAX } from '../../../../store/http/base/byte-budget.ts'
+import { EventStream, RETRY_MS } from '../../../../store/http/data/event-stream.ts'
+import type { Transfer } from '../../../../store/http/base/transfer.ts'
 import { Fixture, ManualClock, watch } from '../client/fixture.ts'
 import { packEntries, ScriptedStream } from '../client/watch/scripted-stream.ts'
 

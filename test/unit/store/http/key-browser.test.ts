@@ -4,10 +4,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { silentLog } from '../../../../membership/environment/system.ts'
-import type { HotKeyList } from '../../../../store/http/hot-keys.ts'
-import { type KeyEntry, type KeyPage, PREVIEW_BYTES } from '../../../../store/http/key-browser.ts'
+import type { HotKeyList } from '../../../../store/http/reports/hot-keys.ts'
+import { type KeyEntry, type KeyPage, PREVIEW_BYTES } from '../../../../store/http/data/key-browser.ts'
 import { type Client, connect } from '../../../../store/index.ts'
-import { type CoterieNode, startNode } from '../../../../store/start.ts'
+import { type CoterieNode, startNode } from '../../../../store/launch/start.ts'
 
 let directory: string
 let node: CoterieNode

@@ -3,8 +3,8 @@ import { setImmediate as settled } from 'node:timers/promises'
 import { expect, test, vi } from 'vitest'
 import { silentLog } from '../../../../membership/environment/index.ts'
 import { StoreError } from '../../../../store/base/errors.ts'
-import { QueueCounter } from '../../../../store/http/queue-report.ts'
-import { SharedQueueReport } from '../../../../store/http/queue-sharing.ts'
+import { QueueCounter } from '../../../../store/http/reports/queue-report.ts'
+import { SharedQueueReport } from '../../../../store/http/reports/queue-sharing.ts'
 
 const COUNTS = { waiting: 1, delayed: 2, running: 3, dead: 4, oldestAgeMs: 5 }
 const UNAVAILABLE = new StoreError('PARTITION_UNAVAILABLE', 'no quorum')

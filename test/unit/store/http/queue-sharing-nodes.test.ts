@@ -4,9 +4,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { silentLog } from '../../../../membership/environment/index.ts'
-import { askForQueueCount } from '../../../../store/http/queue-sharing.ts'
+import { askForQueueCount } from '../../../../store/http/reports/queue-sharing.ts'
 import { HttpServer } from '../../../../store/http/server.ts'
-import { startNode } from '../../../../store/start.ts'
+import { startNode } from '../../../../store/launch/start.ts'
 import { WAIT_TIMEOUT_MS } from '../../../../store/testing/verify/eventually.ts'
 
 test('every node with HTTP shows the figures, and only one is asked for them', async () => {

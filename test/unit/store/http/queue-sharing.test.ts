@@ -2,8 +2,8 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest'
 import { delay, silentLog } from '../../../../membership/environment/index.ts'
 import { StoreError } from '../../../../store/base/errors.ts'
-import { QueueCounter } from '../../../../store/http/queue-report.ts'
-import { SharedQueueReport } from '../../../../store/http/queue-sharing.ts'
+import { QueueCounter } from '../../../../store/http/reports/queue-report.ts'
+import { SharedQueueReport } from '../../../../store/http/reports/queue-sharing.ts'
 
 beforeEach(() => vi.useFakeTimers({ now: 0 }))
 afterEach(() => vi.useRealTimers())

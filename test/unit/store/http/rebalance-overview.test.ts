@@ -1,9 +1,9 @@
 /** Tests which rebalance the dashboard shows, given each member's statistics. */
 import { expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/index.ts'
-import { keepProgress, movesDoneAt, rebalanceOf } from '../../../../store/http/rebalance-overview.ts'
-import type { RebalanceStatus } from '../../../../store/admin/status.ts'
-import { NO_TRANSFERS } from '../../../../store/admin/rebalance-progress.ts'
+import { keepProgress, movesDoneAt, rebalanceOf } from '../../../../store/http/reports/rebalance-overview.ts'
+import type { RebalanceStatus } from '../../../../store/health/status.ts'
+import { NO_TRANSFERS } from '../../../../store/server/admin/rebalance-progress.ts'
 
 const stats = (epoch: number, counts: Partial<RebalanceStatus>): RebalanceStatus => ({
   epoch,

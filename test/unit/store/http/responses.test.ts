@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
-import { isTransient } from '../../../../store/client/outages.ts'
+import { isTransient } from '../../../../store/client/base/outages.ts'
 import { STORE_ERROR_CODES, StoreError } from '../../../../store/base/errors.ts'
-import { errorResponse, isTransient as isTransientForHttp } from '../../../../store/http/responses.ts'
+import { errorResponse, isTransient as isTransientForHttp } from '../../../../store/http/base/responses.ts'
 
 test.each(['STORE_RESTORING', 'TRANSACTION_CONFLICT'] as const)('%s tells the caller to retry', code => {
   expect(errorResponse(new StoreError(code, 'not now'))).toEqual({

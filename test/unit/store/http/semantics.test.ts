@@ -13,7 +13,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { PIPELINED_MAX } from '../../../../membership/transport/websocket/http-requests.ts'
 import { WIRE_LIMITS } from '../../../../store/protocol/client-messages.ts'
-import { type CoterieNode, startNode } from '../../../../store/start.ts'
+import { type CoterieNode, startNode } from '../../../../store/launch/start.ts'
 import { findProgram } from '../../../programs.ts'
 
 const ORIGIN = 'https://app.example'

@@ -1,7 +1,7 @@
 /** Requests share reads without giving up linearizability. */
 import { expect, test } from 'vitest'
 import { nextTurn } from '../../../../membership/environment/system.ts'
-import { SharedReads } from '../../../../store/http/shared-reads.ts'
+import { SharedReads } from '../../../../store/http/data/shared-reads.ts'
 
 test('requests that arrive during a read share the next read, never the one in flight', async () => {
   const reads = new SharedReads<string>()

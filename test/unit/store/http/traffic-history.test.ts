@@ -1,7 +1,7 @@
 /** The cluster's traffic history, summed over nodes that come and go. */
 import { expect, test } from 'vitest'
-import type { RecentOperations } from '../../../../store/protocol/status-parts.ts'
-import { keepPeaks, loadOf, sumTraffic } from '../../../../store/http/traffic-history.ts'
+import type { RecentOperations } from '../../../../store/protocol/cluster/status-parts.ts'
+import { keepPeaks, loadOf, sumTraffic } from '../../../../store/http/reports/traffic-history.ts'
 
 const recent = (firstWindow: number, reads: number[]): RecentOperations => ({
   fromMs: firstWindow * 5000,

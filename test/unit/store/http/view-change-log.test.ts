@@ -3,7 +3,7 @@
  */
 import { expect, test } from 'vitest'
 import type { ViewChange } from '../../../../membership/index.ts'
-import { ViewChangeLog } from '../../../../store/http/view-change-log.ts'
+import { ViewChangeLog } from '../../../../store/http/reports/view-change-log.ts'
 
 const change = (epoch: number, reason: object): ViewChange<unknown> =>
   ({

@@ -1,12 +1,12 @@
 /** The pure parts of indexes, and the checks of what a user passes in. */
 import { expect, test } from 'vitest'
-import { indexFindings, summarizeIndexes } from '../../../../store/admin/index-health.ts'
+import { indexFindings, summarizeIndexes } from '../../../../store/health/index-health.ts'
 import type { IndexStatus } from '../../../../store/index.ts'
-import { BatchSize } from '../../../../store/indexes/batch-size.ts'
-import { checkIndexes } from '../../../../store/indexes/definition.ts'
-import { OpenedIndex } from '../../../../store/indexes/opened-index.ts'
-import { decodePosition, INVALID } from '../../../../store/indexes/position.ts'
-import { inheritedFlags } from '../../../../store/indexes/runtime.ts'
+import { BatchSize } from '../../../../store/server/indexes/batch-size.ts'
+import { checkIndexes } from '../../../../store/server/indexes/definition.ts'
+import { OpenedIndex } from '../../../../store/server/indexes/opened-index.ts'
+import { decodePosition, INVALID } from '../../../../store/server/indexes/position.ts'
+import { inheritedFlags } from '../../../../store/server/indexes/runtime.ts'
 
 const store = { apply() {}, drop() {}, query() {} }
 const open = (): typeof store => store

@@ -1,8 +1,8 @@
 /** When a doubted path counts as broken (rule S38), and when it does not. */
 import { expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/index.ts'
-import { Contacts } from '../../../../store/liveness/contacts.ts'
-import { Roster } from '../../../../store/liveness/roster.ts'
+import { Contacts } from '../../../../store/server/liveness/evidence/contacts.ts'
+import { Roster } from '../../../../store/server/liveness/evidence/roster.ts'
 import { ManualClock } from '../client/fixture.ts'
 
 const [SELF, PEER, WITNESS] = ['self', 'peer', 'witness'] as StoreId[] as [StoreId, StoreId, StoreId]

@@ -1,8 +1,8 @@
 /** Which part of a probe's round trip counts as delay. */
 import { expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/index.ts'
-import { Contacts } from '../../../../store/liveness/contacts.ts'
-import { Roster } from '../../../../store/liveness/roster.ts'
+import { Contacts } from '../../../../store/server/liveness/evidence/contacts.ts'
+import { Roster } from '../../../../store/server/liveness/evidence/roster.ts'
 
 const [SELF, PEER] = ['self', 'peer'] as StoreId[] as [StoreId, StoreId]
 

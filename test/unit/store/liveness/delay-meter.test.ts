@@ -1,7 +1,7 @@
 /** Which stalls of its links a node counts as its own (rule S27). */
 import { describe, expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/configuration.ts'
-import { DelayMeter } from '../../../../store/liveness/fitness/delay-meter.ts'
+import { DelayMeter } from '../../../../store/server/liveness/fitness/delay-meter.ts'
 
 /** A link stalls for `forMs` at each of the times. */
 interface Link {

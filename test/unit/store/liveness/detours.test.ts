@@ -1,7 +1,7 @@
 /** When calls return to the direct path. */
 import { expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/index.ts'
-import { Detours } from '../../../../store/liveness/detours.ts'
+import { Detours } from '../../../../store/server/liveness/detours.ts'
 
 const PEER = 'peer' as StoreId
 

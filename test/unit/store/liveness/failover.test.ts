@@ -2,8 +2,8 @@
 import { expect, test } from 'vitest'
 import type { LinkEvent } from '../../../../membership/environment/index.ts'
 import type { StoreId } from '../../../../membership/model/index.ts'
-import { Failover, type FailoverReplica } from '../../../../store/liveness/failover.ts'
-import { Roster } from '../../../../store/liveness/roster.ts'
+import { Failover, type FailoverReplica } from '../../../../store/server/liveness/failover.ts'
+import { Roster } from '../../../../store/server/liveness/evidence/roster.ts'
 
 const id = (name: string): StoreId => name as StoreId
 

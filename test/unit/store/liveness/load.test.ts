@@ -1,9 +1,9 @@
 /** How the time of requests is measured, and when it excuses a delay. */
 import { expect, test } from 'vitest'
 import { createRealClock } from '../../../../membership/environment/system.ts'
-import type { Load } from '../../../../store/liveness/fitness/delay-meter.ts'
-import { RequestTimer } from '../../../../store/liveness/fitness/request-timer.ts'
-import { type DelayReport, verdictOn } from '../../../../store/liveness/fitness/verdict.ts'
+import type { Load } from '../../../../store/server/liveness/fitness/delay-meter.ts'
+import { RequestTimer } from '../../../../store/server/liveness/fitness/request-timer.ts'
+import { type DelayReport, verdictOn } from '../../../../store/server/liveness/fitness/verdict.ts'
 
 /** A thread that gets a fifth of a CPU. */
 class Thread {

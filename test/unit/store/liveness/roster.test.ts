@@ -1,8 +1,8 @@
 /** What a node remembers about each member's process, and for how long. */
 import { expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/index.ts'
-import type { Evidence } from '../../../../store/liveness/peer.ts'
-import { Roster } from '../../../../store/liveness/roster.ts'
+import type { Evidence } from '../../../../store/server/liveness/evidence/peer.ts'
+import { Roster } from '../../../../store/server/liveness/evidence/roster.ts'
 
 const [SELF, A, B, C] = ['self', 'A', 'B', 'C'] as StoreId[] as [StoreId, StoreId, StoreId, StoreId]
 

@@ -7,9 +7,9 @@ import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import type { StoreId } from '../../../../membership/model/configuration.ts'
-import type { Ending } from '../../../../store/liveness/peer.ts'
-import { SlowNodeDetector } from '../../../../store/liveness/fitness/slow-node-detector.ts'
-import { Roster } from '../../../../store/liveness/roster.ts'
+import type { Ending } from '../../../../store/server/liveness/evidence/peer.ts'
+import { SlowNodeDetector } from '../../../../store/server/liveness/fitness/slow-node-detector.ts'
+import { Roster } from '../../../../store/server/liveness/evidence/roster.ts'
 
 /** The delay of a store's timer that is due at a given time. */
 type Lateness = (store: number, dueMs: number, watch: SlowNodeDetector) => number

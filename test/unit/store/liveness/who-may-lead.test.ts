@@ -1,7 +1,7 @@
 /** Who may lead a group on each occasion (rules S4 and S27). */
 import { expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/index.ts'
-import { type LeaderFacts, type Occasion, whoMayLead } from '../../../../store/liveness/who-may-lead.ts'
+import { type LeaderFacts, type Occasion, whoMayLead } from '../../../../store/server/liveness/evidence/who-may-lead.ts'
 
 const ids = (names = ''): StoreId[] => names.split('') as StoreId[]
 const incarnations = (names?: string): Map<StoreId, number> => new Map(ids(names).map(store => [store, 1]))

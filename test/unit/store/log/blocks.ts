@@ -1,11 +1,11 @@
 /** Builds and reads blocks for tests. */
 import { asBuffer } from '../../../../membership/base/index.ts'
 import type { StoreId } from '../../../../membership/model/index.ts'
-import { BytePool } from '../../../../store/log/byte-pool.ts'
-import type { Ballot } from '../../../../store/protocol/log-position.ts'
-import { type Entry, type EntryBody, plainEntry } from '../../../../store/log/entries.ts'
-import { BlockCursor, BlockWriter, type RunHeader } from '../../../../store/log/entry-block.ts'
-import { ReceivedBlock } from '../../../../store/log/received-block.ts'
+import { BytePool } from '../../../../store/server/log/byte-pool.ts'
+import type { Ballot } from '../../../../store/protocol/records/log-position.ts'
+import { type Entry, type EntryBody, plainEntry } from '../../../../store/server/log/entries.ts'
+import { BlockCursor, BlockWriter, type RunHeader } from '../../../../store/server/log/entry-block.ts'
+import { ReceivedBlock } from '../../../../store/server/log/received-block.ts'
 
 export const PARTITIONS = 1024
 export const LEADER = 'A' as StoreId

@@ -8,19 +8,19 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/configuration.ts'
-import { BodyBytes } from '../../../../store/log/body-bytes.ts'
-import { decodeBody, encodeBody } from '../../../../store/log/entry-codec.ts'
-import { ReplicaData } from '../../../../store/log/replica-data.ts'
-import type { Ballot } from '../../../../store/protocol/log-position.ts'
+import { BodyBytes } from '../../../../store/server/log/body-bytes.ts'
+import { decodeBody, encodeBody } from '../../../../store/server/log/entry-codec.ts'
+import { ReplicaData } from '../../../../store/server/log/replica-data.ts'
+import type { Ballot } from '../../../../store/protocol/records/log-position.ts'
 import {
   type EntryChange,
   type Entry,
   type EntryBody,
   plainEntry,
   withoutValues
-} from '../../../../store/log/entries.ts'
-import { LogMemory } from '../../../../store/log/log-memory.ts'
-import { BINARY, endOfChunk, ranges } from '../../../../store/storage/database/layout.ts'
+} from '../../../../store/server/log/entries.ts'
+import { LogMemory } from '../../../../store/server/log/log-memory.ts'
+import { BINARY, endOfChunk, ranges } from '../../../../store/server/storage/base/layout.ts'
 import { commit, memoryDatabase, opened } from '../storage/store-harness.ts'
 
 /** A number used as an identifier. */

@@ -2,9 +2,9 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
-import { BytePool } from '../../../../store/log/byte-pool.ts'
-import { ReplicaData } from '../../../../store/log/replica-data.ts'
-import { EncodedWrite, type OrdinaryChange, type OrdinaryWrite } from '../../../../store/log/encoded-write.ts'
+import { BytePool } from '../../../../store/server/log/byte-pool.ts'
+import { ReplicaData } from '../../../../store/server/log/replica-data.ts'
+import { EncodedWrite, type OrdinaryChange, type OrdinaryWrite } from '../../../../store/server/log/encoded-write.ts'
 import {
   changedKeysOf,
   compacted,
@@ -12,9 +12,9 @@ import {
   fingerprintOf,
   keysOnlyBytes,
   plainEntry
-} from '../../../../store/log/entries.ts'
-import { keyFingerprint, operationFingerprint } from '../../../../store/log/fingerprint.ts'
-import { keyText } from '../../../../store/protocol/key-range.ts'
+} from '../../../../store/server/log/entries.ts'
+import { keyFingerprint, operationFingerprint } from '../../../../store/server/log/fingerprint.ts'
+import { keyText } from '../../../../store/protocol/records/key-range.ts'
 import { ballot, bytes } from '../replication/replica-harness.ts'
 import { appliedItems } from './applied-items.ts'
 

@@ -1,10 +1,16 @@
 /** A log knows exactly whether it has compacted a change after a position (rule S37). */
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../membership/environment/index.ts'
-import { type EntryBody, isKeyless, NO_BALLOT, withoutKeys, withoutValues } from '../../../../store/log/entries.ts'
-import { ReplicaData } from '../../../../store/log/replica-data.ts'
-import type { DurableState } from '../../../../store/log/store-writes.ts'
-import { decodeState, encodeRecord, stateKey, stateRecord } from '../../../../store/storage/database/layout.ts'
+import {
+  type EntryBody,
+  isKeyless,
+  NO_BALLOT,
+  withoutKeys,
+  withoutValues
+} from '../../../../store/server/log/entries.ts'
+import { ReplicaData } from '../../../../store/server/log/replica-data.ts'
+import type { DurableState } from '../../../../store/server/log/store-writes.ts'
+import { decodeState, encodeRecord, stateKey, stateRecord } from '../../../../store/server/storage/base/layout.ts'
 import { seedsToRun } from '../../../effort.ts'
 
 const id = { client: 'client', number: 1, base: 0 }

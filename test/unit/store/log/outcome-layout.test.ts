@@ -5,9 +5,9 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/index.ts'
-import { ArchivedLog } from '../../../../store/log/archived-log.ts'
-import { BytePool } from '../../../../store/log/byte-pool.ts'
-import { EncodedWrite } from '../../../../store/log/encoded-write.ts'
+import { ArchivedLog } from '../../../../store/server/log/archived-log.ts'
+import { BytePool } from '../../../../store/server/log/byte-pool.ts'
+import { EncodedWrite } from '../../../../store/server/log/encoded-write.ts'
 import {
   compacted,
   type Entry,
@@ -18,13 +18,13 @@ import {
   NUMBER_MAX,
   OUTCOME_KEPT_BYTES_MAX,
   withoutValues
-} from '../../../../store/log/entries.ts'
-import { decodeBody, encodeBody, retainedBody } from '../../../../store/log/entry-codec.ts'
-import { EntryList } from '../../../../store/log/entry-list.ts'
-import { archiveSummary, entryOf, readSummaries, SummaryWriter } from '../../../../store/log/entry-summary.ts'
+} from '../../../../store/server/log/entries.ts'
+import { decodeBody, encodeBody, retainedBody } from '../../../../store/server/log/entry-codec.ts'
+import { EntryList } from '../../../../store/server/log/entry-list.ts'
+import { archiveSummary, entryOf, readSummaries, SummaryWriter } from '../../../../store/server/log/entry-summary.ts'
 import { WIRE_LIMITS } from '../../../../store/protocol/client-messages.ts'
-import { CLOCK_KEY } from '../../../../store/protocol/clock-record.ts'
-import { TIMED_WRITE_LEVEL } from '../../../../store/protocol/levels.ts'
+import { CLOCK_KEY } from '../../../../store/protocol/records/clock-record.ts'
+import { TIMED_WRITE_LEVEL } from '../../../../store/protocol/cluster/levels.ts'
 import { commit, memoryDatabase, opened } from '../storage/store-harness.ts'
 import { blockOf, received, runOf, runsOf, writeOf } from './blocks.ts'
 

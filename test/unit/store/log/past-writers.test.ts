@@ -1,10 +1,10 @@
 /** A log tells from the writers of its compacted entries whether a write with an old base may be a retry (rule S9). */
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../membership/environment/index.ts'
-import { NO_BALLOT } from '../../../../store/log/entries.ts'
-import { clientHash } from '../../../../store/log/fingerprint.ts'
-import { PastWriters } from '../../../../store/log/past-writers.ts'
-import { ReplicaData } from '../../../../store/log/replica-data.ts'
+import { NO_BALLOT } from '../../../../store/server/log/entries.ts'
+import { clientHash } from '../../../../store/server/log/fingerprint.ts'
+import { PastWriters } from '../../../../store/server/log/past-writers.ts'
+import { ReplicaData } from '../../../../store/server/log/replica-data.ts'
 import { seedsToRun } from '../../../effort.ts'
 
 const dataAfter = (index: number, logEntriesMax: number): ReplicaData =>

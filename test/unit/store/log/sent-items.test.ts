@@ -1,14 +1,14 @@
 /** What a sender remembers of a full transfer equals what a replica with the same items reads (rule D6). */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { NO_BALLOT } from '../../../../store/log/entries.ts'
-import { type Item, packItems } from '../../../../store/log/item-block.ts'
-import { keyHashOf } from '../../../../store/log/item-hashes.ts'
-import { ReplicaData } from '../../../../store/log/replica-data.ts'
-import { REPLICATION_DEFAULTS } from '../../../../store/node/options.ts'
+import { NO_BALLOT } from '../../../../store/server/log/entries.ts'
+import { type Item, packItems } from '../../../../store/server/log/item-block.ts'
+import { keyHashOf } from '../../../../store/server/log/item-hashes.ts'
+import { ReplicaData } from '../../../../store/server/log/replica-data.ts'
+import { REPLICATION_DEFAULTS } from '../../../../store/server/node/setup/options.ts'
 import { FINGERPRINT_BYTES, PAGE } from '../../../../store/protocol/scrub-messages.ts'
-import { SENT_MAX, SentItems } from '../../../../store/log/sent-items.ts'
-import { checksumOf } from '../../../../store/storage/checksum.ts'
+import { SENT_MAX, SentItems } from '../../../../store/server/log/sent-items.ts'
+import { checksumOf } from '../../../../store/server/storage/base/checksum.ts'
 
 const emptyData = (): ReplicaData => new ReplicaData(1, 0, 0, [], REPLICATION_DEFAULTS)
 const keyOf = (index: number): Buffer => Buffer.from(String(index).padStart(8, '0'))

@@ -7,10 +7,10 @@ import {
   type CallBlockItem,
   CallBlockWriter,
   decodeCallBlock
-} from '../../../../store/node/call-block.ts'
+} from '../../../../store/server/node/calls/call-block.ts'
 import { type TransactionStep, type TwoPhaseMessage, WIRE_LIMITS } from '../../../../store/protocol/client-messages.ts'
-import { SESSION_MAX } from '../../../../store/protocol/ephemeral-records.ts'
-import type { ReplicaResponse } from '../../../../store/replication/protocol/effects.ts'
+import { SESSION_MAX } from '../../../../store/protocol/records/ephemeral-records.ts'
+import type { ReplicaResponse } from '../../../../store/server/replication/protocol/effects.ts'
 
 const { MAX_SAFE_INTEGER } = Number
 const [key, value, empty] = [Uint8Array.of(1, 2), new Uint8Array(100).fill(3), new Uint8Array(0)]

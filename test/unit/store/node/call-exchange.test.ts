@@ -7,10 +7,10 @@ import {
   type CallBlock,
   decodeCallBlock,
   type PartitionCall
-} from '../../../../store/node/call-block.ts'
-import { CallExchange } from '../../../../store/node/call-exchange.ts'
-import { Responder } from '../../../../store/node/responder.ts'
-import { PrepareProgress } from '../../../../store/partitions/prepare-progress.ts'
+} from '../../../../store/server/node/calls/call-block.ts'
+import { CallExchange } from '../../../../store/server/node/calls/call-exchange.ts'
+import { Responder } from '../../../../store/server/node/calls/responder.ts'
+import { PrepareProgress } from '../../../../store/server/partitions/prepare-progress.ts'
 import type { TwoPhaseMessage } from '../../../../store/protocol/client-messages.ts'
 import { ManualClock } from '../client/fixture.ts'
 

@@ -6,7 +6,7 @@ import { text } from 'node:stream/consumers'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { DAY_MS } from '../../../../membership/base/expiry.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
-import { startNode } from '../../../../store/start.ts'
+import { startNode } from '../../../../store/launch/start.ts'
 import { WAIT_TIMEOUT_MS } from '../../../../store/testing/verify/eventually.ts'
 import { issue } from '../../membership/transport/tls/issuer.ts'
 

@@ -15,14 +15,14 @@ import { encodeMessage } from '../../../../membership/transport/framing/message-
 import { silentLog } from '../../../../membership/environment/system.ts'
 import type { Environment, LinkEvent, Remote } from '../../../../membership/environment/environment.ts'
 import type { AgreedState } from '../../../../store/protocol/agreed-state.ts'
-import { REPLICATION_DEFAULTS } from '../../../../store/node/options.ts'
-import { ClientHandler, type ClientHandlerComponents } from '../../../../store/node/client-handler.ts'
-import { clusterNumber } from '../../../../store/protocol/cluster-number.ts'
+import { REPLICATION_DEFAULTS } from '../../../../store/server/node/setup/options.ts'
+import { ClientHandler, type ClientHandlerComponents } from '../../../../store/server/node/handlers/client-handler.ts'
+import { clusterNumber } from '../../../../store/protocol/cluster/cluster-number.ts'
 import { unpackResponses } from '../../../../store/protocol/bundles.ts'
 import { decodeResponse, requestNumberOf } from '../../../../store/protocol/client-codec.ts'
 import { CLIENT_PROTOCOL_VERSION } from '../../../../store/protocol/client-messages.ts'
-import { LEVELS } from '../../../../store/protocol/levels.ts'
-import type { ReplicaResponse } from '../../../../store/replication/protocol/effects.ts'
+import { LEVELS } from '../../../../store/protocol/cluster/levels.ts'
+import type { ReplicaResponse } from '../../../../store/server/replication/protocol/effects.ts'
 
 interface Answered {
   readonly request: number

@@ -9,8 +9,8 @@ import { expect, test } from 'vitest'
 import { type LinkEvent, LinkProgress } from '../../../../membership/environment/index.ts'
 import type { Configuration } from '../../../../membership/model/configuration.ts'
 import type { ClientRequest } from '../../../../store/protocol/client-messages.ts'
-import { isResponse, Relay, type DataRequest } from '../../../../store/node/client-relay.ts'
-import type { ReplicaResponse } from '../../../../store/replication/protocol/effects.ts'
+import { isResponse, Relay, type DataRequest } from '../../../../store/server/node/calls/client-relay.ts'
+import type { ReplicaResponse } from '../../../../store/server/replication/protocol/effects.ts'
 import { ManualClock } from '../client/fixture.ts'
 
 const request = (number: number, base = 5): DataRequest => ({

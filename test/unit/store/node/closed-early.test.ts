@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { silentLog } from '../../../../membership/environment/system.ts'
-import { createNode, type CoterieNode, levelStorage, startNode } from '../../../../store/start.ts'
+import { createNode, type CoterieNode, levelStorage, startNode } from '../../../../store/launch/start.ts'
 
 let directory: string
 beforeEach(() => {

@@ -1,10 +1,10 @@
 /** The option `dev`: one node that is healthy on its own, and grows into an ordinary cluster. */
 import { expect, test } from 'vitest'
 import { resolveOptions } from '../../../../membership/model/options.ts'
-import { nextStep } from '../../../../store/cli/advice.ts'
+import { nextStep } from '../../../../store/cli/base/advice.ts'
 import { silentLog } from '../../../../membership/index.ts'
 import { nodeVariables } from '../../../../store/cli/options/variables.ts'
-import { resolveNodeOptions } from '../../../../store/node/options.ts'
+import { resolveNodeOptions } from '../../../../store/server/node/setup/options.ts'
 import { createTestWorld } from '../../../../store/testing/index.ts'
 
 /** Overrides what a test world would fill in. */

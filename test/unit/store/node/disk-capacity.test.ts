@@ -3,7 +3,7 @@ import { mkdtemp, rm, statfs } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, onTestFinished, test } from 'vitest'
-import { type BlockCounts, capacityMeter } from '../../../../store/node/disk-capacity.ts'
+import { type BlockCounts, capacityMeter } from '../../../../store/server/node/setup/disk-capacity.ts'
 import { LINUX } from '../../../platform.ts'
 
 const KIB = 2 ** 10

@@ -1,7 +1,7 @@
 /** Rule U5: a level is durable before the node advertises it, and before the node applies a view that has it. */
 import { expect, test } from 'vitest'
-import { LevelRecorder } from '../../../../store/node/level-recorder.ts'
-import type { IdentityRecord } from '../../../../store/storage/directory/identity.ts'
+import { LevelRecorder } from '../../../../store/server/node/level-recorder.ts'
+import type { IdentityRecord } from '../../../../store/server/storage/directory/identity.ts'
 
 test('applies views in order, and advertises a level only when it is on disk', async () => {
   const events: string[] = []

@@ -1,6 +1,6 @@
 /** A two-phase call at a replica of this node lasts for as long as the replica shows that it leads. */
 import { expect, test } from 'vitest'
-import { LocalCalls } from '../../../../store/node/local-calls.ts'
+import { LocalCalls } from '../../../../store/server/node/calls/local-calls.ts'
 import { ManualClock } from '../client/fixture.ts'
 
 test.each(['verification', 'moving data'])('a call ends one timeout after the last %s', async sign => {

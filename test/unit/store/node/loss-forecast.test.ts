@@ -3,9 +3,9 @@ import { expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/index.ts'
 import { foldPlacement, type RosterEntry } from '../../../../ring/index.ts'
 import { initialOwnership } from '../../../../ring/internal.ts'
-import { describeLoss, forecastLosses } from '../../../../store/node/loss-forecast.ts'
-import { previewChange, type PreviewedState } from '../../../../store/admin/preview.ts'
-import { INITIAL_CONTROLS } from '../../../../store/protocol/cluster-change.ts'
+import { describeLoss, forecastLosses } from '../../../../store/health/loss-forecast.ts'
+import { previewChange, type PreviewedState } from '../../../../store/health/preview.ts'
+import { INITIAL_CONTROLS } from '../../../../store/protocol/cluster/cluster-change.ts'
 
 const REPLICA_BYTES = 1000
 

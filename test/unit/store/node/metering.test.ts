@@ -1,7 +1,7 @@
 /** What a node counts as a read and as a write, in its totals, its partitions and its hot keys. */
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { partitionOf } from '../../../../ring/index.ts'
-import type { HotKeyList } from '../../../../store/http/hot-keys.ts'
+import type { HotKeyList } from '../../../../store/http/reports/hot-keys.ts'
 import type { Client } from '../../../../store/index.ts'
 import { SecuredCluster } from '../access/cluster.ts'
 

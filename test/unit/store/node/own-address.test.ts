@@ -1,7 +1,7 @@
 /** The address that a node advertises when it listens on all interfaces. */
 import type { networkInterfaces } from 'node:os'
 import { expect, test } from 'vitest'
-import { ownAddress } from '../../../../store/node/own-address.ts'
+import { ownAddress } from '../../../../store/server/node/setup/own-address.ts'
 
 type Interfaces = ReturnType<typeof networkInterfaces>
 

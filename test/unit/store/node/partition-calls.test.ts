@@ -1,8 +1,8 @@
 /** Two-phase calls through a node that knows nothing about the partition's group. */
 import { expect, test, vi } from 'vitest'
 import { LinkProgress } from '../../../../membership/environment/index.ts'
-import { PartitionCalls, type PartitionCallsComponents } from '../../../../store/node/partition-calls.ts'
-import type { ReplicaResponse } from '../../../../store/replication/protocol/effects.ts'
+import { PartitionCalls, type PartitionCallsComponents } from '../../../../store/server/node/calls/partition-calls.ts'
+import type { ReplicaResponse } from '../../../../store/server/replication/protocol/effects.ts'
 
 const MESSAGE = { kind: 'abort', attempt: 'a' } as const
 const STORES = ['self', 'leader', 'other']

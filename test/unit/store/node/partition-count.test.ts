@@ -1,7 +1,7 @@
 /** The default partition count, and what happens to a node that states another count than its cluster has. */
 import { expect, test } from 'vitest'
 import { type Log, silentLog } from '../../../../membership/index.ts'
-import { nextStep } from '../../../../store/cli/advice.ts'
+import { nextStep } from '../../../../store/cli/base/advice.ts'
 import { createTestWorld } from '../../../../store/testing/index.ts'
 
 const NAMES = ['a', 'b', 'c']

@@ -30,9 +30,9 @@ import {
   type NodePlugins,
   startNode
 } from '../../../../store/index.ts'
-import { startable, wrapDetector, type StartableDetector } from '../../../../store/node/detector.ts'
+import { startable, wrapDetector, type StartableDetector } from '../../../../store/server/node/setup/detector.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../../../store/testing/verify/eventually.ts'
-import { FIRST_LEVEL, LEVELS, levelTags } from '../../../../store/protocol/levels.ts'
+import { FIRST_LEVEL, LEVELS, levelTags } from '../../../../store/protocol/cluster/levels.ts'
 
 const SIZE = 3
 const storage = (): Database => new MemoryLevel({ storeEncoding: 'view' }) as unknown as Database

@@ -5,7 +5,7 @@
  * is never accepted; sent bytes still count; idle connections are not forgotten.
  */
 import { describe, expect, test } from 'vitest'
-import { responseBytes, ResponseBudget, type Recipient } from '../../../../store/node/response-budget.ts'
+import { responseBytes, ResponseBudget, type Recipient } from '../../../../store/server/node/calls/response-budget.ts'
 
 const LONG = 100_000
 const SHORT = 1000

@@ -1,8 +1,8 @@
 /** Which requests a node serves during a restore (rule B7), if it is behind the other nodes. */
 import { expect, test } from 'vitest'
-import type { DataRequest } from '../../../../store/node/client-relay.ts'
-import { restoreRejection } from '../../../../store/node/restore-gate.ts'
-import type { AgreedView } from '../../../../store/node/view-handler.ts'
+import type { DataRequest } from '../../../../store/server/node/calls/client-relay.ts'
+import { restoreRejection } from '../../../../store/server/node/handlers/restore-gate.ts'
+import type { AgreedView } from '../../../../store/server/node/calls/view-handler.ts'
 
 const checking = { configuration: { epoch: 5 }, state: { controls: { restore: { phase: 'checking', epoch: 5 } } } }
 const codeOf = (request: object, historyEpoch = 0): string | undefined =>

@@ -7,7 +7,7 @@
 import { expect, test } from 'vitest'
 import type { Remote } from '../../../../membership/environment/environment.ts'
 import type { ClusterView } from '../../../../store/protocol/client-messages.ts'
-import { ViewHandler } from '../../../../store/node/view-handler.ts'
+import { ViewHandler } from '../../../../store/server/node/calls/view-handler.ts'
 import { FakeCluster } from '../client/fixture.ts'
 
 const WAITING_MAX = 1000

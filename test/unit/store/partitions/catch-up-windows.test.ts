@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import type { StoreId } from '../../../../membership/model/index.ts'
-import { CatchUpWindows } from '../../../../store/partitions/catch-up-windows.ts'
+import { CatchUpWindows } from '../../../../store/server/partitions/transfers/catch-up-windows.ts'
 import { seedsToRun } from '../../../effort.ts'
 
 const [PEER, OTHER] = ['peer', 'other'] as [StoreId, StoreId]

@@ -1,7 +1,7 @@
 /** A joiner dials its peers, and exactly those peers wait for it. */
 import { expect, test } from 'vitest'
 import { foldPlacement, plan } from '../../../../ring/index.ts'
-import { connectionPlan } from '../../../../store/partitions/connection-plan.ts'
+import { connectionPlan } from '../../../../store/server/partitions/connection-plan.ts'
 import { makeConfiguration } from '../../../../store/testing/plugins/members.ts'
 
 test.each([

@@ -1,6 +1,6 @@
 /** The verifier of node A, over real replicas and leases. The test delivers its probes and completes its reads. */
 import { expect } from 'vitest'
-import { LeaderVerifier } from '../../../../store/partitions/leader-verifier.ts'
+import { LeaderVerifier } from '../../../../store/server/partitions/reads/leader-verifier.ts'
 import { ManualClock } from '../client/fixture.ts'
 import { id } from '../replication/replica-harness.ts'
 import { formNet, test } from '../replication/routes.ts'

@@ -5,7 +5,7 @@
  * page is dropped, or after a restart.
  */
 import { expect, test } from 'vitest'
-import { RebalanceStats, PAGES_MAX } from '../../../../store/partitions/rebalance-stats.ts'
+import { RebalanceStats, PAGES_MAX } from '../../../../store/server/partitions/transfers/rebalance-stats.ts'
 
 test('counters are summed, returned once for the disk, and restored after a restart', () => {
   const stats = new RebalanceStats()

@@ -1,6 +1,6 @@
 /** The window of replicas that a node is ready to receive (rule S18). */
 import { expect, test } from 'vitest'
-import { ReceiveOrder } from '../../../../store/partitions/receive-order.ts'
+import { ReceiveOrder } from '../../../../store/server/partitions/transfers/receive-order.ts'
 import { Simulation } from '../../../../store/testing/world/simulation.ts'
 
 const range = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, index) => from + index)

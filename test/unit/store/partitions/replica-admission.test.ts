@@ -1,7 +1,11 @@
 /** Which new replicas a node has room for (rule S31). test/sim/store/margin.test.ts has whole clusters. */
 import { expect, test } from 'vitest'
-import { type Candidate, KEEP_MS, ReplicaAdmission } from '../../../../store/partitions/replica-admission.ts'
-import { marginOf } from '../../../../store/protocol/disk-reserve.ts'
+import {
+  type Candidate,
+  KEEP_MS,
+  ReplicaAdmission
+} from '../../../../store/server/partitions/disk/replica-admission.ts'
+import { marginOf } from '../../../../store/protocol/cluster/disk-reserve.ts'
 
 const [MIB, GIB] = [2 ** 20, 2 ** 30]
 const MARGIN = 1000

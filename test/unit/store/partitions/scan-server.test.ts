@@ -5,14 +5,19 @@
 import { describe, expect } from 'vitest'
 import { nextTurn } from '../../../../membership/environment/system.ts'
 import type { StoreId } from '../../../../membership/model/index.ts'
-import { CONFIRM_WAIT_MS, PAGES_AT_ONCE_MAX, SCANS_MAX, ScanServer } from '../../../../store/partitions/scan-server.ts'
+import {
+  CONFIRM_WAIT_MS,
+  PAGES_AT_ONCE_MAX,
+  SCANS_MAX,
+  ScanServer
+} from '../../../../store/server/partitions/reads/scan-server.ts'
 import type { TransactionStep, TwoPhaseMessage } from '../../../../store/protocol/client-messages.ts'
-import { STUCK_MS } from '../../../../store/replication/leader/transactions/locks.ts'
-import { EVERYTHING } from '../../../../store/protocol/key-range.ts'
+import { STUCK_MS } from '../../../../store/server/replication/leader/guards/locks.ts'
+import { EVERYTHING } from '../../../../store/protocol/records/key-range.ts'
 import type { PageResult } from '../../../../store/protocol/scan-messages.ts'
-import type { ReplicaResponse } from '../../../../store/replication/protocol/effects.ts'
-import type { LeaseMessage } from '../../../../store/replication/protocol/lease-messages.ts'
-import type { PageSource } from '../../../../store/storage/reads/page-reader.ts'
+import type { ReplicaResponse } from '../../../../store/server/replication/protocol/effects.ts'
+import type { LeaseMessage } from '../../../../store/server/replication/protocol/lease-messages.ts'
+import type { PageSource } from '../../../../store/server/storage/reads/page-reader.ts'
 import { ManualClock } from '../client/fixture.ts'
 import { bytes, id, of, put, type ReplicaNet } from '../replication/replica-harness.ts'
 import { createNet, test } from '../replication/routes.ts'

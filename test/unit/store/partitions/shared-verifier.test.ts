@@ -1,8 +1,8 @@
 /** The shared verifier, over rounds whose results the test supplies. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import type { VerificationListener } from '../../../../store/partitions/leader-verifier.ts'
-import { SharedVerifier } from '../../../../store/partitions/shared-verifier.ts'
+import type { VerificationListener } from '../../../../store/server/partitions/reads/leader-verifier.ts'
+import { SharedVerifier } from '../../../../store/server/partitions/reads/shared-verifier.ts'
 import { ManualClock } from '../client/fixture.ts'
 
 function setUp() {

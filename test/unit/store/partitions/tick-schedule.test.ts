@@ -1,7 +1,7 @@
 /** Which replicas get a tick, and that no replica starves. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { TickSchedule } from '../../../../store/partitions/tick-schedule.ts'
+import { TickSchedule } from '../../../../store/server/partitions/tick-schedule.ts'
 
 /** The ticks of partition 0, by the number of the regular tick. */
 function ticksOf(

@@ -4,7 +4,7 @@
  * Mutations caught: `wakeEarly` forgets elapsed ticks, or starts a new interval; a stopped ticker continues.
  */
 import { expect, test } from 'vitest'
-import { Ticker } from '../../../../store/partitions/ticker.ts'
+import { Ticker } from '../../../../store/server/partitions/ticker.ts'
 import { Simulation } from '../../../../store/testing/world/simulation.ts'
 
 interface Ticked {

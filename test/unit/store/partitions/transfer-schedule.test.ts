@@ -8,8 +8,8 @@ import { describe, expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/index.ts'
 import { foldPlacement } from '../../../../ring/index.ts'
 import { keepOrder } from '../../../../ring/keep-order.ts'
-import type { Controls } from '../../../../store/protocol/cluster-change.ts'
-import { TransferSchedule } from '../../../../store/partitions/transfer-schedule.ts'
+import type { Controls } from '../../../../store/protocol/cluster/cluster-change.ts'
+import { TransferSchedule } from '../../../../store/server/partitions/transfers/transfer-schedule.ts'
 
 const MAX = 1_000_000
 const schedule = (transfersMax = 2): TransferSchedule =>

@@ -2,15 +2,15 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { StoreError } from '../../../../store/base/errors.ts'
-import { BytePool } from '../../../../store/log/byte-pool.ts'
-import { NUMBER_MAX } from '../../../../store/log/entries.ts'
+import { BytePool } from '../../../../store/server/log/byte-pool.ts'
+import { NUMBER_MAX } from '../../../../store/server/log/entries.ts'
 import {
   type BlockAck,
   decodeBlockMessage,
   encodeBlockMessage,
   linkIn,
   linkOf
-} from '../../../../store/peers/block-messages.ts'
+} from '../../../../store/server/peers/block-messages.ts'
 import { blockOf, PARTITIONS, runOf, runsOf, writeOf } from '../log/blocks.ts'
 import { id } from '../replication/replica-harness.ts'
 

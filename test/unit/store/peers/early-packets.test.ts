@@ -1,7 +1,7 @@
 /** The packets that precede a node's first view are kept, within limits. */
 import { expect, test } from 'vitest'
 import type { Remote } from '../../../../membership/environment/environment.ts'
-import { EARLY_LIMITS, EarlyPackets } from '../../../../store/peers/early-packets.ts'
+import { EARLY_LIMITS, EarlyPackets } from '../../../../store/server/peers/early-packets.ts'
 
 function kept(messages: readonly unknown[]): unknown[] {
   const early = new EarlyPackets()

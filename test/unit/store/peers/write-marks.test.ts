@@ -1,7 +1,7 @@
 /** The check of the write marks that membership makes before a process votes or joins (rule M20). */
 import { expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/configuration.ts'
-import { WriteMarks } from '../../../../store/peers/write-marks.ts'
+import { WriteMarks } from '../../../../store/server/peers/write-marks.ts'
 
 const PEER = 'peer' as StoreId
 

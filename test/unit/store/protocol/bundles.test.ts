@@ -5,7 +5,7 @@ import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { decodeMessage, encodeMessage } from '../../../../membership/transport/framing/message-codec.ts'
 import { UNSEGMENTED_BYTES_MAX } from '../../../../membership/transport/framing/segments.ts'
-import { BundledRemote } from '../../../../store/node/bundled-remote.ts'
+import { BundledRemote } from '../../../../store/server/node/handlers/bundled-remote.ts'
 import {
   unpackResponses,
   bundleRequests,
@@ -15,7 +15,7 @@ import {
 } from '../../../../store/protocol/bundles.ts'
 import type { WriteRequest } from '../../../../store/protocol/client-codec.ts'
 import type { ClientRequest, Operation } from '../../../../store/protocol/client-messages.ts'
-import { BUNDLE_WRITES_MAX } from '../../../../store/protocol/wire-limits.ts'
+import { BUNDLE_WRITES_MAX } from '../../../../store/protocol/records/wire-limits.ts'
 import { Fixture, PARTITIONS, requestsIn, type Sent, watch, write } from '../client/fixture.ts'
 
 const writeOf = (request: number, operations: readonly Operation[]): ClientRequest & { kind: 'write' } => ({

@@ -8,7 +8,7 @@ import {
   encodeResponse
 } from '../../../../store/protocol/client-codec.ts'
 import { type ClientRequest, type NodeResponse, WIRE_LIMITS } from '../../../../store/protocol/client-messages.ts'
-import { PACKED_STEPS_LEVEL } from '../../../../store/protocol/levels.ts'
+import { PACKED_STEPS_LEVEL } from '../../../../store/protocol/cluster/levels.ts'
 
 const [key, value] = [Uint8Array.of(1), Uint8Array.of(2)]
 const head = { request: 11, cluster: 12 }

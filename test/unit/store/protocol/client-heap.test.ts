@@ -12,7 +12,7 @@ import {
 import { unpackWrites } from '../../../../store/protocol/bundles.ts'
 import { encodeRequest, valuesOfWrite } from '../../../../store/protocol/client-codec.ts'
 import type { Operation } from '../../../../store/protocol/client-messages.ts'
-import { CLIENT_HEAP_BYTES_MAX, WIRE_LIMITS } from '../../../../store/protocol/wire-limits.ts'
+import { CLIENT_HEAP_BYTES_MAX, WIRE_LIMITS } from '../../../../store/protocol/records/wire-limits.ts'
 
 const key = Uint8Array.of(1)
 const repeat = (count: number, item: unknown): unknown[] => new Array<unknown>(count).fill(item)

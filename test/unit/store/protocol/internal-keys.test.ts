@@ -9,7 +9,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import type { Database } from '../../../../membership/index.ts'
 import { type Client, type CommandStore, connect, type CoterieNode, startNode } from '../../../../store/index.ts'
-import { INTERNAL_KEY_FORMS, isInternalKey } from '../../../../store/protocol/internal-keys.ts'
+import { INTERNAL_KEY_FORMS, isInternalKey } from '../../../../store/protocol/records/internal-keys.ts'
 
 const USER_KEYS = [
   'a',

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../membership/environment/index.ts'
-import { KeyMap } from '../../../../store/protocol/key-map.ts'
+import { KeyMap } from '../../../../store/protocol/records/key-map.ts'
 
 interface Item {
   readonly key: Uint8Array

@@ -8,7 +8,7 @@ import {
   type KeyRange,
   keyText,
   prefixEnd
-} from '../../../../store/protocol/key-range.ts'
+} from '../../../../store/protocol/records/key-range.ts'
 
 const shortKey = fc
   .string({ unit: fc.constantFrom('a', 'b', '\0', '\xff'), maxLength: 2 })

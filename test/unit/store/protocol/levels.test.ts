@@ -12,8 +12,8 @@ import {
   restrictToLevels
 } from '../../../../store/protocol/agreed-state.ts'
 import { decodeRequest, decodeResponse } from '../../../../store/protocol/client-codec.ts'
-import { CHANGE_TAG, encodeProposal } from '../../../../store/protocol/cluster-change.ts'
-import { featureRefusal, LEVELS_TAG, levelsOf, levelTags } from '../../../../store/protocol/levels.ts'
+import { CHANGE_TAG, encodeProposal } from '../../../../store/protocol/cluster/cluster-change.ts'
+import { featureRefusal, LEVELS_TAG, levelsOf, levelTags } from '../../../../store/protocol/cluster/levels.ts'
 
 const member = (name: string, max: number, recorded = 1, tags = {}): Member =>
   ({

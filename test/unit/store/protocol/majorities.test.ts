@@ -8,7 +8,7 @@ import { compareMembers, type Member, nextConfiguration } from '../../../../memb
 import { Overlay } from '../../../../membership/model/overlay.ts'
 import type { PartitionIndex } from '../../../../ring/index.ts'
 import { createAgreedStateFold } from '../../../../store/protocol/agreed-state.ts'
-import { levelTags } from '../../../../store/protocol/levels.ts'
+import { levelTags } from '../../../../store/protocol/cluster/levels.ts'
 import { makeConfiguration, makeMember } from '../../../../store/testing/plugins/members.ts'
 import { seedsToRun } from '../../../effort.ts'
 import { makeRandom } from '../../membership/random.ts'

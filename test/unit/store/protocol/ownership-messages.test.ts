@@ -6,7 +6,7 @@
 import { expect, test } from 'vitest'
 import { wire } from '../../../../membership/base/index.ts'
 import { StoreError } from '../../../../store/base/errors.ts'
-import { invalidServiceMessage, OwnershipMessage } from '../../../../store/protocol/ownership-messages.ts'
+import { invalidServiceMessage, OwnershipMessage } from '../../../../store/protocol/service/ownership-messages.ts'
 
 const validateOwnershipMessage = wire.codec(OwnershipMessage, invalidServiceMessage).decode
 

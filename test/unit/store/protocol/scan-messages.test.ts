@@ -1,7 +1,7 @@
 /** The validation of scan requests. */
 import { expect, test } from 'vitest'
 import { wire } from '../../../../membership/base/index.ts'
-import { EVERYTHING } from '../../../../store/protocol/key-range.ts'
+import { EVERYTHING } from '../../../../store/protocol/records/key-range.ts'
 import { ScanSpec } from '../../../../store/protocol/scan-messages.ts'
 
 const codec = wire.codec(ScanSpec, problem => new Error(problem))

@@ -13,14 +13,14 @@ import {
 } from '../../../../membership/model/configuration.ts'
 import { foldPlacement, tokenRing } from '../../../../ring/index.ts'
 import { createAgreedStateFold, decodeAgreedState } from '../../../../store/protocol/agreed-state.ts'
-import { levelTags } from '../../../../store/protocol/levels.ts'
+import { levelTags } from '../../../../store/protocol/cluster/levels.ts'
 import {
   decodeServiceOwners,
   encodeServiceOwners,
   nextServiceOwners,
   type ServiceOwners
-} from '../../../../store/protocol/service-owners.ts'
-import { NODE_SERVICE_TAGS } from '../../../../store/protocol/service-tags.ts'
+} from '../../../../store/protocol/service/service-owners.ts'
+import { NODE_SERVICE_TAGS } from '../../../../store/protocol/service/service-tags.ts'
 import { computeAssignment } from '../../../../store/service/assignment.ts'
 
 const TAG = `${NODE_SERVICE_TAGS}x`

@@ -3,7 +3,7 @@ import { deepStrictEqual } from 'node:assert'
 import { runInNewContext } from 'node:vm'
 import { expect, test } from 'vitest'
 import { encodeMessage } from '../../../../membership/transport/framing/message-codec.ts'
-import { decodeBuiltInInput, decodeUserValue, encodeUserValue } from '../../../../store/protocol/user-values.ts'
+import { decodeBuiltInInput, decodeUserValue, encodeUserValue } from '../../../../store/protocol/records/user-values.ts'
 
 const sent = (value: unknown): unknown => decodeUserValue(encodeUserValue(value, 'the value'))
 

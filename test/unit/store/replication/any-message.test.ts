@@ -9,15 +9,21 @@
 import fc from 'fast-check'
 import { describe, expect } from 'vitest'
 import type { StoreId } from '../../../../membership/model/configuration.ts'
-import { BodyBytes } from '../../../../store/log/body-bytes.ts'
-import { type EntryChange, type Entry, type EntryBody, type Group, NO_BALLOT } from '../../../../store/log/entries.ts'
-import { encodeBody } from '../../../../store/log/entry-codec.ts'
-import { type Item, packItems, unpackItems } from '../../../../store/log/item-block.ts'
-import { decodeGroupMessage } from '../../../../store/replication/protocol/messages.ts'
-import type { GroupMessage } from '../../../../store/replication/protocol/messages.ts'
-import { entryOf, readSummaries, storedForm, SummaryWriter } from '../../../../store/log/entry-summary.ts'
-import { Journal } from '../../../../store/storage/wal/journal.ts'
-import { rebalanceStatsKey } from '../../../../store/storage/database/layout.ts'
+import { BodyBytes } from '../../../../store/server/log/body-bytes.ts'
+import {
+  type EntryChange,
+  type Entry,
+  type EntryBody,
+  type Group,
+  NO_BALLOT
+} from '../../../../store/server/log/entries.ts'
+import { encodeBody } from '../../../../store/server/log/entry-codec.ts'
+import { type Item, packItems, unpackItems } from '../../../../store/server/log/item-block.ts'
+import { decodeGroupMessage } from '../../../../store/server/replication/protocol/messages.ts'
+import type { GroupMessage } from '../../../../store/server/replication/protocol/messages.ts'
+import { entryOf, readSummaries, storedForm, SummaryWriter } from '../../../../store/server/log/entry-summary.ts'
+import { Journal } from '../../../../store/server/storage/wal/journal.ts'
+import { rebalanceStatsKey } from '../../../../store/server/storage/base/layout.ts'
 import { ballot as ballotOf, of, type ReplicaNet } from './replica-harness.ts'
 import { createNet, test } from './routes.ts'
 import { commit, memoryDatabase, opened } from '../storage/store-harness.ts'

@@ -1,9 +1,9 @@
 /** How a leader's modules send a backlog through the node's window (rule S24), even if the peer loses or drops it. */
 import { expect, test } from 'vitest'
-import { CatchUpWindows } from '../../../../store/partitions/catch-up-windows.ts'
-import { Followers } from '../../../../store/replication/leader/followers.ts'
-import type { Peers } from '../../../../store/replication/state/replica-state.ts'
-import { TransferSender } from '../../../../store/replication/transfer/sender.ts'
+import { CatchUpWindows } from '../../../../store/server/partitions/transfers/catch-up-windows.ts'
+import { Followers } from '../../../../store/server/replication/leader/followers.ts'
+import type { Peers } from '../../../../store/server/replication/state/replica-state.ts'
+import { TransferSender } from '../../../../store/server/replication/transfer/sender.ts'
 import { FakeHost, FakeTerm, GROUP } from './module-harness.ts'
 import { id } from './replica-harness.ts'
 

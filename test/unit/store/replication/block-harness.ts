@@ -4,17 +4,22 @@
  * it stands for. The ack of a declined run stands for nothing, and is left out.
  */
 import type { StoreId } from '../../../../membership/model/index.ts'
-import { NOT_LOGGED } from '../../../../store/log/entry-block.ts'
-import type { StoreWrite } from '../../../../store/log/store-writes.ts'
-import { BlockReceiver } from '../../../../store/partitions/block-receiver.ts'
-import { BlockSender } from '../../../../store/partitions/block-sender.ts'
-import { appendedOf, appendOfRun, type BlockAck, type BlockMessage } from '../../../../store/peers/block-messages.ts'
-import type { Durability } from '../../../../store/replication/protocol/effects.ts'
-import type { GroupMessage } from '../../../../store/replication/protocol/messages.ts'
-import type { Replica } from '../../../../store/replication/replica.ts'
-import type { ReplicaInput } from '../../../../store/replication/state/host.ts'
-import type { LeaseOptions } from '../../../../store/replication/state/leases.ts'
-import type { ReplicaOptions } from '../../../../store/replication/state/replica-state.ts'
+import { NOT_LOGGED } from '../../../../store/server/log/entry-block.ts'
+import type { StoreWrite } from '../../../../store/server/log/store-writes.ts'
+import { BlockReceiver } from '../../../../store/server/partitions/block-receiver.ts'
+import { BlockSender } from '../../../../store/server/partitions/block-sender.ts'
+import {
+  appendedOf,
+  appendOfRun,
+  type BlockAck,
+  type BlockMessage
+} from '../../../../store/server/peers/block-messages.ts'
+import type { Durability } from '../../../../store/server/replication/protocol/effects.ts'
+import type { GroupMessage } from '../../../../store/server/replication/protocol/messages.ts'
+import type { Replica } from '../../../../store/server/replication/replica.ts'
+import type { ReplicaInput } from '../../../../store/server/replication/state/host.ts'
+import type { LeaseOptions } from '../../../../store/server/replication/state/leases.ts'
+import type { ReplicaOptions } from '../../../../store/server/replication/state/replica-state.ts'
 import { entriesOf, received, runsOf } from '../log/blocks.ts'
 import { id, ReplicaNet } from './replica-harness.ts'
 

@@ -1,8 +1,8 @@
 /** Rule S40: what the wall clocks say about the partition time, and what a skip does to leases. */
 import { expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/index.ts'
-import { deadlineOf, type Skip, withSkip } from '../../../../store/protocol/clock-record.ts'
-import { countVotes } from '../../../../store/replication/leader/clock-vote.ts'
+import { deadlineOf, type Skip, withSkip } from '../../../../store/protocol/records/clock-record.ts'
+import { countVotes } from '../../../../store/server/replication/leader/guards/clock-vote.ts'
 
 const [HOUR, YEAR] = [3_600_000, 365 * 86_400_000]
 const byStore = (values: Record<string, number>) => Object.entries(values) as [StoreId, number][]

@@ -5,7 +5,7 @@
  * read before they are on disk.
  */
 import { describe, expect } from 'vitest'
-import type { Entry, Group } from '../../../../store/log/entries.ts'
+import type { Entry, Group } from '../../../../store/server/log/entries.ts'
 import { ballot, bytes, id, type ReplicaNet } from './replica-harness.ts'
 import { formNet, test } from './routes.ts'
 

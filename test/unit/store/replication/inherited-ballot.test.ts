@@ -7,7 +7,7 @@
  * generation late; entering a generation promises nothing.
  */
 import { describe, expect } from 'vitest'
-import { inheritedBallot } from '../../../../store/log/entries.ts'
+import { inheritedBallot } from '../../../../store/server/log/entries.ts'
 import { type Matching, of, type ReplicaNet } from './replica-harness.ts'
 import { formNet, test } from './routes.ts'
 

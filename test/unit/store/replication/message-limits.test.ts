@@ -7,11 +7,16 @@
  */
 import { describe, expect } from 'vitest'
 import { encodeMessage } from '../../../../membership/transport/framing/message-codec.ts'
-import { ReplicaData } from '../../../../store/log/replica-data.ts'
-import { composeDelta, planDelta } from '../../../../store/log/delta.ts'
-import { type Entry, entryBytes, keysOnlyBytes, withoutValues } from '../../../../store/log/entries.ts'
-import { archiveDedupRecords, type DedupRecords, entryOf, readSummaries } from '../../../../store/log/entry-summary.ts'
-import { resolveNodeOptions } from '../../../../store/node/options.ts'
+import { ReplicaData } from '../../../../store/server/log/replica-data.ts'
+import { composeDelta, planDelta } from '../../../../store/server/log/delta.ts'
+import { type Entry, entryBytes, keysOnlyBytes, withoutValues } from '../../../../store/server/log/entries.ts'
+import {
+  archiveDedupRecords,
+  type DedupRecords,
+  entryOf,
+  readSummaries
+} from '../../../../store/server/log/entry-summary.ts'
+import { resolveNodeOptions } from '../../../../store/server/node/setup/options.ts'
 import { ballot, bytes, of, type ReplicaNet } from './replica-harness.ts'
 import { createNet, test } from './routes.ts'
 import { commit, memoryDatabase, opened } from '../storage/store-harness.ts'

@@ -3,20 +3,26 @@
  * only record calls.
  */
 import type { StoreId } from '../../../../membership/model/configuration.ts'
-import { ReplicaData } from '../../../../store/log/replica-data.ts'
-import { type Effect, EffectQueue } from '../../../../store/replication/protocol/effects.ts'
-import type { StoreWrite } from '../../../../store/log/store-writes.ts'
-import type { Ballot } from '../../../../store/protocol/log-position.ts'
-import { type Entry, type EntryBody, type Group, inheritedBallot, NO_BALLOT } from '../../../../store/log/entries.ts'
-import type { GroupMessage } from '../../../../store/replication/protocol/messages.ts'
-import { ReplicaDisk } from '../../../../store/replication/state/disk.ts'
-import type { ReplicaHost, Request } from '../../../../store/replication/state/host.ts'
-import { NONE_CLOSING } from '../../../../store/liveness/roster.ts'
-import { NO_LEASES } from '../../../../store/replication/state/leases.ts'
-import { type PartitionView, ReplicaState } from '../../../../store/replication/state/replica-state.ts'
-import { NO_SLOWDOWN } from '../../../../store/liveness/slowdown.ts'
-import { NO_QUOTAS } from '../../../../store/replication/state/disk-quotas.ts'
-import type { MemberProgress, Phase, Term } from '../../../../store/replication/state/term.ts'
+import { ReplicaData } from '../../../../store/server/log/replica-data.ts'
+import { type Effect, EffectQueue } from '../../../../store/server/replication/protocol/effects.ts'
+import type { StoreWrite } from '../../../../store/server/log/store-writes.ts'
+import type { Ballot } from '../../../../store/protocol/records/log-position.ts'
+import {
+  type Entry,
+  type EntryBody,
+  type Group,
+  inheritedBallot,
+  NO_BALLOT
+} from '../../../../store/server/log/entries.ts'
+import type { GroupMessage } from '../../../../store/server/replication/protocol/messages.ts'
+import { ReplicaDisk } from '../../../../store/server/replication/state/disk.ts'
+import type { ReplicaHost, Request } from '../../../../store/server/replication/state/host.ts'
+import { NONE_CLOSING } from '../../../../store/server/liveness/evidence/roster.ts'
+import { NO_LEASES } from '../../../../store/server/replication/state/leases.ts'
+import { type PartitionView, ReplicaState } from '../../../../store/server/replication/state/replica-state.ts'
+import { NO_SLOWDOWN } from '../../../../store/server/liveness/evidence/slowdown.ts'
+import { NO_QUOTAS } from '../../../../store/server/replication/state/disk-quotas.ts'
+import type { MemberProgress, Phase, Term } from '../../../../store/server/replication/state/term.ts'
 import { id, OPTIONS } from './replica-harness.ts'
 
 /** The module's generation: A, B and C have held the partition since epoch 1. */

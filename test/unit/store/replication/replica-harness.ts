@@ -6,16 +6,16 @@
  */
 import type { StoreId } from '../../../../membership/model/configuration.ts'
 import type { Operation, OperationId } from '../../../../store/protocol/client-messages.ts'
-import { keyText } from '../../../../store/protocol/key-range.ts'
+import { keyText } from '../../../../store/protocol/records/key-range.ts'
 import type {
   CommandReadResult,
   Durability,
   Effect,
   ExpiryRecord,
   ReplicaResponse
-} from '../../../../store/replication/protocol/effects.ts'
-import type { DurableState, StoreWrite } from '../../../../store/log/store-writes.ts'
-import type { Ballot } from '../../../../store/protocol/log-position.ts'
+} from '../../../../store/server/replication/protocol/effects.ts'
+import type { DurableState, StoreWrite } from '../../../../store/server/log/store-writes.ts'
+import type { Ballot } from '../../../../store/protocol/records/log-position.ts'
 import {
   compacted,
   type Entry,
@@ -26,8 +26,8 @@ import {
   NO_BALLOT,
   plainEntry,
   withoutValues
-} from '../../../../store/log/entries.ts'
-import { packItems, unpackItems } from '../../../../store/log/item-block.ts'
+} from '../../../../store/server/log/entries.ts'
+import { packItems, unpackItems } from '../../../../store/server/log/item-block.ts'
 import {
   type DedupRecords,
   entryOf,
@@ -35,21 +35,21 @@ import {
   packDedupRecords,
   readSummaries,
   summaryOf
-} from '../../../../store/log/entry-summary.ts'
-import { LogMemory } from '../../../../store/log/log-memory.ts'
-import { BodyBytes } from '../../../../store/log/body-bytes.ts'
-import { PacketBuilder, unpack } from '../../../../store/peers/packets.ts'
-import type { GroupMessage } from '../../../../store/replication/protocol/messages.ts'
-import { type LeaseOptions, Leases } from '../../../../store/replication/state/leases.ts'
-import type { ReplicaInput } from '../../../../store/replication/state/host.ts'
+} from '../../../../store/server/log/entry-summary.ts'
+import { LogMemory } from '../../../../store/server/log/log-memory.ts'
+import { BodyBytes } from '../../../../store/server/log/body-bytes.ts'
+import { PacketBuilder, unpack } from '../../../../store/server/peers/packets.ts'
+import type { GroupMessage } from '../../../../store/server/replication/protocol/messages.ts'
+import { type LeaseOptions, Leases } from '../../../../store/server/replication/state/leases.ts'
+import type { ReplicaInput } from '../../../../store/server/replication/state/host.ts'
 import {
   type Absence,
   type PartitionView,
   type ReplicaOptions,
   UNSHARED
-} from '../../../../store/replication/state/replica-state.ts'
-import { Replica } from '../../../../store/replication/replica.ts'
-import { itemsOf } from '../../../../store/storage/wal/applied-items.ts'
+} from '../../../../store/server/replication/state/replica-state.ts'
+import { Replica } from '../../../../store/server/replication/replica.ts'
+import { itemsOf } from '../../../../store/server/storage/wal/applied-items.ts'
 
 export const id = (name: string): StoreId => name as StoreId
 export const bytes = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text))

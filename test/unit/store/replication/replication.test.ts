@@ -9,8 +9,8 @@
  * entries still count as bytes.
  */
 import { describe, expect } from 'vitest'
-import { ReplicaData } from '../../../../store/log/replica-data.ts'
-import { type Entry, entryBytes } from '../../../../store/log/entries.ts'
+import { ReplicaData } from '../../../../store/server/log/replica-data.ts'
+import { type Entry, entryBytes } from '../../../../store/server/log/entries.ts'
 import { ballot, id, of } from './replica-harness.ts'
 import { formNet, route, test } from './routes.ts'
 

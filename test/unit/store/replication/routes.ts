@@ -5,9 +5,9 @@
  * Owns the route of the running test.
  */
 import { beforeEach, describe, test as testOnce } from 'vitest'
-import type { Durability } from '../../../../store/replication/protocol/effects.ts'
-import type { LeaseOptions } from '../../../../store/replication/state/leases.ts'
-import type { ReplicaOptions } from '../../../../store/replication/state/replica-state.ts'
+import type { Durability } from '../../../../store/server/replication/protocol/effects.ts'
+import type { LeaseOptions } from '../../../../store/server/replication/state/leases.ts'
+import type { ReplicaOptions } from '../../../../store/server/replication/state/replica-state.ts'
 import { BlockNet } from './block-harness.ts'
 import { ReplicaNet } from './replica-harness.ts'
 

@@ -1,9 +1,9 @@
 /** Rule S17: a run in a block is exactly one append. */
 import { describe, expect, test } from 'vitest'
-import { BLOCK_BYTES } from '../../../../store/log/entry-block.ts'
-import type { Durability } from '../../../../store/replication/protocol/effects.ts'
-import type { GroupMessage } from '../../../../store/replication/protocol/messages.ts'
-import type { ReplicaOptions } from '../../../../store/replication/state/replica-state.ts'
+import { BLOCK_BYTES } from '../../../../store/server/log/entry-block.ts'
+import type { Durability } from '../../../../store/server/replication/protocol/effects.ts'
+import type { GroupMessage } from '../../../../store/server/replication/protocol/messages.ts'
+import type { ReplicaOptions } from '../../../../store/server/replication/state/replica-state.ts'
 import { blockOf, type Run, runOf, writeOf } from '../log/blocks.ts'
 import { BlockNet } from './block-harness.ts'
 import { ballot, type Envelope, id, of } from './replica-harness.ts'

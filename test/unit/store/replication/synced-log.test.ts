@@ -1,10 +1,10 @@
 /**
- * Durability 'os' (store/replication/state/disk.ts): what is still synced, and what an ack reports.
+ * Durability 'os' (store/server/replication/state/disk.ts): what is still synced, and what an ack reports.
  *
  * Mutation caught: the expiry index is trimmed before the removals are synced.
  */
 import { describe, expect } from 'vitest'
-import type { Durability } from '../../../../store/replication/protocol/effects.ts'
+import type { Durability } from '../../../../store/server/replication/protocol/effects.ts'
 import { brief, of, type ReplicaNet } from './replica-harness.ts'
 import { formNet, test } from './routes.ts'
 

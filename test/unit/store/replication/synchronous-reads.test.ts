@@ -8,14 +8,14 @@
  */
 import { describe, expect, test, vi } from 'vitest'
 import type { Database } from '../../../../membership/environment/environment.ts'
-import { DiskTasks } from '../../../../store/partitions/disk-tasks.ts'
-import type { ReplicaInput } from '../../../../store/replication/state/host.ts'
-import { StoreReader } from '../../../../store/storage/reads/reader.ts'
-import type { Deleter } from '../../../../store/storage/database/deleter.ts'
-import { KEYS_PER_REQUEST_MAX } from '../../../../store/storage/reads/key-reader.ts'
-import { encodeValue } from '../../../../store/storage/database/layout.ts'
-import { FAST_MS, STALL_MS, STALLED_MS, THREADS_MS } from '../../../../store/storage/reads/read-cost.ts'
-import type { StoreIndex } from '../../../../store/storage/database/store-index.ts'
+import { DiskTasks } from '../../../../store/server/partitions/disk/disk-tasks.ts'
+import type { ReplicaInput } from '../../../../store/server/replication/state/host.ts'
+import { StoreReader } from '../../../../store/server/storage/reads/reader.ts'
+import type { Deleter } from '../../../../store/server/storage/database/deleter.ts'
+import { KEYS_PER_REQUEST_MAX } from '../../../../store/server/storage/reads/key-reader.ts'
+import { encodeValue } from '../../../../store/server/storage/base/layout.ts'
+import { FAST_MS, STALL_MS, STALLED_MS, THREADS_MS } from '../../../../store/server/storage/reads/read-cost.ts'
+import type { StoreIndex } from '../../../../store/server/storage/database/store-index.ts'
 import { segmentReaderOf } from '../storage/store-harness.ts'
 
 const bytes = (text: string): Uint8Array => Buffer.from(text)

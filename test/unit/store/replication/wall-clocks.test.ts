@@ -1,8 +1,8 @@
 /** Rule S40: a node learns of every step of a clock that it has read. */
 import { expect, test } from 'vitest'
 import type { StoreId } from '../../../../membership/model/index.ts'
-import type { ClockMessage } from '../../../../store/replication/protocol/clock-messages.ts'
-import { WallClocks } from '../../../../store/replication/state/wall-clocks.ts'
+import type { ClockMessage } from '../../../../store/server/replication/protocol/clock-messages.ts'
+import { WallClocks } from '../../../../store/server/replication/state/wall-clocks.ts'
 
 const [A, B] = ['a', 'b'] as [StoreId, StoreId]
 const [HOUR_MS, YEAR_MS] = [3_600_000, 365 * 86_400_000]

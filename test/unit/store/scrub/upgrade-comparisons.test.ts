@@ -1,7 +1,7 @@
 /** When a leader compares its replicas after an upgrade (rule D7). */
 import { expect, test } from 'vitest'
 import type { ScrubResult } from '../../../../store/protocol/scrub-messages.ts'
-import { compareAfterUpgrade } from '../../../../store/scrub/upgrade-comparisons.ts'
+import { compareAfterUpgrade } from '../../../../store/server/scrub/upgrade-comparisons.ts'
 
 const DAY_MS = 24 * 60 * 60 * 1000
 

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../membership/environment/index.ts'
 import type { MemberId } from '../../../../membership/model/index.ts'
-import type { CallResult } from '../../../../store/protocol/service-messages.ts'
+import type { CallResult } from '../../../../store/protocol/service/service-messages.ts'
 import { CallLedger } from '../../../../store/service/call-ledger.ts'
 import { seedsToRun } from '../../../effort.ts'
 

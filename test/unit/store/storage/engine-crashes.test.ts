@@ -11,14 +11,14 @@ import { describe, test } from 'vitest'
 import { delay } from '../../../../membership/environment/index.ts'
 import type { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import { StoreError } from '../../../../store/base/errors.ts'
-import { BodyBytes } from '../../../../store/log/body-bytes.ts'
-import { compacted, type Entry, isKeysOnly, plainEntry, withoutValues } from '../../../../store/log/entries.ts'
-import { BlockWriter } from '../../../../store/log/entry-block.ts'
-import { type Item, unpackItems } from '../../../../store/log/item-block.ts'
-import { checksumOf } from '../../../../store/storage/checksum.ts'
-import { BLOCK_LEVEL, FIRST_LEVEL } from '../../../../store/protocol/levels.ts'
-import { pagesOf } from '../../../../store/storage/database/batches.ts'
-import { DatabaseSegments } from '../../../../store/storage/segments/database-segments.ts'
+import { BodyBytes } from '../../../../store/server/log/body-bytes.ts'
+import { compacted, type Entry, isKeysOnly, plainEntry, withoutValues } from '../../../../store/server/log/entries.ts'
+import { BlockWriter } from '../../../../store/server/log/entry-block.ts'
+import { type Item, unpackItems } from '../../../../store/server/log/item-block.ts'
+import { checksumOf } from '../../../../store/server/storage/base/checksum.ts'
+import { BLOCK_LEVEL, FIRST_LEVEL } from '../../../../store/protocol/cluster/levels.ts'
+import { pagesOf } from '../../../../store/server/storage/base/batches.ts'
+import { DatabaseSegments } from '../../../../store/server/storage/segments/database-segments.ts'
 import {
   BINARY,
   replicaKey,
@@ -29,9 +29,9 @@ import {
   ranges,
   segmentOf,
   userKeyLength
-} from '../../../../store/storage/database/layout.ts'
-import { weightOf } from '../../../../store/storage/segments/segment-table.ts'
-import { StoreWriter } from '../../../../store/storage/wal/writer.ts'
+} from '../../../../store/server/storage/base/layout.ts'
+import { weightOf } from '../../../../store/server/storage/segments/segment-table.ts'
+import { StoreWriter } from '../../../../store/server/storage/wal/writer.ts'
 import { seedsToRun } from '../../../effort.ts'
 import { type DiskFault, EngineHost, PLACES, type RunningStore, type SegmentPlace } from './engine-host.ts'
 import {

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import type { Database, Environment } from '../../../../membership/environment/environment.ts'
 import type { StoreError } from '../../../../store/base/errors.ts'
-import { type OpenedStore, openStore } from '../../../../store/storage/directory/open.ts'
+import { type OpenedStore, openStore } from '../../../../store/server/storage/directory/open.ts'
 import type { Disk } from '../../../../store/testing/world/disk.ts'
 import { Simulation } from '../../../../store/testing/world/simulation.ts'
 import { SimulatedSegments } from './simulated-segments.ts'

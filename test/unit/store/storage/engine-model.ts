@@ -6,8 +6,8 @@
  */
 import type { StoreId } from '../../../../membership/model/configuration.ts'
 import type { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
-import { BytePool } from '../../../../store/log/byte-pool.ts'
-import type { DurableState, StoreWrite } from '../../../../store/log/store-writes.ts'
+import { BytePool } from '../../../../store/server/log/byte-pool.ts'
+import type { DurableState, StoreWrite } from '../../../../store/server/log/store-writes.ts'
 import {
   type EntryChange,
   type Entry,
@@ -16,13 +16,13 @@ import {
   eraOf,
   NO_BALLOT,
   withoutValues
-} from '../../../../store/log/entries.ts'
-import { type BlockWriter, NOT_LOGGED } from '../../../../store/log/entry-block.ts'
-import { retainedBody } from '../../../../store/log/entry-codec.ts'
-import { type Item, packItems } from '../../../../store/log/item-block.ts'
-import { LEVELS } from '../../../../store/protocol/levels.ts'
-import { packDedupRecords, summaryOf } from '../../../../store/log/entry-summary.ts'
-import { HASHED_BYTES_MIN } from '../../../../store/storage/wal/logged-entries.ts'
+} from '../../../../store/server/log/entries.ts'
+import { type BlockWriter, NOT_LOGGED } from '../../../../store/server/log/entry-block.ts'
+import { retainedBody } from '../../../../store/server/log/entry-codec.ts'
+import { type Item, packItems } from '../../../../store/server/log/item-block.ts'
+import { LEVELS } from '../../../../store/protocol/cluster/levels.ts'
+import { packDedupRecords, summaryOf } from '../../../../store/server/log/entry-summary.ts'
+import { HASHED_BYTES_MIN } from '../../../../store/server/storage/wal/logged-entries.ts'
 
 export interface ReplicaModel {
   readonly number: number

@@ -1,7 +1,7 @@
 /** The monitor against a model of libuv's pool: a first-in, first-out queue in front of a few threads. */
 import { describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../../membership/environment/index.ts'
-import { PoolMonitor } from '../../../../store/storage/pool-monitor.ts'
+import { PoolMonitor } from '../../../../store/server/storage/base/pool-monitor.ts'
 import { seedsToRun } from '../../../effort.ts'
 
 class Model {

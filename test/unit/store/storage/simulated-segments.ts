@@ -17,7 +17,7 @@ import {
   type SegmentAppender,
   segmentName,
   type SegmentStore
-} from '../../../../store/storage/segments/segment-store.ts'
+} from '../../../../store/server/storage/segments/segment-store.ts'
 
 interface Write {
   readonly offset: number

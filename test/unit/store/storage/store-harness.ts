@@ -3,12 +3,12 @@ import { MemoryLevel } from 'memory-level'
 import type { Clock, Database } from '../../../../membership/environment/environment.ts'
 import { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
-import { BodyBytes } from '../../../../store/log/body-bytes.ts'
-import type { StoreWrite } from '../../../../store/log/store-writes.ts'
-import { DatabaseSegments } from '../../../../store/storage/segments/database-segments.ts'
-import type { StorageEngine } from '../../../../store/storage/engine.ts'
-import { type OpenedStore, type OpenOptions, openStore } from '../../../../store/storage/directory/open.ts'
-import { SegmentReader } from '../../../../store/storage/reads/segment-reader.ts'
+import { BodyBytes } from '../../../../store/server/log/body-bytes.ts'
+import type { StoreWrite } from '../../../../store/server/log/store-writes.ts'
+import { DatabaseSegments } from '../../../../store/server/storage/segments/database-segments.ts'
+import type { StorageEngine } from '../../../../store/server/storage/engine.ts'
+import { type OpenedStore, type OpenOptions, openStore } from '../../../../store/server/storage/directory/open.ts'
+import { SegmentReader } from '../../../../store/server/storage/reads/segment-reader.ts'
 
 /** A frozen clock. */
 export const STILL: Clock = { now: () => 0, wallNow: () => 0, setTimer: () => () => {} }

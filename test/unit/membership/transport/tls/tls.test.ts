@@ -14,7 +14,7 @@ import type { WebSocketTransportOptions } from '../../../../../membership/transp
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { fillSessionOptions } from '../../../../../store/client/options.ts'
+import { fillSessionOptions } from '../../../../../store/client/base/options.ts'
 import { Runner } from '../../../../../store/client/calls/runner.ts'
 import { CLUSTER, EXPIRED, STRANGER } from './certificates.ts'
 

@@ -3,14 +3,14 @@ import { SeededRandom } from '../../../../../membership/environment/index.ts'
 import { StoreError } from '../../../../../store/base/errors.ts'
 import { blamesFromNow } from '../../../../../store/client/calls/blame.ts'
 import type { Runner } from '../../../../../store/client/calls/runner.ts'
-import { runCommand } from '../../../../../store/client/commands.ts'
+import { runCommand } from '../../../../../store/client/requests/commands.ts'
 import {
   describeFailure,
   faultOf,
   messageChain,
   RetryLaterError
 } from '../../../../../store/client/queue/job-errors.ts'
-import { BUILT_IN } from '../../../../../store/protocol/built-in-inputs.ts'
+import { BUILT_IN } from '../../../../../store/protocol/records/built-in-inputs.ts'
 import { encodeFailure } from '../../../../../store/protocol/command-outcome.ts'
 import { seedsToRun } from '../../../../effort.ts'
 

@@ -1,17 +1,23 @@
 /** Purging and removing queues, and the rule that a queue with jobs is always listed. */
 import { describe, expect, test } from 'vitest'
 import { RECORDS } from '../../../../../store/client/calls/call.ts'
-import { runCommand } from '../../../../../store/client/commands.ts'
+import { runCommand } from '../../../../../store/client/requests/commands.ts'
 import { INTERNALS } from '../../../../../store/client/internals.ts'
 import { ShardReader } from '../../../../../store/client/queue/inspect.ts'
 import { occupiedQueues } from '../../../../../store/client/queue/occupancy.ts'
-import { recordPages } from '../../../../../store/client/records.ts'
+import { recordPages } from '../../../../../store/client/requests/records.ts'
 import type { Client, Job, Queue } from '../../../../../store/index.ts'
-import { prefixEnd } from '../../../../../store/protocol/key-range.ts'
-import { nameKey, QUEUE_COMMAND, shardOfJob, shardPrefix, SHARDS } from '../../../../../store/protocol/queue-records.ts'
+import { prefixEnd } from '../../../../../store/protocol/records/key-range.ts'
+import {
+  nameKey,
+  QUEUE_COMMAND,
+  shardOfJob,
+  shardPrefix,
+  SHARDS
+} from '../../../../../store/protocol/records/queue-records.ts'
 import { PURGE_STATES, PURGED_JOBS_MAX, SEAL_PATH } from '../../../../../store/protocol/queue-removal.ts'
 import { entriesOf } from '../../../../../store/protocol/scan-messages.ts'
-import { WIRE_LIMITS } from '../../../../../store/protocol/wire-limits.ts'
+import { WIRE_LIMITS } from '../../../../../store/protocol/records/wire-limits.ts'
 import { createTestWorld } from '../../../../../store/testing/index.ts'
 import { seedsToRun } from '../../../../effort.ts'
 import { inWorld, list, never, range } from './world.ts'

@@ -11,7 +11,7 @@ import type {
   FetchRequest,
   Pages,
   PartitionGroup
-} from '../../../../../store/client/ranges/page-fetcher.ts'
+} from '../../../../../store/client/requests/page-fetcher.ts'
 import {
   MergedScan,
   type MergedScanOptions,
@@ -19,9 +19,9 @@ import {
   SCAN_BYTES_MAX
 } from '../../../../../store/client/ranges/scan.ts'
 import { StoreError } from '../../../../../store/base/errors.ts'
-import { after, before, EVERYTHING } from '../../../../../store/protocol/key-range.ts'
+import { after, before, EVERYTHING } from '../../../../../store/protocol/records/key-range.ts'
 import { isPageOf, NOT_COVERED, type Page } from '../../../../../store/protocol/scan-messages.ts'
-import { WIRE_LIMITS } from '../../../../../store/protocol/wire-limits.ts'
+import { WIRE_LIMITS } from '../../../../../store/protocol/records/wire-limits.ts'
 import { scaled } from '../../../../effort.ts'
 
 const PARTITIONS = 128

@@ -1,7 +1,7 @@
 /** A client states its release, and gives up on a cluster that is too old for it or refuses it. */
 import { expect, test } from 'vitest'
 import { RELEASE_VERSION } from '../../../../../membership/base/index.ts'
-import { LEVELS } from '../../../../../store/protocol/levels.ts'
+import { LEVELS } from '../../../../../store/protocol/cluster/levels.ts'
 import { FakeCluster, Fixture, watch } from '../fixture.ts'
 
 function atLevel(cluster: FakeCluster, level: number): FakeCluster {

@@ -1,9 +1,9 @@
 /** How a watch with `initial` merges chunks with changes. The test plays the node and the range reads. */
 import { expect, test, vi } from 'vitest'
-import { type RangeBounds, rangeOf } from '../../../../../store/protocol/key-range.ts'
+import { type RangeBounds, rangeOf } from '../../../../../store/protocol/records/key-range.ts'
 import { WATCH_SOURCE } from '../../../../../store/client/watch/source.ts'
 import { StoreError } from '../../../../../store/base/errors.ts'
-import { WIRE_LIMITS } from '../../../../../store/protocol/wire-limits.ts'
+import { WIRE_LIMITS } from '../../../../../store/protocol/records/wire-limits.ts'
 import { Fixture } from '../fixture.ts'
 import { ScriptedStream } from './scripted-stream.ts'
 

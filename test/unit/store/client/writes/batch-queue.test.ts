@@ -2,7 +2,7 @@
 import { describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/index.ts'
 import { BatchQueue } from '../../../../../store/client/writes/batch-queue.ts'
-import type { CallOptions } from '../../../../../store/client/options.ts'
+import type { CallOptions } from '../../../../../store/client/base/options.ts'
 import { StoreError } from '../../../../../store/base/errors.ts'
 import { ManualClock } from '../fixture.ts'
 

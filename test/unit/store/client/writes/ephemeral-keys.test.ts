@@ -1,10 +1,16 @@
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { partitionOf } from '../../../../../ring/index.ts'
 import { INTERNALS } from '../../../../../store/client/internals.ts'
-import { recordPages, writeRecords } from '../../../../../store/client/records.ts'
+import { recordPages, writeRecords } from '../../../../../store/client/requests/records.ts'
 import type { Client } from '../../../../../store/index.ts'
-import { ENDED, leaseKey, SESSIONS_PREFIX, stateKey, tieKey } from '../../../../../store/protocol/ephemeral-records.ts'
-import { prefixEnd } from '../../../../../store/protocol/key-range.ts'
+import {
+  ENDED,
+  leaseKey,
+  SESSIONS_PREFIX,
+  stateKey,
+  tieKey
+} from '../../../../../store/protocol/records/ephemeral-records.ts'
+import { prefixEnd } from '../../../../../store/protocol/records/key-range.ts'
 import { createTestWorld } from '../../../../../store/testing/index.ts'
 import { inWorld, range } from '../queue/world.ts'
 

@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { NO_BALLOT } from '../../../../../store/log/entries.ts'
-import { EntryChanges, KeyFilter } from '../../../../../store/node/watch/entry-changes.ts'
+import { NO_BALLOT } from '../../../../../store/server/log/entries.ts'
+import { EntryChanges, KeyFilter } from '../../../../../store/server/node/watch/entry-changes.ts'
 import { packEntry } from '../../../../../store/protocol/packed-changes.ts'
 
 test('a batch is filtered and packed once per prefix, however many streams have that prefix', () => {

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import type { Remote } from '../../../../../membership/environment/environment.ts'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
 import { nextTurn, silentLog } from '../../../../../membership/environment/system.ts'
-import { WatchHandler, type WatchHandlerComponents } from '../../../../../store/node/watch/handler.ts'
+import { WatchHandler, type WatchHandlerComponents } from '../../../../../store/server/node/watch/handler.ts'
 import { ManualClock, NotingTransport } from '../../client/fixture.ts'
 
 const SUBSCRIPTION = { credit: 0, partitions: [], positions: [] }

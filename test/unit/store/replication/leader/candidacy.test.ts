@@ -4,10 +4,10 @@
  */
 import { describe, expect } from 'vitest'
 import type { StoreId } from '../../../../../membership/model/configuration.ts'
-import { isQuorum } from '../../../../../store/protocol/promise-quorum.ts'
+import { isQuorum } from '../../../../../store/protocol/cluster/promise-quorum.ts'
 import { majorityOf } from '../../../../../membership/model/voters.ts'
-import type { Ballot } from '../../../../../store/protocol/log-position.ts'
-import { type Entry, inheritedBallot } from '../../../../../store/log/entries.ts'
+import type { Ballot } from '../../../../../store/protocol/records/log-position.ts'
+import { type Entry, inheritedBallot } from '../../../../../store/server/log/entries.ts'
 import { of, type ReplicaNet } from '../replica-harness.ts'
 import { formNet, test } from '../routes.ts'
 

@@ -4,7 +4,7 @@
  */
 import { describe, expect } from 'vitest'
 import type { Operation, OperationId } from '../../../../../store/protocol/client-messages.ts'
-import { Conditions } from '../../../../../store/replication/leader/conditions.ts'
+import { Conditions } from '../../../../../store/server/replication/leader/guards/conditions.ts'
 import { FakeHost, FakeTerm } from '../module-harness.ts'
 import { bytes, of, put, type ReplicaNet } from '../replica-harness.ts'
 import { formNet, test } from '../routes.ts'

@@ -1,6 +1,6 @@
 /** A leader or candidate whose generation has ended without it, and which no member of its group will tell. */
 import { expect } from 'vitest'
-import type { GroupMessage } from '../../../../../store/replication/protocol/messages.ts'
+import type { GroupMessage } from '../../../../../store/server/replication/protocol/messages.ts'
 import { of, type ReplicaNet } from '../replica-harness.ts'
 import { createNet, test } from '../routes.ts'
 

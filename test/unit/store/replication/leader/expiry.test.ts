@@ -8,7 +8,7 @@
  */
 import fc from 'fast-check'
 import { expect } from 'vitest'
-import { expiryOf } from '../../../../../store/replication/leader/expiry.ts'
+import { expiryOf } from '../../../../../store/server/replication/leader/guards/expiry.ts'
 import { bytes, id, of, type ReplicaNet } from '../replica-harness.ts'
 import { formNet, test } from '../routes.ts'
 

@@ -1,7 +1,7 @@
 /** The invariants of a leader's record of a follower, and the way back from lagging. */
 import { expect, test } from 'vitest'
-import { FollowerProgress } from '../../../../../store/replication/leader/follower-progress.ts'
-import { RetryTimer } from '../../../../../store/replication/state/retry-timer.ts'
+import { FollowerProgress } from '../../../../../store/server/replication/leader/follower-progress.ts'
+import { RetryTimer } from '../../../../../store/server/replication/state/retry-timer.ts'
 import { ReplicaNet } from '../replica-harness.ts'
 
 const LAST = 5

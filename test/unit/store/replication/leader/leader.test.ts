@@ -7,7 +7,7 @@
  * while serving; the first store of generation 0 requests promises; a promise reports truncated entries.
  */
 import { describe, expect } from 'vitest'
-import { compareBallots, NO_BALLOT, type Entry } from '../../../../../store/log/entries.ts'
+import { compareBallots, NO_BALLOT, type Entry } from '../../../../../store/server/log/entries.ts'
 import { ballot, of, put } from '../replica-harness.ts'
 import { createNet, formNet, test } from '../routes.ts'
 

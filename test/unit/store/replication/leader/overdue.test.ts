@@ -4,7 +4,7 @@
  */
 import { describe, expect } from 'vitest'
 import type { Operation } from '../../../../../store/protocol/client-messages.ts'
-import { LOCK_WAIT_MS_MAX } from '../../../../../store/replication/leader/transactions/locks.ts'
+import { LOCK_WAIT_MS_MAX } from '../../../../../store/server/replication/leader/guards/locks.ts'
 import { bytes, of, put, type ReplicaNet } from '../replica-harness.ts'
 import { formNet, test } from '../routes.ts'
 import { check, Partitions } from './transactions/harness.ts'

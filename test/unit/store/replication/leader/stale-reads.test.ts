@@ -1,8 +1,8 @@
 /** Rule X8 against a model that compares every read with every later change. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { ReplicaData } from '../../../../../store/log/replica-data.ts'
-import { changedSinceRead } from '../../../../../store/replication/leader/stale-reads.ts'
+import { ReplicaData } from '../../../../../store/server/log/replica-data.ts'
+import { changedSinceRead } from '../../../../../store/server/replication/leader/guards/stale-reads.ts'
 import { ballot } from '../replica-harness.ts'
 
 const key = fc.array(fc.constantFrom(0, 1, 2, 255), { maxLength: 3 }).map(bytes => Uint8Array.from(bytes))

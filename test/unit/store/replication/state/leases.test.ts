@@ -6,8 +6,8 @@
  * again after a disk read; a new leader does not wait, or ignores drift.
  */
 import { describe, expect } from 'vitest'
-import { Leases } from '../../../../../store/replication/state/leases.ts'
-import { LeaseMessage } from '../../../../../store/replication/protocol/lease-messages.ts'
+import { Leases } from '../../../../../store/server/replication/state/leases.ts'
+import { LeaseMessage } from '../../../../../store/server/replication/protocol/lease-messages.ts'
 import { id, of, type ReplicaNet } from '../replica-harness.ts'
 import { formNet, test } from '../routes.ts'
 

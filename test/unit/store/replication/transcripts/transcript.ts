@@ -2,10 +2,10 @@
  * Runs a script of commands on the replicas of one partition, and writes below each command what it has caused. The
  * idea is that of the data-driven tests in etcd/raft. README.md lists the commands.
  */
-import type { Ballot } from '../../../../../store/protocol/log-position.ts'
-import type { Effect } from '../../../../../store/replication/protocol/effects.ts'
-import type { GroupMessage } from '../../../../../store/replication/protocol/messages.ts'
-import type { Replica } from '../../../../../store/replication/replica.ts'
+import type { Ballot } from '../../../../../store/protocol/records/log-position.ts'
+import type { Effect } from '../../../../../store/server/replication/protocol/effects.ts'
+import type { GroupMessage } from '../../../../../store/server/replication/protocol/messages.ts'
+import type { Replica } from '../../../../../store/server/replication/replica.ts'
 import { bodyText, id, of, ReplicaNet } from '../replica-harness.ts'
 
 /** Returns the script with its recorded output, the indented lines, replaced by what happens now. */

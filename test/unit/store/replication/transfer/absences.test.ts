@@ -1,7 +1,7 @@
 /** How each process times the absence of a store. */
 import { describe, expect, test } from 'vitest'
 import type { StoreId } from '../../../../../membership/model/configuration.ts'
-import { Absences } from '../../../../../store/replication/transfer/grace-period.ts'
+import { Absences } from '../../../../../store/server/replication/transfer/grace-period.ts'
 
 const GRACE_MS = 1000
 const departures = (stores: Record<string, number>): ReadonlyMap<StoreId, number> =>

@@ -1,6 +1,6 @@
 /** Rule D6: a handover compares a receiver with the leader, unless all its data is known to come from that leader. */
 import { expect, vi } from 'vitest'
-import { Verification } from '../../../../../store/replication/transfer/verification.ts'
+import { Verification } from '../../../../../store/server/replication/transfer/verification.ts'
 import { of, type ReplicaNet } from '../replica-harness.ts'
 import { formNet, test } from '../routes.ts'
 

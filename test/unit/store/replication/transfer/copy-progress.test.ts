@@ -1,6 +1,6 @@
 /** What counts as the progress of a transfer, and when its size can be estimated. */
 import { expect, test } from 'vitest'
-import { CopyProgress } from '../../../../../store/replication/transfer/copy-progress.ts'
+import { CopyProgress } from '../../../../../store/server/replication/transfer/copy-progress.ts'
 
 /** Sends chunks of 100 bytes that end with these keys. */
 function send(progress: CopyProgress, ...keys: string[]): CopyProgress {

@@ -8,8 +8,8 @@
  * window; the log drops entries that a receiver needs; a leader keeps leading while it receives a transfer.
  */
 import { describe, expect } from 'vitest'
-import { unpackItems } from '../../../../../store/log/item-block.ts'
-import type { GroupMessage } from '../../../../../store/replication/protocol/messages.ts'
+import { unpackItems } from '../../../../../store/server/log/item-block.ts'
+import type { GroupMessage } from '../../../../../store/server/replication/protocol/messages.ts'
 import { ballot, id, type Matching, of, OPTIONS, type ReplicaNet } from '../replica-harness.ts'
 import { createNet, formNet, test } from '../routes.ts'
 

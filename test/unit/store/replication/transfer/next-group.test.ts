@@ -1,6 +1,6 @@
 /** Interim groups: stores that cannot take a replica hold back only their own (rule S16). */
 import { expect, vi } from 'vitest'
-import { nextMembers } from '../../../../../store/replication/transfer/next-group.ts'
+import { nextMembers } from '../../../../../store/server/replication/transfer/next-group.ts'
 import { id, of, OPTIONS, type ReplicaNet } from '../replica-harness.ts'
 import { createNet, test } from '../routes.ts'
 

@@ -1,8 +1,8 @@
 /** A small replica is pushed behind its first request (rule S20), and an untouched group stays settled (rule S21). */
 import { describe, expect, vi } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
-import { Handover } from '../../../../../store/replication/transfer/handover.ts'
-import { Verification } from '../../../../../store/replication/transfer/verification.ts'
+import { Handover } from '../../../../../store/server/replication/transfer/handover.ts'
+import { Verification } from '../../../../../store/server/replication/transfer/verification.ts'
 import { id, of, type ReplicaNet } from '../replica-harness.ts'
 import { createNet, test } from '../routes.ts'
 

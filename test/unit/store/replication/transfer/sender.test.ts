@@ -1,6 +1,6 @@
 /** The invariants of a transfer's sender detect a broken state, and the replica's invariants include them. */
 import { expect, test, vi } from 'vitest'
-import { TransferSender } from '../../../../../store/replication/transfer/sender.ts'
+import { TransferSender } from '../../../../../store/server/replication/transfer/sender.ts'
 import { FakeHost, FakeTerm, viewOf } from '../module-harness.ts'
 import { id, ReplicaNet } from '../replica-harness.ts'
 

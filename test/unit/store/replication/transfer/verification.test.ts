@@ -1,6 +1,6 @@
 /** What the findings of a comparison allow (rule D6). */
 import { expect } from 'vitest'
-import { verdictOn } from '../../../../../store/replication/transfer/verification.ts'
+import { verdictOn } from '../../../../../store/server/replication/transfer/verification.ts'
 import { id } from '../replica-harness.ts'
 import { createNet, test } from '../routes.ts'
 

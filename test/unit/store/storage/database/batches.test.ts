@@ -2,7 +2,7 @@
 import { MemoryLevel } from 'memory-level'
 import { expect, test, vi } from 'vitest'
 import type { Database } from '../../../../../membership/environment/index.ts'
-import { deleteRange } from '../../../../../store/storage/database/batches.ts'
+import { deleteRange } from '../../../../../store/server/storage/base/batches.ts'
 import { ManualClock } from '../../client/fixture.ts'
 
 test('deletes a range without reading the deleted part again', async () => {

@@ -9,9 +9,14 @@ import { MemoryLevel } from 'memory-level'
 import { describe, expect, onTestFinished, test } from 'vitest'
 import type { Database } from '../../../../../membership/environment/environment.ts'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
-import { LOG_BYTES } from '../../../../../store/storage/database/batch-chain.ts'
-import { priceOf, writtenBetween } from '../../../../../store/storage/database/compaction-cost.ts'
-import { compactable, compactIfLarge, Compactor, CREDIT } from '../../../../../store/storage/database/compactor.ts'
+import { LOG_BYTES } from '../../../../../store/server/storage/base/batch-chain.ts'
+import { priceOf, writtenBetween } from '../../../../../store/server/storage/database/compaction-cost.ts'
+import {
+  compactable,
+  compactIfLarge,
+  Compactor,
+  CREDIT
+} from '../../../../../store/server/storage/database/compactor.ts'
 import {
   checkpointKey,
   dataKey,
@@ -21,7 +26,7 @@ import {
   ranges,
   type RecordRange,
   userKeyOfIndex
-} from '../../../../../store/storage/database/layout.ts'
+} from '../../../../../store/server/storage/base/layout.ts'
 
 const MIB = 1024 * 1024
 

@@ -1,8 +1,8 @@
 /** Frames wait to be indexed together, but none is lost, changed or reordered. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { FrameBacklog } from '../../../../../store/storage/database/frame-backlog.ts'
-import type { AppliedEntries } from '../../../../../store/storage/wal/logged-entries.ts'
+import { FrameBacklog } from '../../../../../store/server/storage/database/frame-backlog.ts'
+import type { AppliedEntries } from '../../../../../store/server/storage/wal/logged-entries.ts'
 
 const noops = (count: number): AppliedEntries => Array.from({ length: count }, () => ({ kind: 'noop' }))
 

@@ -1,8 +1,8 @@
 /** The index remembers each partition's open block, and must not use it after any other change. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { summaryOf } from '../../../../../store/log/entry-summary.ts'
-import { LogIndex } from '../../../../../store/storage/database/log-index.ts'
+import { summaryOf } from '../../../../../store/server/log/entry-summary.ts'
+import { LogIndex } from '../../../../../store/server/storage/database/log-index.ts'
 import { ballot } from '../../replication/replica-harness.ts'
 
 const REPLICAS = [

@@ -1,8 +1,8 @@
 /** Membership's records are where `sublevel()` put them in earlier releases, whatever an engine does with sublevels. */
 import { expect, test } from 'vitest'
 import type { Database } from '../../../../../membership/environment/environment.ts'
-import { BINARY } from '../../../../../store/storage/database/layout.ts'
-import { membershipRecords } from '../../../../../store/storage/database/membership-records.ts'
+import { BINARY } from '../../../../../store/server/storage/base/layout.ts'
+import { membershipRecords } from '../../../../../store/server/storage/database/membership-records.ts'
 import { memoryDatabase } from '../store-harness.ts'
 
 const OPTIONS = { keyEncoding: 'utf8', valueEncoding: 'view' } as const

@@ -1,8 +1,8 @@
 /** A memtable with packed items behaves like a map of finished records. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { keyText } from '../../../../../store/protocol/key-range.ts'
-import type { DatabaseChange } from '../../../../../store/storage/database/batches.ts'
+import { keyText } from '../../../../../store/protocol/records/key-range.ts'
+import type { DatabaseChange } from '../../../../../store/server/storage/base/batches.ts'
 import {
   dataKey,
   dataKeyOfText,
@@ -11,9 +11,9 @@ import {
   expiryKey,
   type Pointer,
   stateKey
-} from '../../../../../store/storage/database/layout.ts'
-import { CHECKSUM_BYTES, writeChecksum } from '../../../../../store/storage/checksum.ts'
-import { Memtable } from '../../../../../store/storage/database/memtable.ts'
+} from '../../../../../store/server/storage/base/layout.ts'
+import { CHECKSUM_BYTES, writeChecksum } from '../../../../../store/server/storage/base/checksum.ts'
+import { Memtable } from '../../../../../store/server/storage/database/memtable.ts'
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
 const textOf = ([key, record]: DatabaseChange): string => `${hex(key)} ${record === null ? 'deleted' : hex(record)}`

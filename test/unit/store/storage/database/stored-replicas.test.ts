@@ -1,6 +1,6 @@
 /** Which slots of transactions a checkpoint may change without reading them. */
 import { expect, test } from 'vitest'
-import { StoredReplicas } from '../../../../../store/storage/database/stored-replicas.ts'
+import { StoredReplicas } from '../../../../../store/server/storage/database/stored-replicas.ts'
 
 const SLOT = 'coterie.transaction/0'
 

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { MemoryLevel } from 'memory-level'
 import { expect, onTestFinished, test } from 'vitest'
 import { createRealClock, type Database } from '../../../../../membership/environment/index.ts'
-import { writeScratchFile, writeScratchKey } from '../../../../../store/storage/directory/disk-tests.ts'
+import { writeScratchFile, writeScratchKey } from '../../../../../store/server/storage/directory/disk-tests.ts'
 
 test('a scratch file is removed, even if a crash has left one, and a missing directory is an error', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'coterie-'))

@@ -8,12 +8,12 @@ import { join } from 'node:path'
 import { beforeAll, describe, expect, test } from 'vitest'
 import { asBuffer } from '../../../../../membership/base/index.ts'
 import { silentLog } from '../../../../../membership/environment/system.ts'
-import { read48 } from '../../../../../store/log/big-endian.ts'
-import { BodyBytes } from '../../../../../store/log/body-bytes.ts'
-import { encodeBody } from '../../../../../store/log/entry-codec.ts'
-import { ballotEnd, readBallot } from '../../../../../store/log/entry-summary.ts'
-import type { DatabaseRecord } from '../../../../../store/storage/database/batches.ts'
-import { CHECKSUM_BYTES, writeChecksum, verifyChecksum } from '../../../../../store/storage/checksum.ts'
+import { read48 } from '../../../../../store/server/log/big-endian.ts'
+import { BodyBytes } from '../../../../../store/server/log/body-bytes.ts'
+import { encodeBody } from '../../../../../store/server/log/entry-codec.ts'
+import { ballotEnd, readBallot } from '../../../../../store/server/log/entry-summary.ts'
+import type { DatabaseRecord } from '../../../../../store/server/storage/base/batches.ts'
+import { CHECKSUM_BYTES, writeChecksum, verifyChecksum } from '../../../../../store/server/storage/base/checksum.ts'
 import {
   BINARY,
   replicaOf,
@@ -28,8 +28,8 @@ import {
   ranges,
   type RecordRange,
   userKeyLength
-} from '../../../../../store/storage/database/layout.ts'
-import { levelStorage } from '../../../../../store/storage/leveldb/level-storage.ts'
+} from '../../../../../store/server/storage/base/layout.ts'
+import { levelStorage } from '../../../../../store/server/storage/leveldb/level-storage.ts'
 import { unpackLayout2 } from '../../../../process/layout-2-contents.ts'
 import { EngineHost, PLACES, type SegmentPlace } from '../engine-host.ts'
 import { keyIndexProblem } from '../reads/page-harness.ts'

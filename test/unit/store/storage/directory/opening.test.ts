@@ -9,11 +9,11 @@
 import { describe, expect, test } from 'vitest'
 import type { Database } from '../../../../../membership/environment/environment.ts'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
-import { decodeBody, encodeBody } from '../../../../../store/log/entry-codec.ts'
-import { type Entry, NO_BALLOT, withoutValues } from '../../../../../store/log/entries.ts'
-import type { DurableState } from '../../../../../store/log/store-writes.ts'
+import { decodeBody, encodeBody } from '../../../../../store/server/log/entry-codec.ts'
+import { type Entry, NO_BALLOT, withoutValues } from '../../../../../store/server/log/entries.ts'
+import type { DurableState } from '../../../../../store/server/log/store-writes.ts'
 import type { StoreId } from '../../../../../membership/model/configuration.ts'
-import { BatchChain, checkBatchNumbers } from '../../../../../store/storage/database/batch-chain.ts'
+import { BatchChain, checkBatchNumbers } from '../../../../../store/server/storage/base/batch-chain.ts'
 import {
   batchKey,
   BINARY,
@@ -29,8 +29,8 @@ import {
   ranges,
   segmentKey,
   stateKey
-} from '../../../../../store/storage/database/layout.ts'
-import type { OpenedStore, RunSettings } from '../../../../../store/storage/directory/open.ts'
+} from '../../../../../store/server/storage/base/layout.ts'
+import type { OpenedStore, RunSettings } from '../../../../../store/server/storage/directory/open.ts'
 import { StoppedDirectory } from '../../../../../store/testing/verify/stopped-directory.ts'
 import { commit, memoryDatabase as fresh, opened } from '../store-harness.ts'
 

@@ -1,7 +1,7 @@
 /** At a start, an error is damage only if the engine reports corruption or a record cannot be decoded. */
 import { expect, test } from 'vitest'
-import { membershipRecords } from '../../../../../store/storage/database/membership-records.ts'
-import { membershipStorageError, translateReadErrors } from '../../../../../store/storage/directory/open.ts'
+import { membershipRecords } from '../../../../../store/server/storage/database/membership-records.ts'
+import { membershipStorageError, translateReadErrors } from '../../../../../store/server/storage/directory/open.ts'
 import { memoryDatabase } from '../store-harness.ts'
 
 const [DAMAGED, INVALID] = ['STORE_DIRECTORY_DAMAGED', 'STORE_DIRECTORY_INVALID']

@@ -16,12 +16,12 @@ import type { Database } from '../../../../../membership/environment/environment
 import { silentLog } from '../../../../../membership/environment/system.ts'
 import type { Client } from '../../../../../store/client/client.ts'
 import { connect } from '../../../../../store/client/connect.ts'
-import { type CoterieNode, startNode } from '../../../../../store/start.ts'
-import { BINARY } from '../../../../../store/storage/database/layout.ts'
-import { isCorruption } from '../../../../../store/storage/checksum.ts'
-import { diskErrorIn } from '../../../../../store/storage/disk-errors.ts'
-import { selfTestStorage } from '../../../../../store/storage/directory/self-test.ts'
-import { lockStore } from '../../../../../store/storage/directory/store-lock.ts'
+import { type CoterieNode, startNode } from '../../../../../store/launch/start.ts'
+import { BINARY } from '../../../../../store/server/storage/base/layout.ts'
+import { isCorruption } from '../../../../../store/server/storage/base/checksum.ts'
+import { diskErrorIn } from '../../../../../store/server/storage/base/disk-errors.ts'
+import { selfTestStorage } from '../../../../../store/server/storage/directory/self-test.ts'
+import { lockStore } from '../../../../../store/server/storage/directory/store-lock.ts'
 
 type Operation =
   | { readonly type: 'put'; readonly key: Uint8Array; readonly value: Uint8Array }

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { expect, test } from 'vitest'
-import { crc32c, nextBit } from '../../../../../store/storage/leveldb/crc32c.ts'
+import { crc32c, nextBit } from '../../../../../store/server/storage/leveldb/crc32c.ts'
 
 const viewOf = (bytes: Buffer): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
 

@@ -10,10 +10,10 @@ import { cp, mkdir, mkdtemp, readdir, readFile, rename, rm, stat, symlink, trunc
 import { tmpdir } from 'node:os'
 import { join, relative } from 'node:path'
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
-import { levelStorage } from '../../../../../store/start.ts'
-import { LOG_BYTES } from '../../../../../store/storage/database/batch-chain.ts'
-import { BINARY } from '../../../../../store/storage/database/layout.ts'
-import { openDatabase } from '../../../../../store/storage/directory/open.ts'
+import { levelStorage } from '../../../../../store/launch/start.ts'
+import { LOG_BYTES } from '../../../../../store/server/storage/base/batch-chain.ts'
+import { BINARY } from '../../../../../store/server/storage/base/layout.ts'
+import { openDatabase } from '../../../../../store/server/storage/directory/open.ts'
 
 const KEYS = 12
 /** A few values of this size fill a LevelDB log. */

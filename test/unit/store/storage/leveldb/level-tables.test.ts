@@ -3,8 +3,8 @@ import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
-import { levelStorage } from '../../../../../store/storage/leveldb/level-storage.ts'
-import { type TableDamage, verifyLevelTables } from '../../../../../store/storage/leveldb/level-tables.ts'
+import { levelStorage } from '../../../../../store/server/storage/leveldb/level-storage.ts'
+import { type TableDamage, verifyLevelTables } from '../../../../../store/server/storage/leveldb/level-tables.ts'
 import { blockTypeOffsets } from '../../../../bad-input/table-blocks.ts'
 
 const FOOTER_BYTES = 48

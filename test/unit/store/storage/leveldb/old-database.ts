@@ -4,7 +4,7 @@ import { cp, readFile, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ClassicLevel } from 'classic-level'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
-import { BLOCK_BYTES, RecordReader } from '../../../../../store/storage/leveldb/level-records.ts'
+import { BLOCK_BYTES, RecordReader } from '../../../../../store/server/storage/leveldb/level-records.ts'
 
 /** The manifest has two keys for each table, so long keys make it grow quickly. */
 const keyOf = (index: number): string => String(index).padStart(3, '0').padEnd(12_000, '.')

@@ -8,9 +8,9 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { ClassicLevel } from 'classic-level'
 import { describe, expect, onTestFinished, test } from 'vitest'
 import type { Database } from '../../../../../membership/environment/index.ts'
-import { openDatabase } from '../../../../../store/storage/directory/open.ts'
-import { levelStorage } from '../../../../../store/storage/leveldb/level-storage.ts'
-import { LookupGate } from '../../../../../store/storage/leveldb/lookup-gate.ts'
+import { openDatabase } from '../../../../../store/server/storage/directory/open.ts'
+import { levelStorage } from '../../../../../store/server/storage/leveldb/level-storage.ts'
+import { LookupGate } from '../../../../../store/server/storage/leveldb/lookup-gate.ts'
 
 type Level = ClassicLevel<string, string>
 /** Starts a read, and returns a function that ends it. */

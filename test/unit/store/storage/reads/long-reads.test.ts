@@ -11,9 +11,9 @@ import { describe, expect, test } from 'vitest'
 import type { Database } from '../../../../../membership/environment/environment.ts'
 import { nextTurn } from '../../../../../membership/environment/system.ts'
 import { WIRE_LIMITS } from '../../../../../store/protocol/client-messages.ts'
-import { ReplicaData } from '../../../../../store/log/replica-data.ts'
-import { EffectQueue } from '../../../../../store/replication/protocol/effects.ts'
-import { KeyLookup } from '../../../../../store/replication/leader/reads.ts'
+import { ReplicaData } from '../../../../../store/server/log/replica-data.ts'
+import { EffectQueue } from '../../../../../store/server/replication/protocol/effects.ts'
+import { KeyLookup } from '../../../../../store/server/replication/leader/reads.ts'
 import {
   isLongRead,
   KeyReader,
@@ -21,13 +21,13 @@ import {
   REQUEST_BYTES,
   REQUESTS_AT_ONCE_MAX,
   requestsOf
-} from '../../../../../store/storage/reads/key-reader.ts'
-import { dataKey, encodeValue } from '../../../../../store/storage/database/layout.ts'
-import { DiskTasks } from '../../../../../store/partitions/disk-tasks.ts'
-import type { Deleter } from '../../../../../store/storage/database/deleter.ts'
-import { StoreReader } from '../../../../../store/storage/reads/reader.ts'
-import type { SegmentReader } from '../../../../../store/storage/reads/segment-reader.ts'
-import type { StoreIndex } from '../../../../../store/storage/database/store-index.ts'
+} from '../../../../../store/server/storage/reads/key-reader.ts'
+import { dataKey, encodeValue } from '../../../../../store/server/storage/base/layout.ts'
+import { DiskTasks } from '../../../../../store/server/partitions/disk/disk-tasks.ts'
+import type { Deleter } from '../../../../../store/server/storage/database/deleter.ts'
+import { StoreReader } from '../../../../../store/server/storage/reads/reader.ts'
+import type { SegmentReader } from '../../../../../store/server/storage/reads/segment-reader.ts'
+import type { StoreIndex } from '../../../../../store/server/storage/database/store-index.ts'
 import { segmentReaderOf, STILL } from '../store-harness.ts'
 
 const LIMIT = WIRE_LIMITS.readBytesMax

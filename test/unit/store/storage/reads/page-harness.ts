@@ -1,19 +1,19 @@
 /** Helpers for tests that read pages from a storage engine, or check its key index. */
-import { isInternalKey } from '../../../../../store/protocol/internal-keys.ts'
-import { KeyMap } from '../../../../../store/protocol/key-map.ts'
-import { EVERYTHING, rest } from '../../../../../store/protocol/key-range.ts'
+import { isInternalKey } from '../../../../../store/protocol/records/internal-keys.ts'
+import { KeyMap } from '../../../../../store/protocol/records/key-map.ts'
+import { EVERYTHING, rest } from '../../../../../store/protocol/records/key-range.ts'
 import { LENGTHS_PER_ITEM, type Page } from '../../../../../store/protocol/scan-messages.ts'
-import type { StorageEngine } from '../../../../../store/storage/engine.ts'
-import { decodeIndexRecord, sizeClassOf } from '../../../../../store/storage/database/key-index.ts'
+import type { StorageEngine } from '../../../../../store/server/storage/engine.ts'
+import { decodeIndexRecord, sizeClassOf } from '../../../../../store/server/storage/database/key-index.ts'
 import {
   replicaOf,
   isDataKey,
   isIndexKey,
   userKeyOf,
   userKeyOfIndex
-} from '../../../../../store/storage/database/layout.ts'
+} from '../../../../../store/server/storage/base/layout.ts'
 import type { PageResult, PageSpec } from '../../../../../store/protocol/scan-messages.ts'
-import type { PageChange, PageSource } from '../../../../../store/storage/reads/page-reader.ts'
+import type { PageChange, PageSource } from '../../../../../store/server/storage/reads/page-reader.ts'
 
 /** The items of a page, each as `[key]` or `[key, value]`. */
 export function unpackPage(

@@ -1,9 +1,9 @@
 /** Pins of a storage engine, compared with a sorted map while the data changes. */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { BodyBytes } from '../../../../../store/log/body-bytes.ts'
-import { isEmpty, isWithin, rest } from '../../../../../store/protocol/key-range.ts'
-import type { StorageEngine } from '../../../../../store/storage/engine.ts'
+import { BodyBytes } from '../../../../../store/server/log/body-bytes.ts'
+import { isEmpty, isWithin, rest } from '../../../../../store/protocol/records/key-range.ts'
+import type { StorageEngine } from '../../../../../store/server/storage/engine.ts'
 import { scaled } from '../../../../effort.ts'
 import { unpackPage } from './page-harness.ts'
 import { memoryDatabase, opened } from '../store-harness.ts'

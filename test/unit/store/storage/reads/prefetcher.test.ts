@@ -3,8 +3,8 @@
  * cached.
  */
 import { expect, test } from 'vitest'
-import { Prefetcher } from '../../../../../store/storage/reads/prefetcher.ts'
-import type { SegmentStore } from '../../../../../store/storage/segments/segment-store.ts'
+import { Prefetcher } from '../../../../../store/server/storage/reads/prefetcher.ts'
+import type { SegmentStore } from '../../../../../store/server/storage/segments/segment-store.ts'
 
 const MIB = 2 ** 20
 

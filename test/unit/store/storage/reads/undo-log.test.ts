@@ -1,10 +1,10 @@
 /** The undo log (rule B3), compared with copies of a map, while views open and close and layers spill and merge. */
 import { describe, expect, test, vi } from 'vitest'
 import { type Database, SeededRandom } from '../../../../../membership/environment/index.ts'
-import { type DatabaseChange, SLICE_RECORDS, writeBatch } from '../../../../../store/storage/database/batches.ts'
-import { BINARY, decodeUndo, encodeUndo, ranges, undoKey } from '../../../../../store/storage/database/layout.ts'
-import { recordsOf } from '../../../../../store/storage/reads/record-source.ts'
-import { UndoLog, type UndoView } from '../../../../../store/storage/reads/undo-log.ts'
+import { type DatabaseChange, SLICE_RECORDS, writeBatch } from '../../../../../store/server/storage/base/batches.ts'
+import { BINARY, decodeUndo, encodeUndo, ranges, undoKey } from '../../../../../store/server/storage/base/layout.ts'
+import { recordsOf } from '../../../../../store/server/storage/reads/record-source.ts'
+import { UndoLog, type UndoView } from '../../../../../store/server/storage/reads/undo-log.ts'
 import { scaled } from '../../../../effort.ts'
 import { memoryDatabase, STILL } from '../store-harness.ts'
 

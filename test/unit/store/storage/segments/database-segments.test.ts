@@ -1,8 +1,8 @@
 /** Syncs of segments that are stored in a database, on an engine that skips batches without effect, as SQLite does. */
 import { expect, test } from 'vitest'
 import type { Database } from '../../../../../membership/environment/index.ts'
-import { DatabaseSegments } from '../../../../../store/storage/segments/database-segments.ts'
-import { BINARY } from '../../../../../store/storage/database/layout.ts'
+import { DatabaseSegments } from '../../../../../store/server/storage/segments/database-segments.ts'
+import { BINARY } from '../../../../../store/server/storage/base/layout.ts'
 import { memoryDatabase, STILL } from '../store-harness.ts'
 
 interface Hooks {

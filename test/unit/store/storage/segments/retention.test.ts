@@ -8,9 +8,9 @@ import {
   planCollection,
   segmentBytesFor,
   type CollectionContext
-} from '../../../../../store/storage/segments/retention.ts'
-import { VALUE_SEGMENTS } from '../../../../../store/storage/segments/segment-store.ts'
-import type { SegmentUsage } from '../../../../../store/storage/segments/segment-table.ts'
+} from '../../../../../store/server/storage/segments/retention.ts'
+import { VALUE_SEGMENTS } from '../../../../../store/server/storage/segments/segment-store.ts'
+import type { SegmentUsage } from '../../../../../store/server/storage/segments/segment-table.ts'
 
 const MB = 1024 * 1024
 const NOW = 1_000_000

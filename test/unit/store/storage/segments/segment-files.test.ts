@@ -4,8 +4,8 @@ import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest'
-import { SegmentFiles } from '../../../../../store/storage/segments/segment-files.ts'
-import { segmentName, VALUE_SEGMENTS } from '../../../../../store/storage/segments/segment-store.ts'
+import { SegmentFiles } from '../../../../../store/server/storage/leveldb/segment-files.ts'
+import { segmentName, VALUE_SEGMENTS } from '../../../../../store/server/storage/segments/segment-store.ts'
 
 let directory: string
 beforeEach(() => {

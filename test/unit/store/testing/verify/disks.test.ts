@@ -10,8 +10,14 @@
 import { describe, expect, test } from 'vitest'
 import type { StoreId } from '../../../../../membership/model/configuration.ts'
 import { silentLog } from '../../../../../membership/environment/system.ts'
-import type { DurableState, StoreWrite } from '../../../../../store/log/store-writes.ts'
-import { type EntryChange, type Entry, type Group, NO_BALLOT, withoutValues } from '../../../../../store/log/entries.ts'
+import type { DurableState, StoreWrite } from '../../../../../store/server/log/store-writes.ts'
+import {
+  type EntryChange,
+  type Entry,
+  type Group,
+  NO_BALLOT,
+  withoutValues
+} from '../../../../../store/server/log/entries.ts'
 import {
   BINARY,
   dataKey,
@@ -22,8 +28,8 @@ import {
   LAYOUT_VERSION,
   logKey,
   ranges
-} from '../../../../../store/storage/database/layout.ts'
-import { openEngine } from '../../../../../store/storage/directory/open.ts'
+} from '../../../../../store/server/storage/base/layout.ts'
+import { openEngine } from '../../../../../store/server/storage/directory/open.ts'
 import { compareReplicas, type ReplicaComparison } from '../../../../../store/testing/verify/replica-comparison.ts'
 import { StoppedDirectory } from '../../../../../store/testing/verify/stopped-directory.ts'
 import { retryRecordsOf } from '../../replication/replica-harness.ts'

@@ -1,6 +1,6 @@
 /** The check of `coterie verify --upgrade-from` reports every replica that a restart has moved. */
 import { expect, test } from 'vitest'
-import type { NodeStatus } from '../../../../../store/admin/status.ts'
+import type { NodeStatus } from '../../../../../store/health/status.ts'
 import { restartMoves } from '../../../../../store/testing/verify/restart-moves.ts'
 
 const statuses = (slots: readonly number[], snapshots: readonly number[]): NodeStatus[] =>

@@ -5,8 +5,8 @@
  * Owns the partitions and the calls in flight.
  */
 import type { OperationId, TransactionStep, TwoPhaseMessage } from '../../../../../../store/protocol/client-messages.ts'
-import type { Durability, ReplicaResponse } from '../../../../../../store/replication/protocol/effects.ts'
-import type { Request } from '../../../../../../store/replication/state/host.ts'
+import type { Durability, ReplicaResponse } from '../../../../../../store/server/replication/protocol/effects.ts'
+import type { Request } from '../../../../../../store/server/replication/state/host.ts'
 import { bytes, of, type ReplicaNet } from '../../replica-harness.ts'
 import { createNet } from '../../routes.ts'
 

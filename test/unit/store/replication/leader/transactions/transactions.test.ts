@@ -3,11 +3,11 @@
  * otherwise, a transaction writes `a` at its home and `b` at a participant.
  */
 import { describe, expect } from 'vitest'
-import { RENEWALS_MAX } from '../../../../../../store/replication/leader/transactions/gate.ts'
+import { RENEWALS_MAX } from '../../../../../../store/server/replication/leader/transactions/gate.ts'
 import { type TransactionStep, TwoPhaseMessage, WIRE_LIMITS } from '../../../../../../store/protocol/client-messages.ts'
 import { ageOf } from '../../../../../../store/protocol/transaction-parts.ts'
-import { LOCK_WAIT_MS_MAX, STUCK_MS } from '../../../../../../store/replication/leader/transactions/locks.ts'
-import type { Durability } from '../../../../../../store/replication/protocol/effects.ts'
+import { LOCK_WAIT_MS_MAX, STUCK_MS } from '../../../../../../store/server/replication/leader/guards/locks.ts'
+import type { Durability } from '../../../../../../store/server/replication/protocol/effects.ts'
 import { bytes, of, OPTIONS, put, type ReplicaNet } from '../../replica-harness.ts'
 import { test } from '../../routes.ts'
 import { check, checkRange, leaderOf, Partitions, TIMED_OUT } from './harness.ts'

@@ -1,0 +1,116 @@
+/**
+ * The options of a new job, and the checks of names, IDs and values.
+ *
+ * Pure.
+ */
+import { describeValue } from '../../../membership/base/index.ts'
+import { optionChecks } from '../../base/validation.ts'
+import { StoreError } from '../../base/errors.ts'
+import { type NewJob, QUEUE_LIMITS } from '../../protocol/records/queue-records.ts'
+import { encodeUserValue } from '../../protocol/records/user-values.ts'
+
+/** The options of a new job. */
+export interface JobOptions {
+  /**
+   * Identifies the job, with 1 to 200 characters. While a job with this ID exists, adding it again has no effect. Jobs
+   * whose IDs have the same `{tag}` start in the order in which they become due.
+   * @default a random ID
+   */
+  readonly id?: string | undefined
+  /**
+   * The job is not delivered before this many milliseconds have passed, up to five years. A fraction is rounded up.
+   * @default 0
+   */
+  readonly delayMs?: number | undefined
+  /**
+   * How often the handler may fail before the job becomes a dead letter, from 1 to 1,000,000.
+   * @default 5
+   */
+  readonly attempts?: number | undefined
+  /**
+   * The delay before the second attempt, in milliseconds. It doubles with each further attempt, up to an hour.
+   * @default 1000
+   */
+  readonly backoffMs?: number | undefined
+  /**
+   * Called if the job is not added because another job has its `id`. The call that adds the job awaits it, and fails if
+   * it throws. In a transaction, it is called in each run that finds such a job.
+   * @default the call fails with CONDITION_FAILED if the other job is a dead letter, and otherwise succeeds
+   */
+  readonly onDuplicate?: ((existing: DuplicateJob) => unknown) | undefined
+}
+
+/** The job that already has the ID of a new one. */
+export interface DuplicateJob {
+  /** The ID of both jobs. */
+  readonly id: string
+  /** A `dead` job does not run again unless it is retried, and keeps its ID until it is deleted. */
+  readonly state: 'waiting' | 'delayed' | 'running' | 'dead'
+}
+
+/** The options that are plain data. */
+export const JOB_NAMES: readonly string[] = Object.freeze(['id', 'delayMs', 'attempts', 'backoffMs'])
+
+const JOB_DEFAULTS = Object.freeze({ delayMs: 0, attempts: 5, backoffMs: 1000 })
+
+/** Lone surrogates are refused, because different ones have the same bytes. */
+const isText = (text: unknown, lengthMax: number): text is string =>
+  typeof text === 'string' && text !== '' && text.length <= lengthMax && !/[\p{Cc}\p{Cs}]/u.test(text)
+
+/** @throws {StoreError} STORE_INVALID_OPTIONS */
+export function checkQueueName(name: unknown): string {
+  const { nameLengthMax } = QUEUE_LIMITS
+  if (isText(name, nameLengthMax) && !/[{}]/.test(name)) return name
+  return optionChecks.fail(
+    `the name of a queue is a string of 1 to ${nameLengthMax} characters, without braces or control characters, not ${describeValue(name)}`
+  )
+}
+
+/** Accepts a queue or its name. @throws {StoreError} STORE_INVALID_OPTIONS */
+export function queueName(queue: unknown): string {
+  const isQueue = typeof queue === 'object' && queue !== null && 'name' in queue && 'add' in queue
+  return checkQueueName(isQueue ? queue.name : queue)
+}
+
+/** @throws {StoreError} STORE_INVALID_OPTIONS */
+export function checkJobId(id: unknown): string {
+  const { idLengthMax } = QUEUE_LIMITS
+  if (isText(id, idLengthMax)) return id
+  return optionChecks.fail(
+    `the ID of a job is a string of 1 to ${idLengthMax} characters, without control characters, not ${describeValue(id)}`
+  )
+}
+
+/**
+ * Returns a delay in whole milliseconds. It rounds up, so that a job is never early.
+ * @throws {StoreError} STORE_INVALID_OPTIONS
+ */
+export const checkDelayMs = (value: unknown, name: string): number =>
+  Math.ceil(optionChecks.number(value, name, 0, QUEUE_LIMITS.delayMsMax))
+
+/**
+ * @param newId generates an ID, given the size of the value
+ * @throws {StoreError} STORE_INVALID_OPTIONS; STORE_INVALID_VALUE
+ */
+export function newJob(value: unknown, options: JobOptions | undefined, newId: (bytes: number) => string): NewJob {
+  const { delayMsMax, attemptsMax, valueBytesMax } = QUEUE_LIMITS
+  const setting = (name: keyof typeof JOB_DEFAULTS, min: number, max: number): number =>
+    optionChecks.integer(options?.[name] ?? JOB_DEFAULTS[name], name, min, max)
+  const refuse = (problem: string): never => {
+    throw new StoreError('STORE_INVALID_VALUE', `the value of the job is ${problem}`)
+  }
+  if (value === undefined) refuse('undefined: pass null for a job without data')
+  if (value instanceof Promise) refuse('a promise: await it first')
+  if (typeof value === 'function') refuse('a function: pass the handler to work()')
+  if (options?.onDuplicate !== undefined)
+    optionChecks.callable(options.onDuplicate, 'onDuplicate', 'receives the job that has the ID')
+  const id = options?.id === undefined ? undefined : checkJobId(options.id)
+  const job = {
+    isUnique: id === undefined,
+    delayMs: checkDelayMs(options?.delayMs ?? JOB_DEFAULTS.delayMs, 'delayMs'),
+    attempts: setting('attempts', 1, attemptsMax),
+    backoffMs: setting('backoffMs', 0, delayMsMax),
+    value: encodeUserValue(value, 'the value of the job', valueBytesMax)
+  }
+  return { id: id ?? newId(job.value.length), ...job }
+}

@@ -1,0 +1,120 @@
+/**
+ * Gives the errors that abstract-level and encodings throw the `code` and `definite` that a `StoreError` has. They keep
+ * their class and any code of their own, because libraries for `level` depend on both.
+ *
+ * All of them are definite: they come from a read, or from validation before a write.
+ */
+import type { EventEmitter } from 'node:events'
+import { isPromise, warningOf } from '../../../membership/base/index.ts'
+import { boundListeners } from '../../../membership/environment/index.ts'
+import { forCaller, fromApplication, keepFrames } from '../../base/caller-stack.ts'
+
+/** Errors of event listeners. These belong to the application, and are thrown after a write has succeeded. */
+const listenerErrors = new WeakSet<Error>()
+
+function complete(error: unknown): unknown {
+  if (!(error instanceof Error) || 'definite' in error || listenerErrors.has(error)) return error
+  const { code } = error as { readonly code?: unknown }
+  if (error instanceof TypeError) {
+    // abstract-level gives its checks of arguments no code, so only their wording tells them from an encoding's errors.
+    const isArgument = /^(?:The first argument|A batch operation)/.test(error.message)
+    Reflect.set(error, 'code', code ?? (isArgument ? 'STORE_INVALID_OPTIONS' : 'STORE_INVALID_VALUE'))
+    // It may come from an encoding of the application.
+    keepFrames(error)
+  } else if (typeof code !== 'string' || !code.startsWith('LEVEL_')) return error
+  Reflect.set(error, 'definite', true)
+  return error
+}
+
+function rethrow(error: unknown): never {
+  throw forCaller(complete(error))
+}
+
+/** Reports the first rejection of an async listener, by emitter and event. */
+const listenerWarnings = new WeakMap<EventEmitter, Map<string | symbol, (error: unknown) => void>>()
+
+/**
+ * Like `emit`. An error that a listener throws stays as it is. If an async listener rejects, the call that caused the
+ * event is over, so that becomes a process warning.
+ */
+export function callListeners(emitter: EventEmitter, event: string | symbol, args: readonly unknown[]): true {
+  // These two events are part of the call that writes, and have its async context.
+  const isWrite = event === 'write' || event === 'clear'
+  try {
+    for (const listener of isWrite ? emitter.rawListeners(event) : boundListeners(emitter, event)) {
+      const result: unknown = Reflect.apply(listener, emitter, args)
+      if (isPromise(result)) result.then(undefined, (error: unknown) => warnOfListener(emitter, event, error))
+    }
+  } catch (error) {
+    if (error instanceof Error) listenerErrors.add(error)
+    throw fromApplication(error)
+  }
+  return true
+}
+
+function warnOfListener(emitter: EventEmitter, event: string | symbol, error: unknown): void {
+  const byEvent = listenerWarnings.get(emitter) ?? new Map<string | symbol, (error: unknown) => void>()
+  const warn = byEvent.get(event) ?? warningOf(`a listener of the event '${String(event)}'`)
+  listenerWarnings.set(emitter, byEvent.set(event, warn))
+  warn(error)
+}
+
+/** Runs before a method, and may replace its arguments. Returns a rejected promise to refuse the call. */
+export type PrepareCall = (target: object, args: unknown[]) => Promise<never> | undefined
+
+/** Wraps methods of an object or a prototype, so that their errors are completed and name the caller. */
+export function completeErrors<Target extends object>(
+  target: Target,
+  names: readonly (keyof Target)[],
+  prepareFor?: (name: keyof Target) => PrepareCall | undefined
+): Target {
+  for (const name of names) {
+    const method = target[name] as (...args: unknown[]) => unknown
+    const prepare = prepareFor?.(name)
+    function value(this: object, ...args: unknown[]): unknown {
+      try {
+        const result = prepare?.(this, args) ?? method.apply(this, args)
+        return result instanceof Promise ? result.catch(rethrow) : result
+      } catch (error) {
+        throw forCaller(complete(error))
+      }
+    }
+    Object.defineProperty(target, name, { value, writable: true, configurable: true })
+  }
+  return target
+}
+
+const ITERATOR_METHODS = Object.freeze(['next', 'nextv', 'all', 'seek'] as const)
+
+/** abstract-level chooses the class of an iterator, so each iterator is wrapped by itself. */
+export const withCompleteErrors = <Iterator extends Record<(typeof ITERATOR_METHODS)[number], unknown>>(
+  iterator: Iterator
+): Iterator => completeErrors(iterator, ITERATOR_METHODS)
+
+/**
+ * The methods of clients and sublevels that can fail in abstract-level or in an encoding. `open` is not wrapped, because
+ * its promise must settle before a queued `close` starts. The `cause` of its error has the details.
+ */
+export const LEVEL_METHODS = Object.freeze([
+  'get',
+  'getMany',
+  'getEntry',
+  'getEntries',
+  'has',
+  'hasMany',
+  'put',
+  'putEntry',
+  'del',
+  'delEntry',
+  'batch',
+  'clear',
+  'count',
+  'increment',
+  'touch',
+  'iterator',
+  'keys',
+  'values',
+  'snapshot',
+  'sublevel',
+  'watch'
+] as const)

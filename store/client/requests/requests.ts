@@ -1,0 +1,246 @@
+/**
+ * Reads and writes encoded keys. It validates them, groups them by partition, performs one call per group, and combines
+ * the responses.
+ */
+import { asBuffer } from '../../../membership/base/index.ts'
+import { type Operation, operationBytes, type TransactionStep, WIRE_LIMITS } from '../../protocol/client-messages.ts'
+import { isInternalKey, checkNotInternalKey } from '../../protocol/records/internal-keys.ts'
+import { LENGTHS_LEVEL } from '../../protocol/cluster/levels.ts'
+import { optionChecks } from '../../base/validation.ts'
+import { StoreError } from '../../base/errors.ts'
+import { type CallPayload, type PerformOptions, PURPOSE } from '../calls/call.ts'
+import {
+  callConsistency,
+  CLIENT_LIMITS,
+  conditionOf,
+  type WriteOptions,
+  type ReadOptions,
+  ttlOf
+} from '../base/options.ts'
+import type { Runner } from '../calls/runner.ts'
+import { TTLS, type Versioned, VERSIONS } from './versions.ts'
+
+export type Bytes = Buffer | Uint8Array
+export type BatchEntry = WriteOptions &
+  ({ readonly type: 'put'; readonly key: Bytes; readonly value: Bytes } | { readonly type: 'del'; readonly key: Bytes })
+
+/** With this option a read only checks which keys exist, and returns an empty value for each. */
+export const KEYS_ONLY = Symbol('keysOnly')
+
+/**
+ * The option that holds a list to which `readOne` adds the length of the value. From `LENGTHS_LEVEL` on, it then returns
+ * an empty value, whatever `BYTES_MAX` is.
+ */
+export const LENGTHS = Symbol('lengths')
+
+/** The option that holds a list for `readMany` to fill: for each key, the log index of the response that had it. */
+export const LOG_INDEXES = Symbol('logIndexes')
+
+/** With this option a read fails with STORE_INVALID_VALUE instead of transferring more than this many bytes. */
+export const BYTES_MAX = Symbol('bytesMax')
+
+/** With this option the keys of a read may show different moments, which saves their validation. */
+export const PER_KEY = Symbol('perKey')
+
+/** The client's method that requests the hot keys of a node. */
+export const HOT_KEYS = Symbol('hotKeys')
+
+export type ByteReadOptions = ReadOptions &
+  Versioned &
+  PerformOptions & {
+    readonly snapshot?: unknown
+    readonly [KEYS_ONLY]?: true
+    readonly [PER_KEY]?: true
+    readonly [BYTES_MAX]?: number
+    readonly [LENGTHS]?: number[]
+    readonly [LOG_INDEXES]?: number[]
+  }
+export type ByteWriteOptions = WriteOptions & PerformOptions & Versioned
+
+/** The keys of one call. */
+interface Group<Item> {
+  readonly partition: number
+  readonly items: Item[]
+  /** The index of each item in the caller's list. */
+  readonly places: number[]
+  /** Bytes of keys and values. */
+  bytes: number
+}
+
+// Validation
+
+/** @throws {StoreError} STORE_INVALID_KEY */
+export function checkKey(key: Uint8Array): void {
+  if (key.length <= WIRE_LIMITS.keyBytesMax) return
+  throw new StoreError(
+    'STORE_INVALID_KEY',
+    `a key has at most ${WIRE_LIMITS.keyBytesMax} bytes, this one ${key.length}`
+  )
+}
+
+const isHidden = (key: Uint8Array, options: PerformOptions | undefined): boolean =>
+  isInternalKey(key) && (options?.[PURPOSE] === undefined || options[PURPOSE] === 'readLocked')
+
+/** @throws {StoreError} STORE_INVALID_KEY; STORE_INVALID_VALUE */
+export function checkStep(operation: TransactionStep, options: PerformOptions | undefined): void {
+  checkKey(operation.key)
+  if (options?.[PURPOSE] === undefined) checkNotInternalKey(operation.key)
+  if (operation.kind !== 'put' || operation.value.length <= WIRE_LIMITS.valueBytesMax) return
+  throw new StoreError(
+    'STORE_INVALID_VALUE',
+    `a value has at most ${WIRE_LIMITS.valueBytesMax} bytes, this one ${operation.value.length}`
+  )
+}
+
+/** @throws {StoreError} STORE_INVALID_OPTIONS if the write would bring an expired key back as a permanent one */
+export function checkKeptTtl(step: TransactionStep): void {
+  if (step.kind === 'put' && step.keepTtl === true && step.ttlMs === undefined && (step.ifVersion ?? 0) === 0)
+    optionChecks.fail(
+      'keepTtl alone would make the key permanent if it has expired: add ttlMs for that case, or ifVersion. In a ' +
+        'transaction, it is enough to have read the key and found it'
+    )
+}
+
+const isPlain = (options: WriteOptions | undefined): boolean =>
+  options?.ifVersion === undefined &&
+  options?.ifAbsent === undefined &&
+  options?.ttlMs === undefined &&
+  options?.keepTtl === undefined &&
+  options?.ephemeral === undefined
+
+/** @throws {StoreError} STORE_INVALID_OPTIONS for a wrong condition or time to live */
+export function putOf(key: Bytes, value: Bytes, options?: WriteOptions): Operation {
+  if (isPlain(options)) return { kind: 'put', key, value }
+  const put = { kind: 'put', key, value, ...conditionOf('put', options), ...ttlOf('put', options) } as const
+  if (options!.ephemeral !== true) return put
+  if ((put.ttlMs ?? put.keepTtl) !== undefined)
+    optionChecks.fail('an ephemeral key lives as long as its client: leave out ttlMs and keepTtl')
+  // The commit fills in the session.
+  return { ...put, session: 0 }
+}
+
+/** @throws as `putOf` */
+export function delOf(key: Bytes, options?: WriteOptions): Operation {
+  return { kind: 'del', key, ...conditionOf('del', options), ...ttlOf('del', options) }
+}
+
+/** @throws as `putOf` */
+export const operationOf = (entry: BatchEntry): Operation =>
+  entry.type === 'put' ? putOf(entry.key, entry.value, entry) : delOf(entry.key, entry)
+
+// Groups
+
+/**
+ * Groups keys by partition, and splits groups that have too many keys for one request.
+ * @throws {StoreError} STORE_INVALID_KEY
+ */
+function groupReads(
+  keys: readonly Bytes[],
+  partitionOf: (key: Uint8Array) => number,
+  options: PerformOptions | undefined
+): Group<Bytes>[] {
+  const open = new Map<number, Group<Bytes>>()
+  const groups: Group<Bytes>[] = []
+  keys.forEach((key, place) => {
+    checkKey(key)
+    if (isHidden(key, options)) return
+    const partition = partitionOf(key)
+    let group = open.get(partition)
+    if (group === undefined || group.items.length >= CLIENT_LIMITS.keysPerRequestMax) {
+      group = { partition, items: [], places: [], bytes: 0 }
+      groups.push(group)
+      open.set(partition, group)
+    }
+    group.items.push(key)
+    group.places.push(place)
+    group.bytes += key.length
+  })
+  // Only the response for several keys shows the state at its log index (rule X14), so a split leaves no key alone.
+  if (groups.length > open.size)
+    for (const last of open.values()) {
+      const full = last.items.length === 1 ? groups.find(({ partition }) => partition === last.partition)! : last
+      if (full === last) continue
+      const key = full.items.pop()!
+      last.items.push(key)
+      last.places.push(full.places.pop()!)
+      last.bytes += key.length
+      full.bytes -= key.length
+    }
+  return groups
+}
+
+// Calls
+
+/**
+ * Builds the payload of a read. The fields are spelled out, because V8 is slow with objects that start with a spread.
+ * @throws {StoreError} STORE_INVALID_OPTIONS
+ */
+function readOf(keys: readonly Bytes[], options: ByteReadOptions | undefined): CallPayload & { kind: 'read' } {
+  const consistency = callConsistency(options)
+  const bytesMax = options?.[BYTES_MAX]
+  if (bytesMax !== undefined) return { kind: 'read', consistency, keys, bytesMax }
+  return options?.[KEYS_ONLY] === true
+    ? { kind: 'read', consistency, keys, keysOnly: true }
+    : { kind: 'read', consistency, keys }
+}
+
+export async function readOne(runner: Runner, key: Bytes, options?: ByteReadOptions): Promise<Buffer | undefined> {
+  let read = readOf([key], options)
+  if (options?.[LENGTHS] !== undefined && runner.router.level >= LENGTHS_LEVEL) read = { ...read, lengthsOnly: true }
+  checkKey(key)
+  if (isHidden(key, options)) return undefined
+  const partition = runner.router.partitionOf(key)
+  const { values, versions, ttlsMs, lengths } = await runner.perform(read, partition, key.length, options)
+  options?.[VERSIONS]?.push(versions[0]!)
+  options?.[TTLS]?.push(ttlsMs?.[0] ?? 0)
+  const value = values[0]
+  options?.[LENGTHS]?.push(lengths?.[0] ?? value?.length ?? 0)
+  return value == null ? undefined : asBuffer(value)
+}
+
+export async function readMany(
+  runner: Runner,
+  keys: readonly Bytes[],
+  options?: ByteReadOptions
+): Promise<(Buffer | undefined)[]> {
+  // Validate the options even if there are no keys.
+  readOf([], options)
+  const values = new Array<Buffer | undefined>(keys.length).fill(undefined)
+  const versions = options?.[VERSIONS]
+  const ttlsMs = options?.[TTLS]
+  const logIndexes = options?.[LOG_INDEXES]
+  const groups = groupReads(keys, key => runner.router.partitionOf(key), options)
+  const remainingMs = runner.countdown(options)
+  await Promise.all(
+    groups.map(async ({ partition, items, places, bytes }) => {
+      // A response has as many values as fit, and at least one. Request the rest again.
+      for (let from = 0; from < items.length; ) {
+        const read = readOf(from === 0 ? items : items.slice(from), options)
+        const call = from === 0 ? options : { ...options, deadlineMs: remainingMs() }
+        const response = await runner.perform(read, partition, bytes, call)
+        for (const [index, value] of response.values.entries()) {
+          const place = places[from + index]!
+          if (value !== null) values[place] = asBuffer(value)
+          if (versions !== undefined) versions[place] = response.versions[index]!
+          if (logIndexes !== undefined) logIndexes[place] = response.seq
+          if (ttlsMs !== undefined) ttlsMs[place] = response.ttlsMs?.[index] ?? 0
+        }
+        from += response.values.length
+      }
+    })
+  )
+  return values
+}
+
+export async function writeOne(
+  runner: Runner,
+  operation: Operation,
+  options?: PerformOptions & Versioned
+): Promise<void> {
+  checkStep(operation, options)
+  checkKeptTtl(operation)
+  const partition = runner.router.partitionOf(operation.key)
+  const payload = { kind: 'write', operations: [operation] } as const
+  const { seq } = await runner.perform(payload, partition, operationBytes(operation), options)
+  options?.[VERSIONS]?.push(seq)
+}

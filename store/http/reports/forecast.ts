@@ -1,0 +1,121 @@
+/**
+ * Previews how much data a membership change would move. This is the dashboard's equivalent of `coterie plan`.
+ *
+ * Pure.
+ */
+import type { StoreId } from '../../../membership/model/index.ts'
+import type { RosterEntry } from '../../../ring/index.ts'
+import { strategyOf } from '../../../ring/internal.ts'
+import type { FaultTolerance } from '../../health/fault-tolerance.ts'
+import { type NodeReport, statusesIn } from '../../health/member-states.ts'
+import { forecastOutage } from '../../health/outage-forecast.ts'
+import { describeLoss, forecastLosses } from '../../health/loss-forecast.ts'
+import { previewChange } from '../../health/preview.ts'
+import { drainShortage } from '../../server/admin/remaining-nodes.ts'
+import { heldWeightsIn } from '../../server/admin/announcement-timer.ts'
+import { decodeAgreedState } from '../../protocol/agreed-state.ts'
+import { homeOf } from '../../protocol/cluster/cluster-change.ts'
+import type { ClusterView } from '../../protocol/client-messages.ts'
+import { forecastSpace } from '../../health/space-forecast.ts'
+import { HttpError, requireParameters } from '../base/responses.ts'
+
+/** Upper limit for the `join` parameter. */
+const JOIN_MAX = 1000
+
+export interface Forecast {
+  /** The epoch of the view to which the change was applied. */
+  readonly epoch: number
+  readonly moves: number
+  readonly lowerBound: number
+  readonly fewestLiveReplicas: number
+  /** The number of partitions in `unavailable`. */
+  readonly withoutMajority: number
+  /** The partitions that could not be read or written, including those that are unavailable already. */
+  readonly unavailable: readonly number[]
+  /** Describes what would stop, or would not be repaired. */
+  readonly warnings: readonly string[]
+  /** What could fail once the change is complete. */
+  readonly faultTolerance: FaultTolerance
+  /** Estimated from the nodes' live data. Absent if no node with replicas responded. */
+  readonly bytes?: number
+  /** Addresses of the nodes that would run out of disk space. */
+  readonly withoutRoom: readonly string[]
+  /** Describes the losses of a node or zone after the change whose repair would not fit. Absent if there is none. */
+  readonly lossWarnings?: readonly string[]
+  /** Why the drain would be refused. Absent if it would not. */
+  readonly drainRefusal?: string
+}
+
+/**
+ * @param query `join` is a number of nodes; `remove`, `drain` and `double` are member addresses
+ * @param reports those of the members
+ */
+export function forecast(view: ClusterView, query: URLSearchParams, reports: readonly NodeReport[]): Forecast {
+  const statuses = statusesIn(reports)
+  const nodes = statuses.map(({ storeId, partitions, space }) => ({ storeId, replicas: partitions.seats, space }))
+  const state = decodeAgreedState(view.state)
+  const { placement, controls } = state
+  if (placement === undefined)
+    throw new HttpError(409, 'NOT_READY', 'Nothing is stored yet, so there is nothing to move.')
+  requireParameters(query, ['join'], { lists: ['remove', 'drain', 'double'] })
+  const stores = new Map(Object.entries(view.addresses).map(([store, address]) => [address, store as StoreId]))
+  const named = (name: string): StoreId[] =>
+    query
+      .getAll(name)
+      .filter(address => address !== '')
+      .map(address => {
+        const store = stores.get(address)
+        if (store === undefined)
+          throw new HttpError(400, 'STORE_INVALID_OPTIONS', `${name}: '${address.slice(0, 100)}' is not a member.`)
+        return store
+      })
+  const join = Number(query.get('join') ?? 0)
+  if (!Number.isInteger(join) || join < 0 || join > JOIN_MAX)
+    throw new HttpError(400, 'STORE_INVALID_OPTIONS', `join must be a number from 0 to ${JOIN_MAX}.`)
+  const zones = [...new Set(placement.stores.map(store => placement.zoneOf(store)))]
+  const change = {
+    join: Array.from(
+      { length: join },
+      (_, index): RosterEntry => ({
+        storeId: `new-${index + 1}` as StoreId,
+        incarnation: 1,
+        metadata: { weight: 1, zone: zones[index % zones.length] ?? '' }
+      })
+    ),
+    remove: named('remove'),
+    drain: named('drain'),
+    weights: new Map([
+      ...heldWeightsIn(statuses, placement),
+      ...named('double').map(store => [store, Math.min(1000, 2 * homeOf(state)!.weightOf(store))] as const)
+    ])
+  }
+  const strategy = strategyOf(placement)
+  if (strategy === undefined) {
+    throw new HttpError(
+      501,
+      'STORE_NOT_SUPPORTED',
+      `This cluster uses the custom placement strategy ${placement.data.strategy}, which cannot be previewed here.`
+    )
+  }
+  const { after, plan, state: next } = previewChange(state, change, strategy)
+  const outage = forecastOutage(reports, { ...view, placement }, change.remove, after)
+  const { unavailable, fewestLiveReplicas, faultTolerance, warnings } = outage
+  const lossWarnings = forecastLosses(next, strategy, nodes).map(loss => describeLoss(loss, view.addresses))
+  const { bytes, shortages } = forecastSpace(plan.moves, nodes)
+  const drainRefusal =
+    change.drain.length === 0 ? undefined : drainShortage({ placement: after, announcement: controls.announcement })
+  return {
+    epoch: view.epoch,
+    moves: plan.moves.length,
+    lowerBound: plan.lowerBound,
+    fewestLiveReplicas,
+    withoutMajority: unavailable.length,
+    unavailable,
+    warnings,
+    faultTolerance,
+    ...(bytes === undefined ? {} : { bytes }),
+    withoutRoom: shortages.map(({ storeId }) => view.addresses[storeId] ?? storeId),
+    ...(lossWarnings.length === 0 ? {} : { lossWarnings }),
+    ...(drainRefusal === undefined ? {} : { drainRefusal })
+  }
+}

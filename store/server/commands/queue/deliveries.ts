@@ -1,0 +1,140 @@
+/**
+ * Applies the rounds of workers: takes their outcomes, renews their leases, and delivers waiting jobs to them.
+ *
+ * Pure, given the command's store.
+ */
+import { failed, handedBack, kindOf, spareAttempts } from '../../../protocol/records/job-attempts.ts'
+import {
+  type Delivery,
+  type HeldJob,
+  type JobRecord,
+  type LapsedRecord,
+  type ListItem,
+  type Notice,
+  PATHS,
+  QUEUE_LIMITS,
+  type QueueResult,
+  type Stage,
+  STAGES,
+  type WorkerRecord,
+  type WorkRound
+} from '../../../protocol/records/queue-records.ts'
+import { acquit, end } from './endings.ts'
+import { passOn, withheldMs } from './retries.ts'
+import type { Shard } from './shard.ts'
+
+/** The worker reads the values of a claim before it can renew its lease. */
+const CLAIM_BYTES_MAX = QUEUE_LIMITS.valueBytesMax
+
+/** Up to this size, a claim includes the values. That saves an idle worker a round trip. */
+const INLINE = Object.freeze({ jobs: 4, bytes: 2048 })
+/** The same size in total, for `wantsValues`. It fits into a result beside `DELIVERIES_BYTES_MAX`. */
+const INLINE_BYTES_MAX = INLINE.jobs * INLINE.bytes
+
+/** An upper bound for the size of a delivery in a result, without its value. */
+const deliveryBytes = (idLength: number): number => 3 * idLength + 64
+const DELIVERIES_BYTES_MAX = QUEUE_LIMITS.claimedAtLeast * deliveryBytes(QUEUE_LIMITS.idLengthMax)
+
+/** It has a `due` if the shard is not due for this worker, although jobs are waiting. */
+type Claim = Pick<QueueResult, 'deliveries'> & Partial<Pick<QueueResult, 'due'>>
+
+/** Applies one round of a worker. */
+export async function work(shard: Shard, input: WorkRound): Promise<Claim & Pick<QueueResult, 'lost'>> {
+  const { worker, round, leaseMs, stages } = input
+  const [record, lapsed] = (await shard.read([PATHS.worker(worker), PATHS.lapsed(worker)])) as [
+    WorkerRecord?,
+    LapsedRecord?
+  ]
+  // The worker has given up on this round. Applying it could hand back jobs that are running.
+  if (((record ?? lapsed)?.round ?? 0) >= round) return { deliveries: [], lost: [] }
+  const before = new Map(lapsed === undefined ? Object.entries(record?.jobs ?? {}) : await acquit(shard, lapsed, input))
+  const outcomes = new Map(input.finished.map(outcome => [outcome[0], outcome]))
+  const late = Object.keys(lapsed?.ids ?? {}).filter(token => outcomes.has(token))
+  const lost = [...input.held, ...late].filter(token => !before.has(token))
+  const jobs: Record<string, HeldJob> = {}
+  for (const [index, token] of input.held.entries()) {
+    if (before.has(token)) jobs[token] = atStage(before.get(token)!, stages?.[index])
+    before.delete(token)
+  }
+  await end(shard, worker, [...before], (job, [token]) => {
+    const [, error, manner] = outcomes.get(token) ?? []
+    if (error === undefined) return handedBack(job)
+    return error && passOn(shard, failed(job, error, manner), worker, typeof manner === 'number')
+  })
+
+  const claimed = await claim(shard, input, jobs)
+  if (Object.keys(jobs).length > 0) {
+    // The worker may still rely on an earlier, longer lease.
+    const until = Math.max(shard.after(leaseMs), record?.until ?? 0)
+    const item = record?.item ?? shard.timer('expiry', until)
+    if (record === undefined) shard.put(item, worker)
+    shard.put(PATHS.worker(worker), { round, until, item, jobs } satisfies WorkerRecord)
+  } else if (record !== undefined) {
+    shard.del(record.item)
+    shard.del(PATHS.worker(worker))
+  }
+  return { ...claimed, lost }
+}
+
+export async function notice(shard: Shard, { worker, liable, leaseMs }: Notice): Promise<void> {
+  const [record] = await shard.read<WorkerRecord>([PATHS.worker(worker)])
+  if (record === undefined) return
+  const { jobs } = record
+  if (liable !== undefined && Object.hasOwn(jobs, liable)) jobs[liable] = atStage(jobs[liable]!, STAGES.liable)
+  const until = Math.max(record.until, leaseMs === undefined ? 0 : shard.after(leaseMs))
+  shard.put(PATHS.worker(worker), { ...record, until } satisfies WorkerRecord)
+}
+
+/** Rounds and notices of a start can overtake each other, so a stage is never taken back. */
+function atStage(held: HeldJob, stage: Stage | undefined): HeldJob {
+  const [id, since, known = STAGES.claimed, ...history] = held
+  return stage === undefined || known > stage ? held : [id, since, stage, ...history]
+}
+
+/** Delivers the first waiting jobs, and adds them to `jobs`. */
+async function claim(shard: Shard, input: WorkRound, jobs: Record<string, HeldJob>): Promise<Claim> {
+  const { worker, round, limit, ahead, held, stages } = input
+  const items = fittingResult(await shard.firstWaiting(Math.min(limit + ahead, QUEUE_LIMITS.batchMax - held.length)))
+  const waiting = await shard.jobs(items.map(([id]) => id))
+  const waitMs = waiting.length > 0 ? withheldMs(shard, waiting[0]!, input) : 0
+  if (waitMs > 0) return { deliveries: [], due: shard.withhold(waitMs) }
+  const first = waiting.map((job, index) => asRunning(job!, `${worker}/${round}-${index}`))
+  let [bytes, isDelicate] = [0, false]
+  const excess = first.findIndex((job, index) => {
+    if (withheldMs(shard, job, input) > 0) return true
+    isDelicate ||= spareAttempts(job) <= 0 || (job.history?.lost ?? 0) > 0
+    const meetsAlone = index > 0 && (kindOf(job) === 'alone' || kindOf(first[0]!) === 'alone')
+    return (bytes += job.bytes) > CLAIM_BYTES_MAX || (index >= limit && isDelicate) || meetsAlone
+  })
+  const claimed = excess < 0 ? first : first.slice(0, excess)
+  const isSmall =
+    input.wantsValues === true
+      ? claimed.reduce((sum, job) => sum + job.bytes, 0) <= INLINE_BYTES_MAX
+      : claimed.length <= INLINE.jobs && claimed.every(job => job.bytes <= INLINE.bytes)
+  const values = isSmall ? await shard.values(claimed.map((_, index) => items[index]![0])) : []
+  const deliveries = claimed.map((job, index): Delivery => {
+    const [[id, since], token, kind] = [items[index]!, `${round}-${index}`, kindOf(job)]
+    shard.shift(waiting[index]!)
+    shard.head.running++
+    shard.put(PATHS.job(id), job)
+    // That a job for a free slot starts is a guess. It affects only the number that the next delivery shows.
+    jobs[token] = atStage([id, since], stages && (index < limit && kind === 'early' ? STAGES.started : STAGES.claimed))
+    const delivery = [token, id, job.attempt, kind, values[index] ?? null] as const
+    const { history } = job
+    return history === undefined ? delivery : [...delivery, [history.lost, history.overruns, spareAttempts(job)]]
+  })
+  return { deliveries }
+}
+
+/** Returns the first items, as far as the result of a command has room for their deliveries. */
+function fittingResult(items: readonly ListItem[]): readonly ListItem[] {
+  let bytes = 0
+  const excess = items.findIndex(
+    ([id], index) => (bytes += deliveryBytes(id.length)) > DELIVERIES_BYTES_MAX && index > 0
+  )
+  return excess < 0 ? items : items.slice(0, excess)
+}
+
+function asRunning({ lapse: _, ...job }: JobRecord, delivery: string): JobRecord {
+  return { ...job, state: 'running', attempt: job.attempt + 1, delivery }
+}

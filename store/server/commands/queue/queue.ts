@@ -1,0 +1,118 @@
+/**
+ * The command behind queues. Each run works on one shard, and does a bounded amount of work whatever the backlog. The
+ * client side is in ../../../client/queue/.
+ *
+ *     new --inbox--> waiting <--due-- delayed
+ *                       |                ^
+ *                     claim            error
+ *                       v                |
+ *     deleted <-done- running -----------+--last attempt--> dead --retry--> waiting
+ *
+ * Pure, given the command's store.
+ */
+import {
+  holderOf,
+  type InboxItem,
+  type JobRecord,
+  type ListItem,
+  type NewJob,
+  PATHS,
+  QUEUE_LIMITS,
+  type QueueInput,
+  type WorkerRecord
+} from '../../../protocol/records/queue-records.ts'
+import { lost as afterLoss, withHistory } from '../../../protocol/records/job-attempts.ts'
+import { type AddResult, type ReportedState, reportedState } from '../../../protocol/records/queue-duplicates.ts'
+import type { RemovalInput } from '../../../protocol/queue-removal.ts'
+import type { BuiltInStore } from '../command.ts'
+import { notice, work } from './deliveries.ts'
+import { endExpiredLeaseOf, endExpiredLeases } from './endings.ts'
+import { removalStep } from './removal.ts'
+import { Shard } from './shard.ts'
+
+export async function queue(store: BuiltInStore, input: QueueInput | RemovalInput): Promise<unknown> {
+  const shard = await Shard.open(store)
+  return await ('removal' in input ? removalStep(shard, input.removal) : apply(shard, input))
+}
+
+async function apply(shard: Shard, input: QueueInput): Promise<AddResult> {
+  await promoteDue(shard)
+  // This waits if a dead worker's transaction is in doubt, so a command does it only if its result depends on it.
+  if (input.work !== undefined && input.work.limit + input.work.ahead > 0)
+    await endExpiredLeases(shard, input.work.worker)
+  if (input.notice !== undefined) await notice(shard, input.notice)
+  if (input.inbox !== undefined) await takeFromInbox(shard, input.inbox)
+  const existing = input.add === undefined ? [] : await add(shard, input.add)
+  const done = existing.map(state => state === null)
+  if (input.change !== undefined) done.push(await change(shard, input.change))
+  const { deliveries = [], lost = [], due } = input.work === undefined ? {} : await work(shard, input.work)
+  const saved = await shard.save()
+  return {
+    done,
+    deliveries,
+    lost,
+    due: due ?? saved,
+    ...(existing.some(state => state !== null) && { existing })
+  }
+}
+
+async function promoteDue(shard: Shard): Promise<void> {
+  const due = await shard.takeDue<ListItem>('delayed', QUEUE_LIMITS.batchMax)
+  const jobs = await shard.jobs(due.map(([, [id]]) => id))
+  for (const [index, [time, [id]]] of due.entries()) {
+    shard.unlist(jobs[index]!)
+    shard.append(id, jobs[index]!, shard.wallNow - (shard.now - time))
+  }
+}
+
+/** Any client that hears of a job in the inbox names it, so it may have been taken already. */
+async function takeFromInbox(shard: Shard, given: readonly string[]): Promise<void> {
+  const ids = [...new Set(given)]
+  const items = await shard.read<InboxItem>(ids.map(PATHS.inbox))
+  const present = ids.filter((_, index) => items[index] !== undefined)
+  for (const [index, job] of (await shard.jobs(present)).entries()) {
+    shard.del(PATHS.inbox(present[index]!))
+    shard.schedule(present[index]!, job!, job!.delayMs)
+  }
+}
+
+/** Returns for each job null if it was added, and otherwise the state of the job that has its ID. */
+async function add(shard: Shard, added: readonly NewJob[]): Promise<(ReportedState | null)[]> {
+  const given = added.filter(({ isUnique }) => !isUnique).map(({ id }) => id)
+  const jobs = await shard.jobs(given)
+  const existing = new Map<string, ReportedState>()
+  for (const [index, job] of jobs.entries())
+    if (job !== undefined) existing.set(given[index]!, await currentState(shard, job))
+  return added.map(({ id, value, delayMs, attempts, backoffMs }) => {
+    const other = existing.get(id)
+    if (other !== undefined) return other
+    const job: JobRecord = { state: 'new', attempt: 0, bytes: value.length, delayMs, attempts, backoffMs }
+    existing.set(id, reportedState(job))
+    shard.putValue(id, value)
+    shard.schedule(id, job, delayMs)
+    return null
+  })
+}
+
+/** Sees an expired lease without ending it, because an add must not wait for the other jobs of that worker. */
+async function currentState(shard: Shard, job: JobRecord): Promise<ReportedState> {
+  if (job.state !== 'running') return shard.stateOf(job)
+  const [worker, token] = holderOf(job)
+  const { until, jobs } = (await shard.read<WorkerRecord>([PATHS.worker(worker)]))[0]!
+  if (until > shard.now) return 'running'
+  return afterLoss(withHistory(job, jobs[token]!), jobs[token]!).next === 'dead' ? 'dead' : 'waiting'
+}
+
+async function change(shard: Shard, { act, id }: NonNullable<QueueInput['change']>): Promise<boolean> {
+  await takeFromInbox(shard, [id])
+  const [found] = await shard.jobs([id])
+  if (found?.state === 'running') await endExpiredLeaseOf(shard, found)
+  const [job] = await shard.jobs([id])
+  if (job === undefined || job.state === 'running' || (job.state === 'dead') === (act === 'cancel')) return false
+  shard.unlist(job)
+  if (act === 'retry') {
+    const { error: _error, history: _history, lapse: _lapse, tried: _tried, ...settings } = job
+    shard.schedule(id, { ...settings, attempt: 0 }, 0)
+  } else shard.deleteJob(id)
+  return true
+}

@@ -1,0 +1,60 @@
+/**
+ * The steps that purge and remove one shard of a queue (../../../protocol/queue-removal.ts).
+ *
+ * The client lists the jobs, and a step reads them by ID. A step that read a range of jobs would conflict with every
+ * transaction that adds or completes one.
+ *
+ * Pure, given the command's store.
+ */
+import { PATHS, type WorkerRecord } from '../../../protocol/records/queue-records.ts'
+import type { PurgeState, RemovalResults, RemovalStep } from '../../../protocol/queue-removal.ts'
+import { endExpiredLeases, forgetLapses } from './endings.ts'
+import type { Shard } from './shard.ts'
+
+/** The record of a worker may list `batchMax` IDs, and a command reads at most 16 MiB from ranges. */
+const DISMISSED_WORKERS_MAX = 32
+
+export async function removalStep(shard: Shard, step: RemovalStep): Promise<RemovalResults[RemovalStep['kind']]> {
+  switch (step.kind) {
+    case 'expire':
+      await endExpiredLeases(shard, '')
+      await shard.save()
+      return null
+    case 'purge':
+      return await purge(shard, [...new Set(step.ids)], step.state)
+    case 'seal':
+      return await seal(shard)
+  }
+}
+
+async function purge(shard: Shard, ids: readonly string[], only: PurgeState | undefined): Promise<number> {
+  let deleted = 0
+  for (const [index, job] of (await shard.jobs(ids)).entries()) {
+    if (job === undefined || (only !== undefined && shard.stateOf(job) !== only)) continue
+    const id = ids[index]!
+    if (job.state === 'new') shard.del(PATHS.inbox(id))
+    // The delivery of a running job is dropped later, as after `job.transaction`.
+    else if (job.state !== 'running') shard.unlist(job)
+    shard.deleteJob(id)
+    deleted++
+  }
+  await shard.save()
+  return deleted
+}
+
+async function seal(shard: Shard): Promise<RemovalResults['seal']> {
+  if ((await shard.first(PATHS.job(''), 1)).length > 0) return 'hasJobs'
+  const workers = shard.head.running > 0 ? await shard.first<WorkerRecord>(PATHS.worker(''), DISMISSED_WORKERS_MAX) : []
+  for (const [path, { item, jobs }] of workers) {
+    shard.del(path)
+    shard.del(item)
+    shard.head.running -= Object.keys(jobs).length
+  }
+  if (workers.length === DISMISSED_WORKERS_MAX) {
+    await shard.save()
+    return 'again'
+  }
+  await forgetLapses(shard)
+  shard.seal()
+  return 'sealed'
+}

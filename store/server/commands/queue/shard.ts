@@ -1,0 +1,242 @@
+/**
+ * One shard of a queue during one run of its command: the records, the lists and the clock.
+ *
+ * The clock is a key with a TTL, so it follows the partition's time (../../replication/leader/guards/expiry.ts). It
+ * never runs ahead of real time, whatever the wall clocks say, and continues in a restored backup.
+ *
+ * Pure, given the command's store.
+ */
+import {
+  type Due,
+  type DueRecord,
+  dueOf,
+  dueTime,
+  emptyHead,
+  type Head,
+  type JobRecord,
+  type ListItem,
+  type ListName,
+  PATHS,
+  shardTime,
+  sortable
+} from '../../../protocol/records/queue-records.ts'
+import { type ReportedState, reportedState } from '../../../protocol/records/queue-duplicates.ts'
+import { SEAL_PATH, unsealWrites } from '../../../protocol/queue-removal.ts'
+import type { BuiltInStore, ShardWorkers } from '../command.ts'
+
+const JSON_VALUE = Object.freeze({ valueEncoding: 'json' } as const)
+
+/** A new clock runs this much longer than it is needed, so that few commands replace it. */
+const CLOCK_SLACK_MS = 5000
+
+type TimerList = keyof Head['earliest']
+
+/** A shard never has both a head and a seal. */
+type Found = 'head' | 'seal' | 'nothing'
+
+export class Shard {
+  readonly head: Head
+  readonly now: number
+  readonly wallNow: number
+  readonly workers: ShardWorkers | undefined
+  readonly #store: BuiltInStore
+  readonly #prefix: string
+  readonly #found: Found
+  readonly #headBefore: string
+  readonly #dueBefore: number | null
+  /** The latest time that the clock must reach. */
+  #neededUntil = 0
+
+  static async open(store: BuiltInStore): Promise<Shard> {
+    const prefix = Buffer.from(store.tag).toString()
+    const stored = await store.get<Head>(prefix + PATHS.head, JSON_VALUE)
+    const found =
+      stored !== undefined ? 'head' : (await store.get(prefix + SEAL_PATH)) !== undefined ? 'seal' : 'nothing'
+    const head = stored ?? emptyHead()
+    const clock = prefix + PATHS.clock(head.clockEnd)
+    const leftMs = head.clockEnd > 0 && (await store.get(clock)) !== undefined ? store.ttlOf(clock) : 0
+    return new Shard(store, prefix, head, shardTime(head, leftMs), found)
+  }
+
+  private constructor(store: BuiltInStore, prefix: string, head: Head, now: number, found: Found) {
+    this.#found = found
+    this.#store = store
+    this.#prefix = prefix
+    this.#headBefore = JSON.stringify(head)
+    this.#dueBefore = dueTime(head)
+    this.head = head
+    this.now = now
+    this.wallNow = Math.floor(store.wallNow())
+    this.workers = store.workers
+  }
+
+  read<Value>(paths: readonly string[]): Promise<(Value | undefined)[]> {
+    return this.#store.getMany<Value>(
+      paths.map(path => this.#prefix + path),
+      JSON_VALUE
+    )
+  }
+
+  jobs(ids: readonly string[]): Promise<(JobRecord | undefined)[]> {
+    return this.read<JobRecord>(ids.map(PATHS.job))
+  }
+
+  /** Reads a list from a lower bound, because the storage engine would step over the deleted items before it. */
+  #range<Value>(list: string, from: number, limit: number): Promise<[string, Value][]> {
+    return this.first(`${list}/`, limit, sortable(from))
+  }
+
+  /** Returns the first records under a path, with their paths. */
+  async first<Value>(under: string, limit: number, from = ''): Promise<[string, Value][]> {
+    const prefix = this.#prefix + under
+    const items = await this.#store.getRange<Value>({ prefix, gte: prefix + from, limit, ...JSON_VALUE })
+    return items.map(([key, value]) => [key.slice(this.#prefix.length), value])
+  }
+
+  /** The state in which `Queue.counts` counts a job. */
+  stateOf(job: JobRecord): ReportedState {
+    return job.state === 'delayed' && numberIn(job.item!) <= this.now ? 'waiting' : reportedState(job)
+  }
+
+  put(path: string, value: unknown, ttlMs?: number): void {
+    this.#store.put(this.#prefix + path, value, ttlMs === undefined ? JSON_VALUE : { ...JSON_VALUE, ttlMs })
+  }
+
+  del(path: string): void {
+    this.#store.del(this.#prefix + path)
+  }
+
+  values(ids: readonly string[]): Promise<(Uint8Array | undefined)[]> {
+    return this.#store.getMany(
+      ids.map(id => this.#prefix + PATHS.value(id)),
+      { valueEncoding: 'view' }
+    )
+  }
+
+  putValue(id: string, value: Uint8Array): void {
+    this.#store.put(this.#prefix + PATHS.value(id), value)
+  }
+
+  /** The job must not be in a list. */
+  deleteJob(id: string): void {
+    this.del(PATHS.job(id))
+    this.del(PATHS.value(id))
+  }
+
+  // Lists
+
+  /** Lists a job that is due after a delay. Even without a delay, it stays behind due jobs that await promotion. */
+  schedule(id: string, job: JobRecord, delayMs: number): void {
+    if (delayMs > 0) this.#enter(id, job, 'delayed', this.timer('delayed', this.after(delayMs)), this.wallNow)
+    else if ((this.head.earliest.delayed ?? Infinity) > this.now) this.append(id, job, this.wallNow)
+    else this.#enter(id, job, 'delayed', this.timer('delayed', this.now), this.wallNow)
+  }
+
+  /** Puts a job at the end of the waiting list. */
+  append(id: string, job: JobRecord, since: number): void {
+    this.#enter(id, job, 'waiting', `waiting/${sortable(this.head.next++)}`, since)
+  }
+
+  /** Returns a running job to its former place in the waiting list. */
+  handBack(id: string, job: JobRecord, since: number): void {
+    this.head.first = Math.min(this.head.first, numberIn(job.item!))
+    this.#enter(id, job, 'waiting', job.item!, since)
+  }
+
+  bury(id: string, job: JobRecord): void {
+    this.#enter(id, job, 'dead', `dead/${sortable(this.head.serial++)}`, this.wallNow)
+  }
+
+  #enter(id: string, { delivery: _, ...job }: JobRecord, state: ListName, item: string, since: number): void {
+    this.head[state]++
+    this.put(item, [id, since] satisfies ListItem)
+    this.put(PATHS.job(id), { ...job, state, item } satisfies JobRecord)
+  }
+
+  /** Takes a job out of its list. */
+  unlist({ state, item }: JobRecord): void {
+    this.head[state as ListName]--
+    this.del(item!)
+  }
+
+  /** The first waiting jobs. Positions are consecutive unless jobs were cancelled, so most claims need no range. */
+  async firstWaiting(limit: number): Promise<ListItem[]> {
+    const { first, waiting } = this.head
+    const paths = Array.from({ length: Math.min(limit, waiting) }, (_, index) => `waiting/${sortable(first + index)}`)
+    const items = await this.read<ListItem>(paths)
+    if (!items.includes(undefined)) return items as ListItem[]
+    return (await this.#range<ListItem>('waiting', first, paths.length)).map(([, item]) => item)
+  }
+
+  /** Takes the first waiting job out of the list. */
+  shift(job: JobRecord): void {
+    this.unlist(job)
+    this.head.first = numberIn(job.item!) + 1
+  }
+
+  /** Refuses a worker the first waiting job for this long. @returns how the shard appears to that worker */
+  withhold(ms: number): Due {
+    this.workers!.withheld(this.head.first)
+    return { inMs: this.after(ms) - this.now, waiting: 0 }
+  }
+
+  // Time
+
+  /** The shard time after a delay. `now` was rounded down, and the clock must run until then. */
+  after(delayMs: number): number {
+    const time = this.now + delayMs + 1
+    this.#neededUntil = Math.max(this.#neededUntil, time)
+    return time
+  }
+
+  /** Returns the path for a new item of a list that is ordered by time. */
+  timer(list: TimerList, due: number): string {
+    this.head.earliest[list] = Math.min(this.head.earliest[list] ?? Infinity, due)
+    return `${list}/${sortable(due)}/${sortable(this.head.serial++)}`
+  }
+
+  /** Returns up to `limit` items that are due, with their times. The caller must remove them from the list. */
+  async takeDue<Value>(list: TimerList, limit: number): Promise<[time: number, value: Value][]> {
+    const from = this.head.earliest[list]
+    if (from === null || from > this.now) return []
+    const items = (await this.#range<Value>(list, from, limit + 1)).map(([path, value]): [number, Value] => [
+      numberIn(path),
+      value
+    ])
+    const due = items.filter(([time]) => time <= this.now).slice(0, limit)
+    this.head.earliest[list] = items[due.length]?.[0] ?? null
+    return due
+  }
+
+  /** Writes the head and the clock, and tells the workers if they should claim at another time than before. */
+  async save(): Promise<Due> {
+    const { head, now } = this
+    if (head.waiting === 0) head.first = head.next
+    if (head.delayed === 0) head.earliest.delayed = null
+    if (head.running === 0) head.earliest.expiry = null
+    // A clock stops 1 ms before its end, until its key is removed.
+    if (this.#neededUntil >= head.clockEnd - 1 && this.#neededUntil > 0) {
+      this.del(PATHS.clock(head.clockEnd))
+      head.clockEnd = this.#neededUntil + CLOCK_SLACK_MS
+      // A TTL is exact only with `keepTtl`.
+      this.#store.put(this.#prefix + PATHS.clock(head.clockEnd), '', { ttlMs: head.clockEnd - now, keepTtl: true })
+    }
+    const due = dueOf(head, now)
+    if (dueTime(head) !== this.#dueBefore) this.put(PATHS.due, { ...due, writtenAt: this.wallNow } satisfies DueRecord)
+    if (JSON.stringify(head) === this.#headBefore) return due
+    // This deletes the seal that the command has read, so the command runs again.
+    if (this.#found === 'seal') await this.#store.commitNow(unsealWrites(this.#prefix))
+    if (this.#found !== 'head') this.#store.put(this.#prefix + PATHS.stateEnd, '')
+    this.put(PATHS.head, head)
+    return due
+  }
+
+  /** Replaces the records of a shard without jobs and workers by the seal. Call it instead of `save`. */
+  seal(): void {
+    for (const path of [PATHS.head, PATHS.clock(this.head.clockEnd), PATHS.due, PATHS.stateEnd]) this.del(path)
+    this.put(SEAL_PATH, true)
+  }
+}
+
+/** The position or the due time in the path of an item. */
+const numberIn = (path: string): number => Number.parseInt(path.split('/')[1]!, 16)

@@ -1,0 +1,129 @@
+/**
+ * Collects the peers' reports for the verdict (verdict.ts), while this node has a symptom. Only the responses to its
+ * latest request count, because an earlier one may predate a slowdown of the whole cluster.
+ *
+ * Pure: time is an argument.
+ */
+import type { StoreId } from '../../../../membership/model/index.ts'
+import type { SlowStatus } from '../../../protocol/cluster/slow-status.ts'
+import { type DelayMeter, HISTORY_MS, LONG_HISTORY_MS, type Stalls } from './delay-meter.ts'
+import {
+  type DelayReport,
+  hasSymptom,
+  isLoaded,
+  ofPeers,
+  stallRatio,
+  THRESHOLDS,
+  verdictOn,
+  weightOf
+} from './verdict.ts'
+
+/** A disk that is less than four times as slow as these is already late, or stalled, under load (sampler.ts). */
+const IDLE_WRITE_MS = Object.freeze({ late: 25, stalled: 125 })
+/** Stalls are also compared within this shorter period, so that the peers' earlier load does not hide a new fault. */
+const SHORT_HISTORY_MS = 15_000
+/** The pause between two comparisons and the most peers asked: normally, and after the peers were about as slow. */
+const PACES = Object.freeze({ usual: { pauseMs: 2000, peers: Infinity }, equal: { pauseMs: 10_000, peers: 2 } })
+/** Up to this ratio of stalls, the peers are about as slow. */
+const EQUAL_RATIO = 1.25
+/** For this long, a node reports how much CPU time it got under load. Peers with the same limit are then not slow. */
+const CAPACITY_MS = 3_600_000
+const RESEND_MS = 1000
+/** A round that has some reports ends after this long. By then, a silent peer has been asked four times. */
+const RESPONSE_MS_MAX = 4000
+
+export type Finding = Omit<SlowStatus, 'state' | 'probationLeftMs' | 'isReportOnly'>
+
+export interface ComparisonComponents {
+  readonly meter: DelayMeter
+  readonly peers: () => readonly StoreId[]
+  /** True while a view change or a transfer explains a steady delay. */
+  readonly isRebalancing: () => boolean
+  readonly ask: (peer: StoreId) => void
+}
+
+interface Round {
+  readonly startedAt: number
+  sentAt: number
+  readonly awaited: Set<StoreId>
+  readonly reports: DelayReport[]
+}
+
+export class Comparison {
+  readonly #components: ComparisonComponents
+  #round: Round | undefined
+  #endedAt = -Infinity
+  #excusedAt = -Infinity
+  #capacity = { ms: 0, at: -Infinity }
+  #pace: keyof typeof PACES = 'usual'
+
+  constructor(components: ComparisonComponents) {
+    this.#components = components
+  }
+
+  /**
+   * The response to a peer's request.
+   * @param idleWriteMs see `Sampler.idleWriteMs`. An idle node reports the delay that it would have with work to do.
+   */
+  report(now: number, idleWriteMs: number): DelayReport {
+    const { meter } = this.#components
+    const within = (ms: number): number => {
+      const stalls = meter.stalls(now, ms)
+      return idleWriteMs >= IDLE_WRITE_MS.stalled ? ms : weightOf(stalls) + stalls.loadMs
+    }
+    return {
+      kind: 'delay',
+      delayMs: Math.max(meter.delayMs, idleWriteMs >= IDLE_WRITE_MS.late ? Math.round(idleWriteMs) : 0),
+      perSecond: meter.perSecond,
+      stalledMs: within(HISTORY_MS),
+      recentStalledMs: within(SHORT_HISTORY_MS),
+      usualStalledMs: Math.round((weightOf(meter.stalls(now, LONG_HISTORY_MS)) * HISTORY_MS) / LONG_HISTORY_MS),
+      hiccupMs: meter.hiccupMs(now),
+      ...(meter.cpuMsPerSecond > 0 && { cpuMsPerSecond: meter.cpuMsPerSecond }),
+      ...(now - this.#capacity.at < CAPACITY_MS && { capacityMs: this.#capacity.ms })
+    }
+  }
+
+  receive(from: StoreId, report: DelayReport): void {
+    if (this.#round?.awaited.delete(from) === true) this.#round.reports.push(report)
+  }
+
+  /** Returns a finding if a comparison has just found this node slow. */
+  advance(now: number, stalls: Stalls, standing: 'fit' | 'unfit'): Finding | undefined {
+    const { meter, peers, isRebalancing } = this.#components
+    if (isLoaded(meter.steady, meter.load)) this.#capacity = { ms: meter.load.requestMs, at: now }
+    const pace = PACES[this.#pace]
+    if (now - this.#endedAt < pace.pauseMs) return undefined
+    if (meter.steady !== undefined && isRebalancing()) this.#excusedAt = now
+    const isExcused = now - this.#excusedAt < THRESHOLDS.rebalanceMs
+    const steady = standing === 'unfit' ? meter.late : isExcused ? undefined : meter.steady
+    const own = { standing, steady, stalls, sinceStallMs: (this.#round?.startedAt ?? now) - stalls.lastAt }
+    if (!hasSymptom(own)) return (this.#round = undefined)
+    this.#round ??= { startedAt: now, sentAt: -Infinity, awaited: new Set(peers().slice(0, pace.peers)), reports: [] }
+    const reports = this.#collect(now, this.#round)
+    if (reports.length === 0) return undefined
+    // The peers report their current delay, which may have just dropped on all nodes.
+    const delayMs = Math.min(steady?.delayMs ?? Infinity, meter.delayMs)
+    const recentStalls = meter.stalls(now, SHORT_HISTORY_MS)
+    const evidence = { ...own, delayMs, perSecond: meter.perSecond, load: meter.load, recentStalls, reports }
+    const cause = verdictOn(evidence)
+    this.#endedAt = now
+    this.#pace = cause !== undefined || stallRatio(evidence) > EQUAL_RATIO ? 'usual' : 'equal'
+    const peersDelayMs = ofPeers(evidence, 'delayMs')
+    return cause && { cause, delayMs, peersDelayMs, stalledMs: stalls.worstMs + stalls.repeatedMs }
+  }
+
+  /** Asks the peers that have not responded. Returns no reports until the round is over. */
+  #collect(now: number, round: Round): readonly DelayReport[] {
+    // On a sick link, the first response may take much longer.
+    const limitMs = round.reports.length > 0 ? RESPONSE_MS_MAX : HISTORY_MS
+    if (round.awaited.size === 0 || now - round.startedAt >= limitMs) {
+      this.#round = undefined
+      return round.reports
+    }
+    if (now - round.sentAt < RESEND_MS) return []
+    round.sentAt = now
+    for (const peer of round.awaited) this.#components.ask(peer)
+    return []
+  }
+}

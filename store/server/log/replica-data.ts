@@ -1,0 +1,277 @@
+/**
+ * The data of one replica: its log, and how much of the log is committed and applied.
+ *
+ *     log.archivedIndex <= applied <= applying <= commit <= log.last
+ *
+ * To *apply* an entry is to write its changes to the items in the storage engine. Entries are applied lazily and in
+ * batches, so a key that is written several times is applied once. Until then, reads find the changes in
+ * `UnappliedChanges`.
+ *
+ * During a full transfer, a replica has two of these objects, with different data IDs: the live data and the incoming
+ * data.
+ *
+ * Pure.
+ */
+import type { KeyRange } from '../../protocol/records/key-range.ts'
+import { ArchivedLog } from './archived-log.ts'
+import { type Entry, type EntryBody, isKeysOnly } from './entries.ts'
+import { PartitionLog, type LogOptions } from './log.ts'
+import { type LogAccount, LogMemory } from './log-memory.ts'
+import type { StoreWrite } from './store-writes.ts'
+import { type UnappliedChange, UnappliedChanges } from './unapplied-changes.ts'
+
+/** Holds the applied index at the time of a call to `retainChanges`. */
+interface Retention {
+  readonly applied: number
+}
+
+const NO_RETENTIONS: readonly Retention[] = []
+
+export class ReplicaData {
+  /** Identifies this log and its items in the storage engine, within the partition. Ids are never reused. */
+  readonly id: number
+  readonly log: PartitionLog
+  readonly #account: LogAccount
+  readonly #unapplied: UnappliedChanges
+  #commit: number
+  #applied: number
+  #applying: number
+  /** The entries up to this index, and their changes, are on disk. */
+  #stored: number
+  #retentions = NO_RETENTIONS
+  /** Number of batches in flight with committed values that are not in memory (see `beginInstall`). */
+  #installing = 0
+  /** Values that expire up to this partition time have been removed, but the expiry index may still list them. */
+  #swept: number
+
+  /**
+   * @param entries the end of the log, which is kept in memory
+   * @param archive the entries between `compactedIndex` and `entries`
+   */
+  constructor(
+    id: number,
+    compactedIndex: number,
+    applied: number,
+    entries: readonly Entry[],
+    options: LogOptions,
+    compactedTime = 0,
+    archive = new ArchivedLog(compactedIndex, compactedTime)
+  ) {
+    this.id = id
+    this.#account = (options.logMemory ?? new LogMemory(Infinity)).open(this)
+    const log = (this.log = new PartitionLog(archive, compactedTime, this.#account, options))
+    this.#unapplied = new UnappliedChanges(log, this.#account)
+    this.#stored = archive.last
+    this.#swept = archive.swept
+    this.#commit = this.#applied = this.#applying = applied
+    for (const entry of entries) log.append(entry)
+    for (const entry of entries) if (isKeysOnly(entry)) log.dropValues(entry.seq)
+    for (const entry of entries) if (entry.seq <= applied) this.#sweep(entry.body)
+    if (log.last < applied)
+      throw new Error(`invariant: the log of data ${id} ends at ${log.last}, before the applied index ${applied}`)
+  }
+
+  get commit(): number {
+    return this.#commit
+  }
+  /** The entries up to this index are durably applied. */
+  get applied(): number {
+    return this.#applied
+  }
+  /** The entries up to this index are applied, or are in a batch that is in flight. */
+  get applying(): number {
+    return this.#applying
+  }
+
+  advanceCommit(seq: number): void {
+    const { log } = this
+    if (seq > log.last) throw new Error(`invariant: commit index ${seq} is beyond the last entry ${log.last}`)
+    for (let next = this.#commit + 1; next <= seq; next++) {
+      const body = log.decodedBody(next)
+      if (body?.kind === 'write' && body.operations === null)
+        throw new Error(`invariant: entry ${next} was committed without its values`)
+    }
+    if (seq > this.#commit) this.#commit = seq
+    // These changes must be retained even after they are applied, and by then the log may have dropped their values.
+    if (this.#retentions.length > 0) this.#indexUnapplied()
+  }
+
+  /** Removes the entries from `seq` on, which must be uncommitted. */
+  truncate(seq: number): void {
+    if (seq <= this.#commit) throw new Error(`invariant: entry ${seq} truncated below the commit index ${this.#commit}`)
+    this.log.truncate(seq)
+  }
+
+  #indexUnapplied(): void {
+    this.#unapplied.update(this.#applied, this.#commit)
+  }
+
+  /** Returns the latest committed change of a key, or undefined if the value on disk is current. */
+  unappliedChange(key: Uint8Array): UnappliedChange | undefined {
+    this.#indexUnapplied()
+    return this.#unapplied.get(key)
+  }
+
+  /** Returns the unapplied and retained changes in a range, in key order. */
+  changesWithin(range: KeyRange): UnappliedChange[] {
+    this.#indexUnapplied()
+    return this.#unapplied.within(range)
+  }
+
+  /**
+   * Keeps in memory every change that is unapplied now or committed later. A reader can then read the disk at any
+   * moment, merge `changesWithin` into the result, and get exactly the committed state.
+   * @returns a function that releases the changes
+   */
+  retainChanges(): () => void {
+    const retention = { applied: this.#applied }
+    this.#indexUnapplied()
+    this.#retentions = [...this.#retentions, retention]
+    return () => {
+      this.#retentions = this.#retentions.filter(other => other !== retention)
+      this.#unapplied.drop(this.#beforeRetained(this.#applied))
+    }
+  }
+
+  /** Lowers `seq` to the last entry whose changes are not retained. */
+  #beforeRetained(seq: number): number {
+    for (const { applied } of this.#retentions) seq = Math.min(seq, applied)
+    return seq
+  }
+
+  /** True if some committed entries have not been handed to the disk for applying. */
+  get hasUnapplied(): boolean {
+    return this.#applying < this.#commit
+  }
+
+  /**
+   * Returns the writes that apply all committed entries. Once they are durable, call `markApplied` with the value that
+   * `applying` had after this call.
+   */
+  takeUnappliedWrites(): StoreWrite[] {
+    if (!this.hasUnapplied) return []
+    const first = this.#applying + 1
+    const bodies: EntryBody[] = []
+    for (let seq = first; seq <= this.#commit; seq++) bodies.push(this.log.entry(seq)!.body)
+    this.#applying = this.#commit
+    return [{ kind: 'apply', dataId: this.id, first, bodies }]
+  }
+
+  /** Marks the committed entries as applied without a batch. They must be on disk, and change no key. */
+  skipUnapplied(): void {
+    this.#applying = this.#commit
+    this.markApplied(this.#commit)
+  }
+
+  /** Records that the entries up to `seq` are durably applied. */
+  markApplied(seq: number): void {
+    this.#stored = Math.max(this.#stored, seq)
+    if (seq <= this.#applied) return
+    for (let next = this.#applied + 1; next <= seq; next++) this.#sweep(this.log.decodedBody(next))
+    this.#applied = seq
+    this.#unapplied.drop(this.#beforeRetained(seq))
+  }
+
+  #sweep(body: EntryBody | undefined): void {
+    if (body?.kind === 'write') this.#swept = Math.max(this.#swept, body.swept ?? 0)
+  }
+
+  /**
+   * Returns the partition time up to which the expiry index may be trimmed, or 0 if there is nothing new since the last
+   * call.
+   */
+  takeSwept(): number {
+    const swept = this.#swept
+    this.#swept = 0
+    return swept
+  }
+
+  /** Appends the keys-only entries of a delta. The caller writes the delta's items in the same batch. */
+  installDelta(entries: readonly Entry[]): void {
+    const { log } = this
+    if (log.last > this.#commit)
+      throw new Error(`invariant: a delta follows the uncommitted entry ${log.last} of data ${this.id}`)
+    for (const entry of entries) log.append(entry)
+    this.markInstalled(log.last)
+    log.dropValues(log.last)
+  }
+
+  /**
+   * Marks the entries up to `seq` as committed and applied. The receiver of a transfer calls this, because it writes
+   * the items itself. `hasUnapplied` must be false.
+   */
+  markInstalled(seq: number): void {
+    if (this.hasUnapplied)
+      throw new Error(
+        `invariant: entries ${this.#applying + 1} to ${this.#commit} of data ${this.id} would never be applied`
+      )
+    for (let next = this.#applied + 1; next <= seq; next++) this.#sweep(this.log.decodedBody(next))
+    this.#commit = this.#applied = this.#applying = seq
+    this.#unapplied.drop(Infinity)
+  }
+
+  /**
+   * Records that a batch of a transfer is in flight. Its values are committed but are not in memory, so reads must wait
+   * until the disk has them.
+   * @returns a function to call once the batch is durable
+   */
+  beginInstall(): () => void {
+    const { commit } = this
+    this.#installing++
+    return () => {
+      this.#installing--
+      this.#stored = Math.max(this.#stored, commit)
+    }
+  }
+
+  /** True if every committed value is in memory or on disk. */
+  get readable(): boolean {
+    return this.#installing === 0
+  }
+
+  /** Evicts entries up to `upTo`, if they are on disk and not retained. Returns the last entry not in memory. */
+  evict(upTo: number): number {
+    this.log.evict(this.#beforeRetained(Math.min(upTo, this.#stored)))
+    return this.log.archivedIndex
+  }
+
+  /** True if `compact` may have something to remove. */
+  get exceedsLimits(): boolean {
+    return this.log.exceedsLimits(this.#applied)
+  }
+
+  /**
+   * Compacts the log (see `PartitionLog.compact`). The caller persists the returned writes in one batch with the new
+   * `compactedIndex`.
+   */
+  compact(needed = Infinity): StoreWrite[] {
+    const { log } = this
+    const before = log.compactedIndex
+    log.compact(this.#applied, needed)
+    return log.compactedIndex === before ? [] : [{ kind: 'dropEntries', dataId: this.id, to: log.compactedIndex }]
+  }
+
+  /** Returns this object's memory to the node's budget. */
+  close(): void {
+    this.#account.close()
+  }
+
+  /** Throws if an invariant is broken. Tests and the simulator call this after every step. */
+  invariants(): void {
+    const { log, applied, applying, commit } = this
+    log.invariants()
+    if (log.archivedIndex > applied)
+      throw new Error(`invariant: entries up to ${log.archivedIndex} are evicted, but the applied index is ${applied}`)
+    const { compactedIndex, valuesCompactedIndex, last } = log
+    const ordered =
+      compactedIndex <= valuesCompactedIndex &&
+      valuesCompactedIndex <= applied &&
+      applied <= applying &&
+      applying <= commit &&
+      commit <= last
+    if (!ordered)
+      throw new Error(
+        `invariant: compacted ${compactedIndex} <= ${valuesCompactedIndex} <= applied ${applied} <= commit ${commit} <= last ${last}`
+      )
+  }
+}

@@ -1,0 +1,226 @@
+/**
+ * Encodes and decodes call blocks: the two-phase calls and responses that a node has for one peer in one turn, as a
+ * single message on the client channel.
+ *
+ *     { kind: 'calls', cluster, items }      `items` is a sequence of <tag:1> <call number:8> <body>
+ *
+ *     prepare    <call> <home:2> <age:8> <steps>
+ *     finish     <call> <seq:8> [<operation>]
+ *     abort      <call>
+ *     resolve    <call> <participant:2> <seq:8>
+ *     done       <seq:8>
+ *     packed     <length:4> <any other response, as MessagePack>
+ *
+ *     call       <partition:2> [<store to relay to> <wait ms:4>] <attempt>
+ *
+ * The low bits of a tag are the kind, and its other bits are flags or mark the optional fields. Strings start with their
+ * length in two bytes. Integers are big-endian. ../../../protocol/packed-steps.ts has the layout of the steps.
+ *
+ * Pure.
+ */
+import { wire } from '../../../../membership/base/index.ts'
+import type { StoreId } from '../../../../membership/model/index.ts'
+import { decodeMessage, encodeMessage } from '../../../../membership/transport/index.ts'
+import { checks } from '../../../base/validation.ts'
+import { StoreError } from '../../../base/errors.ts'
+import { write16, write32, write64 } from '../../log/big-endian.ts'
+import { ByteWriter, copyBytes } from '../../log/byte-writer.ts'
+import { decodeResponse, encodeResponse } from '../../../protocol/client-codec.ts'
+import { TwoPhaseMessage, WIRE_LIMITS } from '../../../protocol/client-messages.ts'
+import { NO_CLUSTER } from '../../../protocol/cluster/cluster-number.ts'
+import { bit, packedStepsLength, packSteps, StepReader } from '../../../protocol/packed-steps.ts'
+import type { ReplicaResponse } from '../../replication/protocol/effects.ts'
+
+export interface PartitionCall {
+  readonly partition: number
+  readonly message: TwoPhaseMessage
+  /** Asks the receiver to pass the call on if it would redirect it to this store, which the caller cannot reach. */
+  readonly relay?: { readonly to: StoreId; readonly waitMs: number }
+}
+
+export type CallBlockItem =
+  | { readonly kind: 'call'; readonly number: number; readonly call: PartitionCall }
+  /** A call whose fields are out of bounds. The other items of its block are unaffected. */
+  | { readonly kind: 'invalid'; readonly number: number; readonly problem: string }
+  | { readonly kind: 'response'; readonly number: number; readonly response: ReplicaResponse }
+
+export interface CallBlock {
+  /** The number of the sender's cluster. */
+  readonly cluster: number
+  readonly items: readonly CallBlockItem[]
+}
+
+/** Every item starts below this offset. A block of small items thus stays below the size at which messages are split. */
+export const CALL_BLOCK_BYTES = 48 * 1024
+
+const KIND_BITS = 7
+const ITEM = Object.freeze({ prepare: 0, finish: 1, abort: 2, resolve: 3, done: 4, packed: 5 })
+const RELAY = 8
+const ALONE = 16
+const YIELDS = 32
+const OPERATION = 64
+const INEXACT = 128
+
+const invalid = (problem: string, cause?: unknown): StoreError =>
+  new StoreError('STORE_INVALID_MESSAGE', `invalid block of calls: ${problem}`, { cause })
+const { fail, natural } = checks(invalid)
+const validateMessage = wire.codec(TwoPhaseMessage, invalid).decode
+
+export class CallBlockWriter {
+  readonly #out = new ByteWriter(512)
+
+  /** True if the block takes no further item. */
+  get isFull(): boolean {
+    return this.#out.length >= CALL_BLOCK_BYTES
+  }
+
+  addCall(number: number, { partition, message, relay }: PartitionCall): void {
+    let tag: number = ITEM[message.kind] | bit(RELAY, relay)
+    if (message.kind === 'prepare') tag |= bit(ALONE, message.alone) | bit(YIELDS, message.yields)
+    else if (message.kind === 'finish') tag |= bit(OPERATION, message.operation)
+    this.#tag(tag)
+    this.#integer(8, number)
+    this.#integer(2, partition)
+    if (relay !== undefined) {
+      this.#text(relay.to)
+      this.#integer(4, relay.waitMs)
+    }
+    this.#text(message.attempt)
+    if (message.kind === 'prepare') {
+      this.#integer(2, message.home)
+      this.#integer(8, message.age)
+      const at = this.#out.reserve(packedStepsLength(message.steps))
+      packSteps(this.#out.bytes, at, message.steps)
+    } else if (message.kind === 'finish') {
+      this.#integer(8, message.seq)
+      if (message.operation !== undefined) this.#text(message.operation)
+    } else if (message.kind === 'resolve') {
+      this.#integer(2, message.participant)
+      this.#integer(8, message.seq)
+    }
+  }
+
+  addResponse(number: number, response: ReplicaResponse): void {
+    this.#tag(response.kind === 'done' ? ITEM.done | bit(INEXACT, response.inexact) : ITEM.packed)
+    this.#integer(8, number)
+    if (response.kind === 'done') this.#integer(8, response.seq)
+    else this.#bytes(encodeMessage(encodeResponse({ request: 0, cluster: NO_CLUSTER, ...response })))
+  }
+
+  build(cluster: number): unknown {
+    return { kind: 'calls', cluster, items: this.#out.written }
+  }
+
+  #tag(tag: number): void {
+    const at = this.#out.reserve(1)
+    this.#out.bytes[at] = tag
+  }
+
+  #integer(size: 2 | 4 | 8, number: number): void {
+    const at = this.#out.reserve(size)
+    ;(size === 2 ? write16 : size === 4 ? write32 : write64)(this.#out.bytes, at, number)
+  }
+
+  #bytes(bytes: Uint8Array): void {
+    this.#integer(4, bytes.length)
+    const at = this.#out.reserve(bytes.length)
+    copyBytes(this.#out.bytes, at, bytes)
+  }
+
+  #text(text: string): void {
+    const out = this.#out
+    const at = out.reserve(2 + 3 * text.length)
+    const length = out.bytes.write(text, at + 2)
+    out.length = write16(out.bytes, at, length) + length
+  }
+}
+
+/** The message does not have to be valid. */
+export const isCallBlock = (message: unknown): message is Record<string, unknown> =>
+  (message as { readonly kind?: unknown } | null | undefined)?.kind === 'calls'
+
+/**
+ * Validates and decodes a block. The keys and values of its steps are views of the message's bytes.
+ * @throws {StoreError} STORE_INVALID_MESSAGE
+ */
+export function decodeCallBlock({ cluster, items: bytes }: Record<string, unknown>): CallBlock {
+  if (!(bytes instanceof Uint8Array)) return fail('it has no items')
+  const reader = new ItemReader(bytes, fail)
+  const items: CallBlockItem[] = []
+  while (reader.position < bytes.length) {
+    if (reader.position >= CALL_BLOCK_BYTES) fail('it has too many items')
+    items.push(reader.item())
+  }
+  return { cluster: natural(cluster, 'its cluster'), items }
+}
+
+class ItemReader extends StepReader {
+  item(): CallBlockItem {
+    const tag = this.integer(1)
+    const number = natural(this.integer(8), 'the number of a call')
+    const kind = tag & KIND_BITS
+    if (kind === ITEM.packed) return { kind: 'response', number, response: unpackResponse(this.bytes(4)) }
+    if (kind === ITEM.done) {
+      const seq = natural(this.integer(8), 'a log index')
+      const response =
+        tag & INEXACT ? ({ kind: 'done', seq, inexact: true } as const) : ({ kind: 'done', seq } as const)
+      return { kind: 'response', number, response }
+    }
+    const partition = this.integer(2)
+    const relay = tag & RELAY ? this.#relay() : undefined
+    const fields = this.#message(tag)
+    try {
+      const message = validateMessage(fields)
+      return {
+        kind: 'call',
+        number,
+        call: relay === undefined ? { partition, message } : { partition, message, relay }
+      }
+    } catch (error) {
+      if (!(error instanceof StoreError)) throw error
+      return { kind: 'invalid', number, problem: error.message }
+    }
+  }
+
+  #relay(): NonNullable<PartitionCall['relay']> {
+    return { to: this.text() as StoreId, waitMs: natural(this.integer(4), 'a timeout', WIRE_LIMITS.relayWaitMsMax) }
+  }
+
+  #message(tag: number): object {
+    const attempt = this.text()
+    switch (tag & KIND_BITS) {
+      case ITEM.prepare: {
+        const home = this.integer(2)
+        const age = this.integer(8)
+        const steps = this.steps()
+        const prepare: Record<string, unknown> = { kind: 'prepare', attempt, home, age, steps }
+        if (tag & ALONE) prepare['alone'] = true
+        if (tag & YIELDS) prepare['yields'] = true
+        return prepare
+      }
+      case ITEM.finish: {
+        const seq = this.integer(8)
+        return tag & OPERATION
+          ? { kind: 'finish', attempt, seq, operation: this.text() }
+          : { kind: 'finish', attempt, seq }
+      }
+      case ITEM.abort:
+        return { kind: 'abort', attempt }
+      case ITEM.resolve:
+        return { kind: 'resolve', attempt, participant: this.integer(2), seq: this.integer(8) }
+      default:
+        return fail('an item is of an unknown kind')
+    }
+  }
+}
+
+function unpackResponse(bytes: Uint8Array): ReplicaResponse {
+  let packed: unknown
+  try {
+    packed = decodeMessage(bytes)
+  } catch (cause) {
+    return fail('a response is not a message', cause)
+  }
+  const { request: _request, cluster: _cluster, ...response } = decodeResponse(packed)
+  return response.kind === 'error' || response.kind === 'resolved' ? response : fail('a response is of the wrong kind')
+}

@@ -1,0 +1,43 @@
+/**
+ * Finds the node options that have no effect, so that the node can warn about them.
+ *
+ * Pure.
+ */
+import type { StoreSettings } from '../../../protocol/agreed-state.ts'
+import { type ResolvedNodeOptions, startsAlone } from './options.ts'
+
+export interface IgnoredOption {
+  readonly option: string
+  readonly message: string
+}
+
+const FIXED: readonly (readonly [name: keyof StoreSettings, advice: string])[] = Object.freeze([
+  ['replicas', 'to change it, run coterie replicas'],
+  [
+    'partitions',
+    'correct or remove the option, or this node will be refused when it next rejoins. To change the count, restore a backup into a new cluster'
+  ],
+  ['expect', 'it is not needed to join']
+])
+
+/** Options that differ from the cluster's settings. They apply only when a cluster is bootstrapped. */
+export function ignoredSettings(
+  options: Pick<ResolvedNodeOptions, keyof StoreSettings | 'found'>,
+  settings: StoreSettings
+): IgnoredOption[] {
+  // A cluster that has grown from one node gets the usual options of three, and nothing is wrong with that.
+  const given = settings.expect === 1 && !options.found ? { ...options, expect: undefined } : options
+  return FIXED.filter(([name]) => given[name] !== undefined && given[name] !== settings[name]).map(
+    ([option, advice]) => ({
+      option,
+      message: `the option ${option} ${options[option]} is ignored: the cluster ${option === 'replicas' ? 'has' : 'was bootstrapped with'} ${option} ${settings[option]}; ${advice}`
+    })
+  )
+}
+
+/** The option `dev` on a node whose cluster has grown to several `members`. */
+export function outgrownDev(options: ResolvedNodeOptions, members: number): IgnoredOption[] {
+  if (!options.dev || !startsAlone(options) || members === 1) return []
+  const message = `the cluster has grown to ${members} nodes, so replace the option dev with seeds: without them, this node would create a second cluster if it lost its directory`
+  return [{ option: 'dev', message }]
+}

@@ -1,0 +1,1135 @@
+/**
+ * Runs all replicas of a node, and performs their network and disk effects once per turn of the event loop.
+ *
+ * All inputs of a turn are handled first. Then each changed replica flushes, the reads go to the disk in a few requests
+ * (key-reader.ts), and the writes go in one batch. The transport batches messages in the same way.
+ *
+ * Owns the replicas, the disk writer and the channel to other stores.
+ */
+import { ADVICE } from '../../../membership/base/index.ts'
+import type { StoreId } from '../../../membership/model/index.ts'
+import {
+  type Address,
+  type Environment,
+  inMicrotask,
+  LinkProgress,
+  TimerSet,
+  unlessAborted
+} from '../../../membership/environment/index.ts'
+import { BodyBytes } from '../log/body-bytes.ts'
+import { addsToBacklog, WAITING_MAX, waitsInVain } from './disk/backlog.ts'
+import { BlockReceiver } from './block-receiver.ts'
+import { BlockSender } from './block-sender.ts'
+import { CatchUpWindows } from './transfers/catch-up-windows.ts'
+import { DiskTasks } from './disk/disk-tasks.ts'
+import { StoreError } from '../../base/errors.ts'
+import type {
+  CommandReadResult,
+  Durability,
+  Effect,
+  HandoverCheck,
+  ReplicaResponse,
+  Ticket
+} from '../replication/protocol/effects.ts'
+import type { BlockTotals } from '../log/entry-block.ts'
+import type { StoreWrite } from '../log/store-writes.ts'
+import { defaultLogEntries, LOG_ENTRIES } from '../log/log.ts'
+import { LogMemory } from '../log/log-memory.ts'
+import type { GroupMessage } from '../replication/protocol/messages.ts'
+import type { ReplicaInput } from '../replication/state/host.ts'
+import type { PartitionView, Peers, ReplicaOptions } from '../replication/state/replica-state.ts'
+import { Replica } from '../replication/replica.ts'
+import { type LeaseOptions, Leases } from '../replication/state/leases.ts'
+import { WallClocks } from '../replication/state/wall-clocks.ts'
+import { DOWNTIME_LEVEL, FIRST_LEVEL } from '../../protocol/cluster/levels.ts'
+import { type LeaseMessage, STAMP_INVITATION } from '../replication/protocol/lease-messages.ts'
+import type { RebalanceStats } from './transfers/rebalance-stats.ts'
+import { SlowdownMeter } from '../liveness/evidence/slowdown.ts'
+import { PeerChannel } from '../peers/channel.ts'
+import { Contacts, type ContactsComponents } from '../liveness/evidence/contacts.ts'
+import { Failover } from '../liveness/failover.ts'
+import { Roster } from '../liveness/evidence/roster.ts'
+import type { WriteMarks } from '../peers/write-marks.ts'
+import { isCorruption } from '../storage/base/checksum.ts'
+import { fatalDiskMessage } from '../storage/base/disk-errors.ts'
+import type { EngineOptions, StorageEngine } from '../storage/engine.ts'
+import { marksKey, rebalanceStatsKey } from '../storage/base/layout.ts'
+import type { StoredPartition } from '../storage/partition-loader.ts'
+import type { DiskTimes } from '../../protocol/cluster/status-parts.ts'
+import { StoreWriter } from '../storage/wal/writer.ts'
+import { unwrittenRecordsMax } from '../storage/wal/unwritten-records.ts'
+import { PartitionSet } from './partition-set.ts'
+import { PrepareProgress } from './prepare-progress.ts'
+import { ReadServers } from './reads/read-servers.ts'
+import { ReceiveOrder } from './transfers/receive-order.ts'
+import { type ProbeCounts, SlowNodeDetector } from '../liveness/fitness/slow-node-detector.ts'
+import type { DiskGauge } from './disk/disk-monitor.ts'
+import { SpaceManager } from './disk/space-manager.ts'
+import { StampRounds } from './stamp-rounds.ts'
+import { TickSchedule } from './tick-schedule.ts'
+import { Ticker } from './ticker.ts'
+import { TransferSchedule, type TransferScheduleOptions } from './transfers/transfer-schedule.ts'
+import { TransferWaker } from './transfers/transfer-waker.ts'
+import type { TwoPhaseMessage } from '../../protocol/client-messages.ts'
+import type { ScrubMessage } from '../../protocol/scrub-messages.ts'
+import type { HungDisk } from '../../protocol/cluster/slow-status.ts'
+import type { DiskTests } from '../storage/directory/disk-tests.ts'
+import { DiskTester } from './disk/disk-tester.ts'
+
+export interface PartitionHostComponents {
+  readonly environment: Pick<Environment, 'clock' | 'transport' | 'log' | 'random'>
+  readonly engine: StorageEngine
+  readonly self: StoreId
+  readonly partitions: ReadonlyMap<number, StoredPartition>
+  /**
+   * The monotonic time since which no earlier process of this store has been running. Any lease that such a process
+   * granted started before then.
+   */
+  readonly aloneSince: number
+  readonly durability: Durability
+  /**
+   * While more bytes than this are waiting for the disk, or more records than `unwrittenRecordsMax` allows for it,
+   * incoming entries and transfers are dropped. Their senders retry.
+   */
+  readonly unwrittenBytesMax: number
+  /** Undefined if the disk cannot be measured. */
+  readonly gauge: DiskGauge | undefined
+  readonly diskTests: DiskTests
+  readonly stats: RebalanceStats
+  readonly marks: WriteMarks
+  /** Sends a response to the client that made the request. */
+  readonly respond: (ticket: Ticket, partition: number, response: ReplicaResponse) => void
+  /** Delivers the values that a command has read. */
+  readonly commandReadResult: (ticket: Ticket, commandReadResult: CommandReadResult) => void
+  /** Sends a message to the leader of a partition, and calls `then` once, in a later turn. */
+  readonly call: (partition: number, message: TwoPhaseMessage, then: (response: ReplicaResponse) => void) => void
+  /** True while an index of the partition is being built, and makes progress. */
+  readonly isWarming: (partition: number) => boolean
+  /** Called after every input to a replica. It must not call `apply`. */
+  readonly replicaChanged: (partition: number) => void
+  /** Asks for a view change, unless the epoch is already above `after`. */
+  readonly needsEpoch: (after: number) => void
+  readonly probes: () => ProbeCounts
+  /** True if this store leads even while it is slow. */
+  readonly isReportOnly: boolean
+  /** The members that membership's failure detectors have not reached for seconds. */
+  readonly unreachable: () => readonly Address[]
+  /** Called when the set of slow stores may have changed. */
+  readonly slowStoresChanged: (stores: ReadonlySet<StoreId>) => void
+  /** Called once, after a fatal error has stopped the host. */
+  readonly failed: (error: Error) => void
+}
+
+export interface PartitionHostOptions
+  extends Omit<ReplicaOptions, 'logMemory'>,
+    LeaseOptions,
+    TransferScheduleOptions,
+    EngineOptions {
+  /** Milliseconds between ticks, at which replicas check their timeouts. */
+  readonly tickMs: number
+  /**
+   * How often background scrubbing verifies all data, in milliseconds. 0 turns it off. Use the same value on all nodes.
+   * @default 82800000 (23 hours, so that each partition's turn falls at another time every day)
+   */
+  readonly scrubIntervalMs: number
+  /**
+   * The memory budget for the logs of all partitions on this node, in bytes. Evicted entries are read from disk when a
+   * returning replica, a resuming watch or a late retry needs them. A larger budget saves these reads, but the process
+   * grows by several times the increase, because V8 collects garbage only after its heap has grown considerably.
+   * @default 16777216, or an eighth of V8's heap limit or of the machine's memory, if that is less
+   */
+  readonly logMemoryBytesMax: number
+}
+
+/** The default of `logEntriesMax` depends on the cluster, so only the host can fill it in. */
+export interface ResolvedHostOptions extends Omit<PartitionHostOptions, 'logEntriesMax'> {
+  readonly logEntriesMax: number | undefined
+  /** With `timed`, a silent leader that is still a member is replaced only after `takeoverMs`. @default 'early' */
+  readonly failover?: 'early' | 'timed'
+}
+
+/**
+ * True if an input has left its replica nothing to do at a tick: a read that waits only for the disk, or a commit that
+ * only responds.
+ */
+function isSettled({ kind }: ReplicaInput, effects: readonly Effect[]): boolean {
+  if ((kind !== 'read' && kind !== 'keysRead' && kind !== 'advance') || effects.length === 0) return false
+  for (const effect of effects)
+    if (effect.kind !== 'respond' && (effect.kind !== 'readKeys' || kind === 'advance')) return false
+  return true
+}
+
+const isEntry = ({ kind }: StoreWrite): boolean => kind === 'entry'
+
+/**
+ * True while a replica is transferring leadership, or logging the partition time so that TTLs continue after a restart.
+ */
+const delaysClose = ({ isTransferringLeadership, leader }: Replica): boolean =>
+  isTransferringLeadership || leader?.expiry.isLoggingTime === true
+
+/** The calls from the host to the node's scrubber. They must not call `apply` for the partition that caused them. */
+export interface ScrubListener {
+  onMessage(from: StoreId, message: ScrubMessage): void
+  onDamageReported(partition: number): void
+  /** Must respond with a `verified` input, unless the term of `ballot` ends first. */
+  onHandover(partition: number, check: HandoverCheck): void
+  onRebuilt(partition: number): void
+  onSegmentSalvaged(what: string): void
+  /** Returns the error with which the node stops. It says whether a damaged directory may be replaced. */
+  classifyFailure(error: StoreError): Error
+}
+
+export class PartitionHost {
+  /** Set before `start`. */
+  scrubListener: ScrubListener | undefined
+  /** Receives the `logged` effects. Set before `start`. */
+  onLogged: ((ticket: Ticket) => void) | undefined
+  /** Decides which full transfers this node sends, and how fast. */
+  readonly schedule: TransferSchedule
+  /** Decides which new replicas this node receives first. */
+  readonly receiveOrder: ReceiveOrder
+  /** Keeps this store and its peers from running out of disk space. */
+  readonly space: SpaceManager
+  /** Keeps slow stores from leading. */
+  readonly slow: SlowNodeDetector
+  readonly slowdown: SlowdownMeter
+  readonly roster: Roster
+  readonly contacts: Contacts
+  readonly failover: Failover
+  readonly links: LinkProgress
+  /** Serves scans and snapshots, and verifies the leadership of many partitions at once. */
+  readonly reads: ReadServers
+  /** The pending requests whose clients have given up. The data handler adds and removes them. */
+  readonly cancelled = new Set<Ticket>()
+  readonly prepares = new PrepareProgress()
+  /** Payload bytes that this node has sent to the same process more than once. */
+  bytesResent = 0
+  readonly #components: PartitionHostComponents
+  /** All replicas and their logs share this object. */
+  readonly #options: ReplicaOptions & { logEntriesMax: number }
+  readonly #givenLogEntries: number | undefined
+  readonly #logMemory: LogMemory
+  readonly #replicas = new Map<number, Replica>()
+  /** The same replicas in an array, which is faster to look up for every message. */
+  readonly #byPartition: (Replica | undefined)[] = []
+  readonly #writer: StoreWriter
+  readonly #stamps: StampRounds
+  readonly #diskTester: DiskTester
+  readonly #leases: Leases
+  readonly #clocks: WallClocks
+  readonly #cluster: { level: number } = { level: FIRST_LEVEL }
+  /** The peers that get a lease request at the end of this turn, on behalf of scans. */
+  readonly #leasesWanted = new Set<StoreId>()
+  readonly #diskTasks: DiskTasks
+  #viewOf: ((partition: number) => PartitionView) | undefined
+  /** Number of partitions in the cluster, or 0 before the first configuration. */
+  #partitions = 0
+  /** The partitions whose replicas need a flush. */
+  readonly #unflushed = new PartitionSet()
+  readonly #ticker: Ticker
+  readonly #ticks = new TickSchedule({
+    canDeferTick: partition => this.replica(partition)!.canDeferTick,
+    isIdle: partition => this.replica(partition)!.idle,
+    hasMemory: () => !this.#logMemory.isOverBudget,
+    tick: partition => {
+      this.apply(partition, { kind: 'tick' })
+    }
+  })
+
+  readonly #peers: PeerChannel
+  readonly #catchUp = new CatchUpWindows(partition => this.#resume(partition))
+  readonly #transferAckAt = new Map<StoreId, number>()
+  readonly #blockSender: BlockSender
+  readonly #blockReceiver: BlockReceiver
+  /** This process's incarnation in the latest configuration that included it. */
+  #incarnation = 0
+  /** Set during `handOver`, and called at the end of each turn to check whether it has finished. */
+  #checkHandOver: (() => void) | undefined
+  readonly #bodies: BodyBytes
+  #scheduled = false
+  readonly #waker: TransferWaker
+  /**
+   * Timers for extra ticks that replicas requested, at the end of a lease, a write pause or a grace period. Each
+   * partition has only a few.
+   */
+  readonly #wakes: TimerSet
+  #responseCount = 0
+  #stopped = false
+
+  constructor(components: PartitionHostComponents, options: ResolvedHostOptions) {
+    this.#components = components
+    this.#wakes = new TimerSet(components.environment.clock)
+    this.#logMemory = new LogMemory(options.logMemoryBytesMax)
+    this.#bodies = new BodyBytes(this.#logMemory.pool)
+    this.#givenLogEntries = options.logEntriesMax
+    // Until the number of partitions is known, logs have the longest default, so that a restart trims nothing early.
+    this.#options = { ...options, logEntriesMax: options.logEntriesMax ?? LOG_ENTRIES.max, logMemory: this.#logMemory }
+    this.schedule = new TransferSchedule(options)
+    const { clock, random } = components.environment
+    this.#waker = new TransferWaker({
+      schedule: this.schedule,
+      clock,
+      replicaBytes: () => this.liveBytes / this.#replicas.size,
+      wake: partition => {
+        this.#resume(partition)
+      }
+    })
+    this.receiveOrder = new ReceiveOrder(
+      {
+        clock,
+        hasData: partition => this.replica(partition)?.data !== undefined,
+        isThrottling: () => this.#receiveWaitMs() > 0,
+        onDue: partition => this.apply(partition, { kind: 'transferDue' })
+      },
+      options
+    )
+    this.slowdown = new SlowdownMeter(clock.now(), options.tickMs)
+    this.#ticker = new Ticker(clock, options.tickMs, ticks => this.#tick(ticks))
+    this.#leases = new Leases(components.aloneSince, Math.floor(random.next() * 2 ** 48), options)
+    const { environment, self } = components
+    this.#peers = this.#createPeerChannel()
+    this.links = new LinkProgress(environment.transport)
+    this.roster = new Roster(self, () => this.partners())
+    this.contacts = this.#createContacts(options)
+    this.slow = this.#createSlowNodeDetector()
+    this.space = new SpaceManager({
+      environment,
+      self,
+      gauge: components.gauge,
+      host: this,
+      tellPeers: (headroomBytes, refused) => {
+        this.#peers.sendFreeSpace(headroomBytes, refused)
+      },
+      fullStoresChanged: () => {
+        this.#resumeLeaders()
+      }
+    })
+    this.failover = new Failover({
+      environment,
+      mode: options.failover,
+      roster: this.roster,
+      contacts: this.contacts,
+      replicas: this.#replicas,
+      storeAt: address => this.#peers.storeAt(address),
+      disconnected: () => {
+        if (this.#checkHandOver === undefined) return
+        this.roster.writeOff()
+        this.#onClosingChanged()
+      },
+      crashed: partition => this.apply(partition, { kind: 'crashed' }),
+      recovered: () => this.#reconsiderLeaders()
+    })
+    this.#writer = this.#createWriter()
+    this.#stamps = this.#createStampRounds()
+    this.#clocks = this.#createWallClocks()
+    this.#diskTester = new DiskTester({
+      clock,
+      log: components.environment.log,
+      tests: components.diskTests,
+      isFull: () => this.space.disk?.full === true,
+      isWriting: () => this.#writer.writingSince < Infinity,
+      isProgressing: () => components.engine.largeWrites.areProgressing
+    })
+    const persist = (block: Uint8Array, totals: BlockTotals, done: () => void): void => {
+      this.schedule.rate.served()
+      this.#writer.persistBlock(block, totals, done, components.durability === 'sync')
+      this.#schedule()
+    }
+    this.#blockSender = new BlockSender({
+      self,
+      nonce: Math.floor(random.next() * 2 ** 48),
+      peers: this.#peers,
+      ticks: this.#ticks,
+      persist,
+      now: () => this.#now(),
+      apply: (partition, input) => this.apply(partition, input)
+    })
+    this.#blockReceiver = new BlockReceiver({
+      peers: this.#peers,
+      ticks: this.#ticks,
+      persist,
+      now: () => this.#now(),
+      replica: partition => (this.#stopped ? undefined : this.replica(partition)),
+      admits: bytes => !this.#isBacklogged && this.space.receiveBlock(bytes),
+      ackFor: to => ({
+        incarnation: this.#incarnation,
+        lease: this.#leases.numberFor(to),
+        unsynced: components.durability === 'os'
+      }),
+      receive: (partition, from, message) => this.#receive(partition, from, message),
+      perform: (partition, effect) => this.#perform(partition, effect),
+      failed: (partition, error) => this.#failPartition(partition, error)
+    })
+    this.#diskTasks = new DiskTasks(components.engine, clock, {
+      working: partition => this.slow.requests.working(partition),
+      isCancelled: ticket => this.cancelled.has(ticket),
+      found: (partition, input) => {
+        this.apply(partition, input)
+      },
+      failed: error => {
+        this.#fail('an operation on the disk failed', error)
+      }
+    })
+    this.reads = this.#createReadServers()
+    for (const [partition, stored] of components.partitions) this.#create(partition, stored)
+  }
+
+  #createContacts(options: ResolvedHostOptions): Contacts {
+    const { clock } = this.#components.environment
+    const components: ContactsComponents = {
+      clock,
+      roster: this.roster,
+      slowdown: this.slowdown,
+      movedAt: store => this.#traffic.movedAt(store),
+      sendProbe: to => {
+        const request = this.#leases.nextRequest()
+        this.#peers.sendLease(to, { kind: 'probe', request })
+        return request
+      },
+      pathChanged: store => {
+        for (const [partition, { isMember, group }] of this.#replicas)
+          if (isMember && group!.members.includes(store)) this.#resume(partition)
+      }
+    }
+    return new Contacts(components, options)
+  }
+
+  #createSlowNodeDetector(): SlowNodeDetector {
+    const { environment, engine, durability, slowStoresChanged } = this.#components
+    const { clock } = environment
+    let testWriteSince = Infinity
+    return new SlowNodeDetector({
+      ...this.#components,
+      records: this.roster.peers,
+      contacts: this.contacts,
+      disk: {
+        writingSince: () => Math.min(this.#writer.writingSince, testWriteSince),
+        readingSince: () => this.#diskTasks.busySince,
+        oldestKeyRead: () => engine.reader.oldestKeyRead,
+        isProgressing: () => engine.largeWrites.areProgressing,
+        testRead: done => void this.#diskTester.read().then(() => this.#stopped || done()),
+        testWrite: () => {
+          const since = (testWriteSince = clock.now())
+          void this.#diskTester.write(durability === 'sync').then(() => {
+            testWriteSince = Infinity
+            if (!this.#stopped) this.slow.sampler.written(clock.now(), clock.now() - since)
+          })
+        }
+      },
+      peers: () => {
+        const peers = this.#groupPeers()
+        // A store that still waits for its first replicas should not find out about its fault by leading them.
+        return [...(peers.size > 0 ? peers : this.#slotPeers())].filter(store => this.addressOf(store) !== undefined)
+      },
+      answered: () => this.#responseCount,
+      isCopying: () =>
+        !this.schedule.isPaused &&
+        [...this.#replicas.values()].some(({ isSending, receiver }) => isSending || receiver.active),
+      send: (to, message) => this.#peers.sendDelay(to, message),
+      changed: () => {
+        this.#reconsiderLeaders()
+        slowStoresChanged(this.slow.stores)
+      }
+    })
+  }
+
+  #createPeerChannel(): PeerChannel {
+    const { environment, self, marks } = this.#components
+    return new PeerChannel({
+      environment,
+      self,
+      bodies: this.#bodies,
+      marks,
+      onRolledBack: error => {
+        this.#fail('this node cannot take part in the cluster', error)
+      },
+      onHeard: from => this.failover.observe(from, 'heard'),
+      onMessage: (partition, from, message) => {
+        this.#receive(partition, from, message)
+      },
+      onBlock: (from, message) => {
+        if (this.#stopped) return
+        if (message.kind === 'block') this.#blockReceiver.receive(from, message)
+        else this.#blockSender.acknowledged(from, message)
+      },
+      onClock: (from, message) => {
+        if (!this.#stopped) this.#clocks.receive(from, message)
+      },
+      onLease: (from, message) => {
+        this.#receiveLease(from, message)
+      },
+      onClosing: (from, incarnation) => {
+        this.roster.noticeReceived(environment.clock.now(), from, incarnation)
+        this.#onClosingChanged()
+      },
+      onFreeSpace: (from, headroomBytes, refused) => {
+        this.space.peerReported(from, headroomBytes, refused)
+      },
+      onScrub: (from, message) => {
+        if (!this.#stopped) this.scrubListener?.onMessage(from, message)
+      },
+      onDelay: (from, message) => {
+        this.slow.receive(from, message)
+      }
+    })
+  }
+
+  #createWriter(): StoreWriter {
+    const components = this.#components
+    const { clock } = components.environment
+    const { journal } = components.engine
+    return new StoreWriter({
+      journal,
+      bodies: this.#bodies,
+      now: () => clock.now(),
+      afterTurn: clock.afterTurn?.bind(clock),
+      working: () => this.slow.requests.working(),
+      committed: tookMs => {
+        this.schedule.rate.committed(tookMs)
+        const now = clock.now()
+        this.slow.sampler.written(now, tookMs)
+        this.#diskTester.written(now)
+      },
+      // Changed rebalance stats are written in the same batch as the state record that they belong to (rule S11).
+      collect: () => {
+        for (const [epoch, page] of components.stats.takeChanged()) {
+          if (page === undefined) journal.remove(rebalanceStatsKey(epoch))
+          else journal.put(rebalanceStatsKey(epoch), page)
+        }
+        const marks = components.marks.takeChanged(clock.now())
+        if (marks !== undefined) journal.put(marksKey, marks)
+      },
+      failed: error => {
+        this.#fail('a write to the disk failed', error)
+      }
+    })
+  }
+
+  #createWallClocks(): WallClocks {
+    const { environment, self } = this.#components
+    return new WallClocks(
+      {
+        clock: environment.clock,
+        self,
+        send: (to, message) => this.#peers.sendClock(to, message),
+        onReading: () => {
+          for (const [partition, { leader }] of this.#replicas)
+            if (leader?.clock.isRunning === false) this.#resume(partition)
+        }
+      },
+      this.#leases.nextRequest()
+    )
+  }
+
+  #createStampRounds(): StampRounds {
+    const { environment, self } = this.#components
+    return new StampRounds(
+      {
+        clock: environment.clock,
+        self,
+        join: () => this.#joinStampRound(),
+        invite: store => this.#peers.sendLease(store, { kind: 'probe', request: STAMP_INVITATION }),
+        write: () => this.#writer.hurry()
+      },
+      this.#options.expiryStampMs
+    )
+  }
+
+  #joinStampRound(): void {
+    for (const [partition, { leader }] of this.#replicas)
+      if (leader?.expiry.quiescent === false) this.apply(partition, { kind: 'stampRound' })
+  }
+
+  #createReadServers(): ReadServers {
+    const { environment, engine, self } = this.#components
+    return new ReadServers({
+      environment,
+      engine,
+      self,
+      leases: this.#leases,
+      replicas: this.#replicas,
+      replica: partition => this.replica(partition),
+      apply: (partition, input) => this.apply(partition, input),
+      resume: partition => this.#resume(partition),
+      now: () => this.#now(),
+      sendLease: (to, message) => this.#peers.sendLease(to, message),
+      requestLease: peer => {
+        if (peer !== self) this.#leasesWanted.add(peer)
+        this.#schedule()
+      },
+      sync: done => this.afterSync(done),
+      runOnDisk: work => this.#diskTasks.run(work),
+      respond: (ticket, partition, response) => this.#respond(ticket, partition, response),
+      responseCount: () => this.#responseCount,
+      working: partition => this.slow.requests.working(partition)
+    })
+  }
+
+  start(): void {
+    this.#components.engine.start({
+      dropValues: ({ partition, dataId, seq }) => {
+        this.replica(partition)?.dropValues(dataId, seq)
+      },
+      paceDeletion: records => this.#waker.paceDeletion(records),
+      salvaged: what => {
+        this.scrubListener?.onSegmentSalvaged(what)
+      },
+      failed: error => {
+        this.#fail('an operation on the disk failed', error)
+      }
+    })
+    this.#peers.start()
+    this.failover.start()
+    this.slow.start()
+    this.#components.environment.transport.onWork?.(() => this.slow.requests.working())
+    this.#ticker.start()
+  }
+
+  /** Number of replicas whose data awaits deletion. */
+  get deletions(): number {
+    return this.#components.engine.deleter.pending
+  }
+
+  /** Approximate number of bytes waiting to be written to disk. */
+  get unwrittenBytes(): number {
+    return this.#writer.unwrittenBytes
+  }
+
+  /** Approximate number of records waiting to be written to disk. */
+  get unwrittenRecords(): number {
+    return this.#components.engine.journal.unwrittenRecords
+  }
+
+  /** Approximate number of bytes that are in the write-ahead log, and waiting for a checkpoint. */
+  get bufferedBytes(): number {
+    return this.#components.engine.bufferedBytes
+  }
+
+  /** Total size of the keys and values on this node, in bytes. */
+  get liveBytes(): number {
+    return this.#components.engine.liveBytes
+  }
+
+  /** Tells the storage engine how many bytes are free above the disk's reserve. */
+  limitGarbage(headroomBytes: number): void {
+    this.#components.engine.limitGarbage(headroomBytes)
+  }
+
+  get diskTimes(): DiskTimes {
+    return this.#writer.times
+  }
+
+  /** The approximate memory used by the logs of all partitions. */
+  get logMemory(): Pick<LogMemory, 'bytes'> {
+    return this.#logMemory
+  }
+
+  get self(): StoreId {
+    return this.#components.self
+  }
+
+  get replicas(): ReadonlyMap<number, Replica> {
+    return this.#replicas
+  }
+
+  get hasView(): boolean {
+    return this.#partitions > 0
+  }
+
+  replica(partition: number): Replica | undefined {
+    return this.#byPartition[partition]
+  }
+
+  /** Called before `changeView`, once the level is recorded in the directory. */
+  changeLevel(level: number): void {
+    this.#components.engine.changeLevel(level)
+    this.#cluster.level = level
+    this.#clocks.isEnabled = level >= DOWNTIME_LEVEL
+  }
+
+  /**
+   * Applies a new configuration, in this order:
+   * 1. The channel, because the later steps send to the new members.
+   * 2. The roster, which judges how a store has ended by the groups as they were.
+   * 3. Fitness, which probes the new members, and puts some of them on probation.
+   * 4. The replicas, which then hand nothing to such a store.
+   * @param live the incarnation of each store
+   * @param concerned the partitions in which this store has a slot, or had one in the first placement
+   */
+  changeView(
+    clusterId: string,
+    addresses: ReadonlyMap<StoreId, Address>,
+    live: ReadonlyMap<StoreId, number>,
+    partitions: number,
+    concerned: Iterable<number>,
+    viewOf: (partition: number) => PartitionView
+  ): void {
+    this.#peers.changeView(clusterId, addresses, partitions)
+    const endings = this.roster.changeView(this.#components.environment.clock.now(), live)
+    this.slow.changeView(live, store => endings.get(store)!)
+    this.space.changeView(addresses)
+    for (const store of this.#transferAckAt.keys()) if (!live.has(store)) this.#transferAckAt.delete(store)
+    this.#incarnation = live.get(this.#components.self) ?? this.#incarnation
+    this.#partitions = partitions
+    this.#options.logEntriesMax = this.#givenLogEntries ?? defaultLogEntries(partitions)
+    this.#viewOf = viewOf
+    this.#leases.changeView(this.#components.environment.clock.now(), new Set(addresses.keys()))
+    this.#clocks.changeView(live)
+    for (const partition of concerned) if (!this.#replicas.has(partition)) this.#create(partition)
+    for (const partition of this.#replicas.keys()) this.apply(partition, { kind: 'view', view: viewOf(partition) })
+    this.#components.slowStoresChanged(this.slow.stores)
+  }
+
+  /** Tests the disk if it is idle, so that a later status shows if it hangs. */
+  checkDisk(): void {
+    this.#diskTester.check()
+  }
+
+  /** The operation that has hung for longest, whether it is the node's own or a check. */
+  get hungDisk(): HungDisk | undefined {
+    const [own, checked] = [this.slow.sampler.hungDisk, this.#diskTester.hungDisk]
+    return (checked?.forMs ?? 0) > (own?.forMs ?? 0) ? checked : own
+  }
+
+  /** Records a message from an address, on a channel that the host does not receive itself. */
+  heardFrom(address: Address): void {
+    const store = this.#peers.storeAt(address)
+    if (store !== undefined) this.failover.observe(store, 'heard')
+  }
+
+  isUnreachable(address: Address): boolean {
+    const store = this.#peers.storeAt(address)
+    return store !== undefined && this.contacts.isUnreachable(store)
+  }
+
+  /** Passes an input to a partition's replica, if there is one. */
+  apply(partition: number, input: ReplicaInput): void {
+    const replica = this.replica(partition)
+    if (replica === undefined || this.#stopped) return
+    if (input.kind !== 'tick' && input.kind !== 'view' && input.kind !== 'flush') this.slow.requests.working(partition)
+    const isFirstWrite = input.kind === 'write' && !replica.hasUnsent
+    let effects: readonly Effect[]
+    try {
+      effects = replica.apply(this.#now(), input)
+    } catch (error) {
+      this.#failPartition(partition, error)
+      return
+    }
+    for (const effect of effects) this.#perform(partition, effect)
+    this.#components.replicaChanged(partition)
+    if (input.kind === 'flush') {
+      if (effects.length > 0 || !replica.awaitsOnlyAcks) this.#ticks.touch(partition)
+      return
+    }
+    // Most ticks have no effects, and must not cause a flush.
+    if ((input.kind === 'tick' || input.kind === 'stampRound') && effects.length === 0) return
+    if (input.kind === 'view' && effects.length === 0 && replica.idle) return
+    const { hasUnsent } = replica
+    if (hasUnsent) this.#unflushed.add(partition)
+    // If a write was simply appended, its flush decides.
+    const needsTicks = hasUnsent ? !isFirstWrite || effects.length > 0 : !isSettled(input, effects)
+    if (needsTicks) this.#ticks.touch(partition)
+    this.#schedule()
+  }
+
+  /** Returns the monotonic time, and passes both clocks to the leases, which need them before every input. */
+  #now(): number {
+    const { clock } = this.#components.environment
+    const now = clock.now()
+    this.#leases.setClocks(now, clock.wallNow())
+    return now
+  }
+
+  readonly #receiveWaitMs = (): number =>
+    this.schedule.rate.work.availableInMs(this.#components.environment.clock.now())
+
+  readonly #traffic: Omit<Peers, 'admit'> = {
+    prepareIdleMs: attempt => this.prepares.idleMs(attempt),
+    transferAckAt: store => this.#transferAckAt.get(store) ?? -Infinity,
+    movedAt: store => {
+      const address = this.addressOf(store)
+      return address === undefined ? -Infinity : this.links.movedAt(this.#components.environment.clock.now(), address)
+    },
+    silentAt: store => this.roster.peers.get(store)?.silentAt ?? -Infinity,
+    doubt: store => this.contacts.doubt(store),
+    isUnreachable: store => this.contacts.isUnreachable(store),
+    resent: bytes => {
+      this.bytesResent += bytes
+    }
+  }
+
+  #create(partition: number, durable?: StoredPartition): Replica {
+    const transfers = this.#waker.transfersOf(partition)
+    const nonce = Math.floor(this.#components.environment.random.next() * 2 ** 48)
+    const { self, durability } = this.#components
+    const { quotas } = this.space
+    const peers: Peers = {
+      ...this.#traffic,
+      admit: (now, to, backlog) => this.#catchUp.admit(now, partition, to, backlog)
+    }
+    const components = {
+      self,
+      transfers,
+      peers,
+      intake: {
+        ...this.receiveOrder.intakeOf(partition),
+        waitMs: this.#receiveWaitMs,
+        isWarming: () => this.#components.isWarming(partition)
+      },
+      nonce,
+      leases: this.#leases,
+      clocks: this.#clocks,
+      cluster: this.#cluster,
+      slowdown: this.slowdown,
+      crashed: this.roster.crashed,
+      closing: this.roster.closing,
+      slow: this.slow,
+      cancelled: this.cancelled,
+      quotas,
+      durability
+    }
+    const replica = new Replica(durable === undefined ? components : { ...components, durable }, this.#options)
+    this.#replicas.set(partition, replica)
+    this.#byPartition[partition] = replica
+    return replica
+  }
+
+  /**
+   * Gives a replica the tick that it was waiting for, and resumes its regular ticks, even if this tick has no effects.
+   */
+  #resume(partition: number): void {
+    this.apply(partition, { kind: 'tick' })
+    if (this.replica(partition) === undefined) return
+    this.#unflushed.add(partition)
+    this.#ticks.touch(partition)
+    this.#schedule()
+  }
+
+  /** Wakes the replicas that may have work because it has changed who may lead. */
+  #reconsiderLeaders(): void {
+    for (const [partition, { isLeading, idle }] of this.#replicas) if (isLeading || !idle) this.#resume(partition)
+  }
+
+  #resumeLeaders(): void {
+    for (const [partition, { isLeading }] of this.#replicas) if (isLeading) this.#resume(partition)
+  }
+
+  /** The stores that tell each other when they close. Any other store cannot tell a close from a failure. */
+  partners(): Set<StoreId> {
+    return new Set([...this.#groupPeers(), ...this.#slotPeers()])
+  }
+
+  /** The other members of this store's groups. */
+  #groupPeers(): Set<StoreId> {
+    const peers = new Set(
+      [...this.#replicas.values()].flatMap(({ isMember, group }) => (isMember ? group!.members : []))
+    )
+    peers.delete(this.#components.self)
+    return peers
+  }
+
+  /** The other stores with a slot in a partition in which this store has one. */
+  #slotPeers(): Set<StoreId> {
+    const { self } = this.#components
+    const shared = [...this.#replicas.values()].flatMap(({ view }) =>
+      view?.slots.includes(self) === true ? view.slots : []
+    )
+    return new Set(shared.filter(store => store !== self))
+  }
+
+  /** Peers may be faster than this disk. Each partition limits its bytes in flight, but their sum may be too much. */
+  get #isBacklogged(): boolean {
+    const { unwrittenBytesMax } = this.#components
+    return this.unwrittenBytes > unwrittenBytesMax || this.unwrittenRecords > unwrittenRecordsMax(unwrittenBytesMax)
+  }
+
+  #receive(partition: number, from: StoreId, message: GroupMessage): void {
+    if (this.#stopped || this.#viewOf === undefined) return
+    if (this.#isBacklogged && addsToBacklog(message, this.replica(partition))) return
+    if (this.#writer.waiting > WAITING_MAX && waitsInVain(message, this.replica(partition))) return
+    if (!this.space.receive(partition, message)) return
+    if (message.kind === 'transferAck') this.#transferAckAt.set(from, this.#now())
+    if (message.kind === 'append' && message.entries[0]?.body.kind === 'write') this.schedule.rate.served()
+    if (this.replica(partition) === undefined) {
+      this.#create(partition)
+      this.apply(partition, { kind: 'view', view: this.#viewOf(partition) })
+    }
+    this.apply(partition, { kind: 'message', from, message })
+  }
+
+  #receiveLease(from: StoreId, message: LeaseMessage): void {
+    if (this.#stopped) return
+    if (message.kind === 'probeResponse') this.contacts.responded(from, message.request)
+    else if (message.kind === 'probe' && message.request === STAMP_INVITATION) this.#joinStampRound()
+    else {
+      const response = this.#leases.receive(this.#now(), from, message)
+      if (response !== undefined) this.#peers.sendLease(from, response)
+    }
+    this.reads.onLease(from, message)
+  }
+
+  sendScrub(to: StoreId, message: ScrubMessage): void {
+    if (!this.#stopped) this.#peers.sendScrub(to, message)
+  }
+
+  /** Calls `done` when everything handed to the disk so far is durable. */
+  afterSync(done: () => void): void {
+    this.#writer.persist(0, [], done)
+    this.#schedule()
+  }
+
+  /** Resolves when everything handed to the disk so far is durable, or when `signal` is aborted. */
+  async sync(signal: AbortSignal): Promise<void> {
+    if (signal.aborted) return
+    await unlessAborted(new Promise<void>(resolve => this.afterSync(resolve)), { signal, onAbort: () => {} })
+  }
+
+  /** Reads log entries from the disk. Entries that the log has dropped meanwhile are missing, or have no values. */
+  readLog(...read: Parameters<DiskTasks['readLog']>): void {
+    if (!this.#stopped) this.#diskTasks.readLog(...read)
+  }
+
+  /**
+   * Requests the leases that reads need. A request shares a frame with other messages to the same store in this turn.
+   */
+  #renewLeases(): void {
+    const now = this.#now()
+    if (this.#leasesWanted.size > 0) {
+      for (const peer of this.#leasesWanted) this.#peers.sendLease(peer, this.#leases.request(now, peer))
+      this.#leasesWanted.clear()
+    }
+    for (const { to, message } of this.#leases.due(now)) this.#peers.sendLease(to, message)
+  }
+
+  #perform(partition: number, effect: Effect): void {
+    const { log } = this.#components.environment
+    switch (effect.kind) {
+      case 'send':
+        this.#peers.send(effect.to, partition, effect.message, effect.isBulk)
+        return
+      case 'persist':
+        this.#persist(partition, effect)
+        return
+      case 'respond':
+        if (!this.reads.takeResponse(effect.ticket, partition, effect.response))
+          this.#respond(effect.ticket, partition, effect.response)
+        return
+      case 'logged':
+        this.onLogged?.(effect.ticket)
+        return
+      case 'commandReadResult':
+        this.#components.commandReadResult(effect.ticket, effect.commandReadResult)
+        return
+      case 'readKeys':
+      case 'readChunk':
+      case 'readLog':
+      case 'readPage':
+      case 'readExpiryIndex':
+      case 'trimExpiryIndex':
+        this.#diskTasks.perform(partition, effect)
+        return
+      case 'deleteData':
+        this.#components.engine.deleteReplica(partition, effect.dataId)
+        return
+      case 'wake':
+        this.#wake(partition, effect.inMs)
+        return
+      case 'count':
+        this.#components.stats.add(effect.epoch, effect.field, effect.amount, this.#now())
+        return
+      case 'call':
+        this.#components.call(effect.partition, effect.message, response => {
+          this.apply(partition, { kind: 'called', token: effect.token, response })
+        })
+        return
+      case 'compareReplicas':
+        this.scrubListener?.onDamageReported(partition)
+        return
+      case 'verifyReplicas':
+        this.scrubListener?.onHandover(partition, effect)
+        return
+      case 'needsEpoch':
+        this.#components.needsEpoch(effect.after)
+        return
+      case 'rebuilt':
+        this.scrubListener?.onRebuilt(partition)
+        return
+      case 'warn':
+        log.warn({ partition, ...effect.fields }, effect.message)
+        return
+      case 'fault':
+        log.error({ partition, store: this.#components.self, next: ADVICE.reportBug }, effect.message)
+    }
+  }
+
+  #persist(partition: number, effect: Effect & { kind: 'persist' }): void {
+    const { writes } = effect
+    // The open block may hold earlier entries of this partition.
+    this.#blockSender.close()
+    if (writes.some(isEntry)) this.#ticks.written(partition)
+    const done = (): void => this.#persisted(partition, effect)
+    // Even an empty batch can produce a frame, because the writer adds write marks and rebalance stats.
+    const synced = effect.synced || this.#components.durability === 'sync'
+    if (this.#stamps.gathers(writes)) this.#writer.persistLater(partition, writes, done, synced)
+    else this.#writer.persist(partition, writes, done, synced)
+  }
+
+  #respond(ticket: Ticket, partition: number, response: ReplicaResponse): void {
+    this.#responseCount++
+    this.#components.respond(ticket, partition, this.#withAddresses(response))
+  }
+
+  #persisted(partition: number, { token, writes: [first] }: Effect & { kind: 'persist' }): void {
+    if (first?.kind === 'state') this.#components.engine.stateWritten(partition, first.state)
+    this.apply(partition, { kind: 'persisted', token })
+  }
+
+  storeAt(address: Address): StoreId | undefined {
+    return this.#peers.storeAt(address)
+  }
+
+  addressOf(store: StoreId): string | undefined {
+    return this.#peers.addressOf(store)
+  }
+
+  /** Adds addresses to a response's hints. Replicas know only store IDs, but clients need addresses. */
+  #withAddresses(response: ReplicaResponse): ReplicaResponse {
+    if (response.kind !== 'error' || response.hints === undefined) return response
+    const hints = response.hints.flatMap(({ storeId }) => {
+      const address = this.#peers.addressOf(storeId)
+      return address === undefined ? [] : [{ storeId, address }]
+    })
+    return { ...response, hints }
+  }
+
+  #schedule(): void {
+    if (this.#scheduled) return
+    this.#scheduled = true
+    inMicrotask(() => {
+      this.#flush()
+    })
+  }
+
+  /** Performs the work collected in this turn. */
+  #flush(): void {
+    if (this.#stopped) return
+    if (!this.#catchUp.isEmpty) this.#catchUp.advance(this.#now())
+    // Flush reads first, so that synchronous reads get their responses in this turn.
+    this.#diskTasks.flush()
+    const flush = { kind: 'flush', block: this.#blockSender } as const
+    // The effects of a flush may be an input to another replica.
+    while (this.#unflushed.size > 0) {
+      for (const partition of this.#unflushed.take())
+        if (this.replica(partition)!.hasUnsent) this.apply(partition, flush)
+      this.#blockSender.close()
+    }
+    if (this.#ticks.hasActive || this.#blockSender.needsTick) this.#ticker.wakeEarly()
+    this.#scheduled = false
+    this.#renewLeases()
+    this.#peers.flush()
+    this.#bodies.clear()
+    this.#diskTasks.flush()
+    this.#writer.flush()
+    this.space.flush()
+    this.#logMemory.evict()
+    this.#checkHandOver?.()
+  }
+
+  /** Returns false if no replica needs the next tick. */
+  #tick(ticks: number): boolean {
+    this.#logMemory.evict(true)
+    const now = this.#components.environment.clock.now()
+    this.slowdown.tick(now, ticks, this.#ticker.isLate)
+    this.schedule.rate.ticked(now, this.#ticker.lateMs)
+    this.slow.sampler.ticked(now, this.#ticker.lateMs)
+    this.#components.engine.tick(now, this.#ticker.isLate)
+    this.space.tick(now)
+    this.#clocks.tick(now)
+    for (const address of this.#components.unreachable()) {
+      const store = this.#peers.storeAt(address)
+      if (store !== undefined) this.contacts.doubt(store)
+    }
+    this.#renewLeases()
+    this.#blockSender.tick(ticks)
+    this.#catchUp.advance(now)
+    // In a saturated process, the work that can wait does not make up for the ticks that were skipped.
+    return this.#ticks.run(this.#ticker.isLate ? 1 : ticks, this.#partitions)
+  }
+
+  /** Schedules an extra tick for one partition. */
+  #wake(partition: number, inMs: number): void {
+    this.#wakes.set(inMs, () => {
+      this.#resume(partition)
+    })
+  }
+
+  /** Ticks every leader, so that it checks whether to transfer leadership. */
+  #onClosingChanged(): void {
+    for (const [partition, { isLeading }] of this.#replicas) if (isLeading) this.apply(partition, { kind: 'tick' })
+    this.#checkHandOver?.()
+  }
+
+  /**
+   * Transfers leadership to other stores before this node closes. Resolves when no partition is left that another
+   * member can take over, or after `limitMs`.
+   */
+  async handOver(limitMs: number): Promise<void> {
+    const { clock } = this.#components.environment
+    if (this.#stopped || this.#partitions === 0) return
+    this.roster.writeOff()
+    for (const peer of this.partners()) this.#peers.sendClosing(peer, this.#incarnation)
+    this.#onClosingChanged()
+    await new Promise<void>(resolve => {
+      const end = (): void => {
+        cancel()
+        this.#checkHandOver = undefined
+        resolve()
+      }
+      const cancel = clock.setTimer(limitMs, end)
+      this.#checkHandOver = () => {
+        if (this.#stopped || ![...this.#replicas.values()].some(delaysClose)) end()
+      }
+      this.#checkHandOver()
+    })
+    // Messages are sent at the end of the turn. Closing the transport before then could lose them.
+    await new Promise<void>(resolve => {
+      clock.setTimer(0, resolve)
+    })
+  }
+
+  #failPartition(partition: number, error: unknown): void {
+    this.#fail(`an invariant of partition ${partition} was violated`, error)
+  }
+
+  #fail(what: string, cause: unknown): void {
+    if (this.#stopped) return
+    void this.stop()
+    const code =
+      cause instanceof StoreError ? cause.code : isCorruption(cause) ? 'STORE_DIRECTORY_DAMAGED' : 'STORE_FAILED'
+    const reason = cause instanceof Error ? fatalDiskMessage(cause) : String(cause)
+    const error = new StoreError(code, `${what}: ${reason}`, { cause })
+    this.#components.failed(this.scrubListener?.classifyFailure(error) ?? error)
+  }
+
+  /** Stops serving immediately. Resolves when the disk is no longer in use. */
+  async stop(): Promise<void> {
+    this.#stopped = true
+    this.#ticker.stop()
+    this.#stamps.stop()
+    this.#waker.stop()
+    this.receiveOrder.stop()
+    this.failover.stop()
+    this.slow.stop()
+    this.contacts.stop()
+    this.reads.stop()
+    this.space.stop()
+    this.#checkHandOver?.()
+    this.#wakes.cancelAll()
+    await Promise.all([
+      this.#diskTasks.stop(),
+      this.#diskTester.stop(),
+      this.#writer.stop(),
+      this.#components.engine.stop()
+    ])
+  }
+}

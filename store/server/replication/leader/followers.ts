@@ -1,0 +1,476 @@
+/**
+ * Replicates the log to the followers, tracks their progress, and derives the commit index from it.
+ *
+ * This is Raft's log replication (USENIX ATC '14, section 5.3 and figure 8). An append carries the position that
+ * precedes its entries, and a follower accepts it only if its log matches there. Entries commit only once an entry of
+ * the leader's own ballot is durable on a majority (rules S2 and S3). Appends are pipelined.
+ *
+ * A timeout resends no entries, because they may only be queued (rule S24). It sends a *probe*: an empty append, which
+ * stays behind them. Entries are sent again once a response shows that they are missing.
+ *
+ * Pure.
+ */
+import { majorityOf, type StoreId } from '../../../../membership/model/index.ts'
+import type { EffectQueue } from '../protocol/effects.ts'
+import type { Entry } from '../../log/entries.ts'
+import type { RunHeader } from '../../log/entry-block.ts'
+import type { OpenBlock } from '../protocol/open-block.ts'
+import type { GroupMessage } from '../protocol/messages.ts'
+import type { ReplicaDisk } from '../state/disk.ts'
+import type { ReplicaState } from '../state/replica-state.ts'
+import { RetryTimer } from '../state/retry-timer.ts'
+import type { LeaderModule, MemberProgress, Term } from '../state/term.ts'
+import type { PromiseMessage } from './candidacy.ts'
+import { FollowerProgress } from './follower-progress.ts'
+
+/** Maximum unacknowledged data per follower, in full appends (`batchEntriesMax`, `batchBytesMax`). */
+const WINDOW_BATCHES = 4
+/** The longest delay between probes, as a multiple of `retryMs`. It is short, because writes may be waiting. */
+const DELAY_FACTOR_MAX = 8
+/** The same for a follower that only waits for the node's window. A thousand partitions may do so on one thin link. */
+const HELD_RETRIES = 32
+
+/**
+ * The commit index travels with the next append. If there is none within this many times `retryMs`, an empty append
+ * carries it.
+ */
+const COMMIT_NOTICE_RETRIES = 3
+
+/**
+ * A follower is reported as stalled after this many consecutive timeouts without progress, at least 4.5 s by default,
+ * and one more for each `BYTES_PER_MISS` in flight.
+ */
+const STALLED_MISSES = 4
+const BYTES_PER_MISS = 2 * 1024 * 1024
+
+export class Followers implements MemberProgress, LeaderModule {
+  readonly #state: ReplicaState
+  readonly #term: Term
+  readonly #out: EffectQueue
+  readonly #disk: ReplicaDisk
+  readonly #followers = new Map<StoreId, FollowerProgress>()
+  /** The leader's own log is durable up to this index. */
+  #durable = 0
+
+  constructor(state: ReplicaState, term: Term, out: EffectQueue, disk: ReplicaDisk) {
+    this.#state = state
+    this.#term = term
+    this.#out = out
+    this.#disk = disk
+    for (const member of term.group.members)
+      if (member !== state.self) this.#track(member, term.view.live.get(member) ?? 0, 1)
+  }
+
+  #track(member: StoreId, incarnation: number, next: number): FollowerProgress {
+    const { options, slowdown, data } = this.#state
+    const retryTimer = new RetryTimer(options.retryMs, DELAY_FACTOR_MAX, slowdown)
+    const follower = new FollowerProgress(incarnation, next, data?.commit ?? 0, retryTimer)
+    this.#followers.set(member, follower)
+    return follower
+  }
+
+  /** Records that the leader's own log is durable up to `seq`. */
+  ownDurable(seq: number): void {
+    this.#durable = Math.max(this.#durable, seq)
+  }
+
+  /**
+   * Returns a member's record, or undefined for an earlier incarnation. A new process gets a new record and a probe,
+   * and does not count towards a quorum until it responds. It may respond before the leader's view includes it.
+   */
+  #progressOf(now: number, member: StoreId, incarnation: number): FollowerProgress | undefined {
+    const known = this.#followers.get(member)
+    if (known === undefined || incarnation < known.incarnation) return undefined
+    if (incarnation === known.incarnation) return known
+    const follower = this.#track(member, incarnation, this.#term.data.log.last + 1)
+    follower.setLagging(known.flow.kind === 'lagging')
+    this.#send(now, member, follower)
+    return follower
+  }
+
+  viewChanged(now: number): void {
+    for (const member of this.#followers.keys()) this.#progressOf(now, member, this.#term.view.live.get(member) ?? 0)
+  }
+
+  /**
+   * Starts replicating after an election. Each follower is first probed at the end of the shorter of the two logs,
+   * where they usually match.
+   */
+  begin(now: number, promises: ReadonlyMap<StoreId, PromiseMessage>, adopted: number): void {
+    for (const [member, follower] of this.#followers) {
+      const promise = promises.get(member)
+      follower.incarnation = Math.max(follower.incarnation, this.#term.view.live.get(member) ?? 0)
+      follower.next = Math.min(promise?.last.seq ?? adopted, adopted) + 1
+      follower.setLagging(promise !== undefined && !promise.hasBase)
+      this.#send(now, member, follower)
+    }
+  }
+
+  /**
+   * Starts replicating at the start of a generation. Every member that has the base ends its log there, so no probe is
+   * needed. A member without the base reports that it is lagging.
+   */
+  inherit(now: number): void {
+    for (const follower of this.#followers.values()) {
+      follower.next = this.#term.group.base + 1
+      follower.mode = 'replicating'
+      follower.restartTimer(now)
+    }
+  }
+
+  /** Resends to a member that has only now learned of this generation, and has dropped earlier appends. */
+  onIntroduced(now: number, member: StoreId): void {
+    const follower = this.#followers.get(member)
+    if (follower === undefined || follower.match !== undefined) return
+    follower.rewind(this.#term.group.base + 1)
+    // A member that has missed commits may lack the base too, and would drop the entries again.
+    if (this.#term.data.commit > follower.next) this.#probe(now, member, follower)
+    else this.#send(now, member, follower)
+  }
+
+  /**
+   * Probes a member that asks for its leader and has not acknowledged anything yet. It may have dropped appends
+   * that arrived before its first configuration.
+   */
+  asked(now: number, member: StoreId): void {
+    const follower = this.#followers.get(member)
+    if (follower !== undefined && follower.match === undefined) this.#probe(now, member, follower)
+  }
+
+  /** A bound function, because `committed` passes it on for every ack. */
+  readonly matchIndex = (member: StoreId): number => {
+    if (member === this.#state.self) return this.#durable
+    const follower = this.#followers.get(member)
+    return follower === undefined || follower.flow.kind === 'lagging' ? -1 : (follower.match ?? -1)
+  }
+
+  syncedIndex(member: StoreId): number {
+    const synced = member === this.#state.self ? this.#disk.syncedUpTo : (this.#followers.get(member)?.synced ?? 0)
+    return Math.min(this.matchIndex(member), synced)
+  }
+
+  /**
+   * An entry synced on a majority is in every quorum of promises. A committed entry synced only on the leader survives
+   * too: either enough members kept their power, or an election needs all members, including this one (see
+   * candidacy.ts).
+   */
+  get stableIndex(): number {
+    const onMajority = atMajority(this.#term.group.members, member => this.syncedIndex(member))
+    return Math.max(this.syncedIndex(this.#state.self), onMajority)
+  }
+
+  isLagging(member: StoreId): boolean {
+    return this.#followers.get(member)?.flow.kind === 'lagging'
+  }
+
+  /**
+   * Whether a member follows the log, has yet to catch up, or has stopped acknowledging entries. For health reports
+   * and for finding sick stores.
+   */
+  health(member: StoreId): 'current' | 'behind' | 'stalled' {
+    const follower = this.#followers.get(member)
+    if (follower === undefined) return 'current'
+    if (follower.flow.kind === 'lagging') return 'behind'
+    if (follower.misses >= STALLED_MISSES + Math.floor(this.#bytesInFlight(follower) / BYTES_PER_MISS)) return 'stalled'
+    return !follower.has(follower.target) || follower.supply === 'held' ? 'behind' : 'current'
+  }
+
+  isCatchingUp(member: StoreId): boolean {
+    return !this.isLagging(member) && this.health(member) === 'behind' && !this.#state.quotas.isFull(member)
+  }
+
+  #bytesInFlight({ match = 0, next, mode, sent }: FollowerProgress): number {
+    if (sent === undefined) return 0
+    const after = Math.max(sent.from - 1, mode === 'probing' ? next - 1 : match)
+    return sent.to > after ? this.#term.data.log.bytesBetween(after, sent.to) : 0
+  }
+
+  /** The highest index that is durable on a majority of the group. */
+  committed(): number {
+    return atMajority(this.#term.group.members, this.matchIndex)
+  }
+
+  /** Some live follower still needs the entries after this index. */
+  neededAfter(): number {
+    const { live } = this.#term.view
+    let needed = Infinity
+    for (const [member, { match, flow }] of this.#followers)
+      if (flow.kind !== 'lagging' && match !== undefined && live.has(member)) needed = Math.min(needed, match)
+    return needed
+  }
+
+  /** Sends every follower the entries that it needs, within its window. */
+  replicate(now: number): void {
+    for (const [member, follower] of this.#followers) this.#replicateTo(now, member, follower)
+  }
+
+  #replicateTo(now: number, member: StoreId, follower: FollowerProgress): void {
+    const { log } = this.#term.data
+    while (follower.flow.kind === 'replicating' && follower.next <= log.last && this.#hasWindow(follower)) {
+      if (!this.#send(now, member, follower)) break
+    }
+  }
+
+  /**
+   * Sends a run of the open block to the followers that `replicate` would send exactly these entries to. Returns true
+   * if those are all live followers.
+   */
+  sendRun(now: number, { first, last }: RunHeader, block: OpenBlock): boolean {
+    const { live } = this.#term.view
+    let isSentToAll = true
+    for (const [member, follower] of this.#followers) {
+      if (!live.has(member)) continue
+      const isNext = follower.next === first && follower.flow.kind === 'replicating' && follower.supply !== 'reading'
+      if (isNext && this.#hasWindow(follower) && block.sendRun(member, follower))
+        this.#sent(now, follower, last - first + 1)
+      else isSentToAll = false
+    }
+    return isSentToAll
+  }
+
+  /** True if the follower's window allows another append. */
+  #hasWindow({ match, next }: FollowerProgress): boolean {
+    const { batchEntriesMax, batchBytesMax } = this.#state.options
+    // The first leader of a generation sends from its base, without waiting for an ack.
+    const after = match ?? this.#term.group.base
+    if (next - after > WINDOW_BATCHES * batchEntriesMax) return false
+    return this.#term.data.log.bytesBetween(after, next - 1) < WINDOW_BATCHES * batchBytesMax
+  }
+
+  /** Sends the next entries, or an empty append that carries the commit index. Returns false if nothing was sent. */
+  #send(now: number, member: StoreId, follower: FollowerProgress): boolean {
+    const { data } = this.#term
+    const { batchEntriesMax, batchBytesMax } = this.#state.options
+    if (!this.#mayAppend(member, follower)) return false
+    follower.supply = this.#canWait(follower) && !this.#admit(now, member, follower) ? 'held' : 'ready'
+    if (follower.supply === 'held') {
+      if (follower.mode === 'probing') this.#probe(now, member, follower)
+      return false
+    }
+    if (follower.next <= data.log.archivedIndex) {
+      this.#readLog(member, follower)
+      return false
+    }
+    this.#append(now, member, follower, data.log.slice(follower.next, batchEntriesMax, batchBytesMax))
+    return true
+  }
+
+  #probe(now: number, member: StoreId, follower: FollowerProgress): void {
+    if (this.#mayAppend(member, follower)) this.#append(now, member, follower, [])
+  }
+
+  #takesAppends(member: StoreId, { flow, supply }: FollowerProgress): boolean {
+    return flow.kind !== 'lagging' && supply !== 'reading' && this.#term.view.live.has(member)
+  }
+
+  /** Marks the follower as lagging if the log no longer reaches back to it. */
+  #mayAppend(member: StoreId, follower: FollowerProgress): boolean {
+    if (!this.#takesAppends(member, follower)) return false
+    follower.setLagging(!this.#canAppendAfter(follower.next - 1))
+    return follower.flow.kind !== 'lagging'
+  }
+
+  /** True if a follower's next entry is committed, and no write depends on that follower. */
+  #canWait({ next }: FollowerProgress): boolean {
+    const { data, view, group } = this.#term
+    if (next > data.commit) return false
+    if (data.commit === data.log.last) return true
+    let current = 1
+    for (const [member, follower] of this.#followers)
+      if (follower.has(data.commit) && follower.misses === 0 && view.live.has(member)) current++
+    return current >= majorityOf(group.members.length)
+  }
+
+  /** Requests room for the next append in the node's window to a member. */
+  #admit(now: number, member: StoreId, follower: FollowerProgress): boolean {
+    const term = this.#term
+    const { options, peers } = this.#state
+    const { next, losses } = follower
+    return peers.admit(now, member, {
+      bytes: term.data.log.sliceBytes(next, options.batchEntriesMax, options.batchBytesMax),
+      state: () => {
+        if (follower.has(next)) return 'acknowledged'
+        const isTracked = !term.ended && this.#followers.get(member) === follower && term.view.live.has(member)
+        return isTracked && follower.flow.kind !== 'lagging' && follower.losses === losses ? 'pending' : 'void'
+      }
+    })
+  }
+
+  /** Reads a follower's next entries from disk, and sends them if the follower still needs them. */
+  #readLog(member: StoreId, follower: FollowerProgress): void {
+    const { data } = this.#term
+    const { batchEntriesMax: entriesMax, batchBytesMax: bytesMax } = this.#state.options
+    const { next } = follower
+    follower.supply = 'reading'
+    this.#out.readLog({ dataId: data.id, from: next, to: data.log.archivedIndex, entriesMax, bytesMax }, entries => {
+      follower.supply = 'ready'
+      if (this.#term.ended || this.#followers.get(member) !== follower) return
+      const { now } = this.#state
+      const isNext = follower.next === next && entries[0]?.seq === next && this.#canAppendAfter(next - 1)
+      if (!isNext || !this.#takesAppends(member, follower)) {
+        follower.losses++
+        this.#send(now, member, follower)
+      } else this.#append(now, member, follower, entries)
+      this.replicate(now)
+    })
+  }
+
+  #append(now: number, member: StoreId, follower: FollowerProgress, entries: readonly Entry[]): void {
+    const term = this.#term
+    const prev = follower.next - 1
+    this.#out.send(member, {
+      kind: 'append',
+      generation: term.group.generation,
+      ballot: term.ballot,
+      incarnation: follower.incarnation,
+      prev: { ballot: this.#state.ballotAt(prev)!, seq: prev },
+      entries,
+      commit: term.data.commit,
+      settled: term.settledEpoch
+    })
+    this.#sent(now, follower, entries.length)
+  }
+
+  /** Records that the follower's next `count` entries were sent. */
+  #sent(now: number, follower: FollowerProgress, count: number): void {
+    const prev = follower.next - 1
+    const repeated = follower.recordSent(now, count)
+    if (repeated > 0) this.#state.peers.resent(this.#term.data.log.bytesBetween(prev, prev + repeated))
+  }
+
+  /** True if appends can continue after `prev`: its ballot is known, and all later entries have their values. */
+  #canAppendAfter(prev: number): boolean {
+    return prev >= this.#term.data.log.valuesCompactedIndex && this.#state.ballotAt(prev) !== undefined
+  }
+
+  /** Handles an ack. A late ack is still valid, because it reports what is durable under this same ballot. */
+  appended(now: number, from: StoreId, ack: GroupMessage & { kind: 'appended' }): void {
+    const { log } = this.#term.data
+    const follower = this.#progressOf(now, from, ack.incarnation)
+    if (follower === undefined || ack.seq > log.last) return
+    if (ack.seq >= log.valuesCompactedIndex) follower.setLagging(false)
+    if (follower.timer.kind === 'overdue') follower.timer.kind = 'running'
+    follower.lease = ack.lease
+    follower.acknowledged(now, ack.seq, ack.commit, ack.settled, ack.unsynced === undefined)
+  }
+
+  /** Handles a follower's report that its log does not match at `prev`. */
+  mismatch(now: number, from: StoreId, { incarnation, prev, commit }: GroupMessage & { kind: 'mismatch' }): void {
+    const follower = this.#progressOf(now, from, incarnation)
+    // A process never loses entries that it acknowledged under this ballot, so this message is stale.
+    if (follower === undefined || follower.has(prev)) return
+    if (follower.mode === 'probing' && prev !== follower.next - 1) return
+    follower.rewind(Math.max(follower.match ?? 0, Math.min(commit, this.#term.data.log.last)) + 1)
+    this.#send(now, from, follower)
+  }
+
+  /** Handles a member's report that it lacks the generation's base. Returns true if that is news. */
+  lagging(from: StoreId): boolean {
+    const isNews = !this.isLagging(from)
+    this.#followers.get(from)?.setLagging(true)
+    return isNews
+  }
+
+  caughtUp(now: number, member: StoreId, position: number): void {
+    const follower = this.#followers.get(member)
+    if (follower === undefined || position < this.#term.group.base || !this.#canAppendAfter(position)) return
+    follower.setLagging(false)
+    follower.misses = 0
+    follower.match = Math.max(follower.match ?? 0, position)
+    follower.synced = Math.max(follower.synced, position)
+    follower.rewind(follower.match + 1)
+    this.#send(now, member, follower)
+  }
+
+  /** Sends the commit index now to the followers that no append is about to bring it to. */
+  announceCommit(now: number): void {
+    const { data } = this.#term
+    for (const [member, follower] of this.#followers)
+      if (follower.mode === 'replicating' && follower.next > data.log.last && follower.knownCommit < data.commit)
+        this.#send(now, member, follower)
+  }
+
+  /** Probes the followers that owe an ack. The response waits for the disk, so a stamp is then written at once. */
+  hurry(now: number): void {
+    for (const [member, follower] of this.#followers)
+      if (follower.mode === 'replicating' && !follower.has(follower.next - 1)) this.#probe(now, member, follower)
+  }
+
+  /** Probes the followers whose acks are late, and sends the commit index if no append has carried it. */
+  tick(now: number): void {
+    const { data } = this.#term
+    const { options } = this.#state
+    for (const [member, follower] of this.#followers) {
+      // A late ack may have made the held entries unnecessary.
+      if (follower.supply === 'held' && follower.next > data.log.last) follower.supply = 'ready'
+      if (follower.supply === 'held') this.#replicateTo(now, member, follower)
+      if (!this.#takesAppends(member, follower)) continue
+      const { supply, timer, sent, retryTimer } = follower
+      const isWaiting = supply === 'held' && timer.kind !== 'overdue' && follower.has(follower.next - 1)
+      const delayMs = isWaiting ? HELD_RETRIES * options.retryMs : retryTimer.delayMs
+      const late = timer.kind === 'unset' || now - timer.since >= delayMs
+      const noticeMs = Math.max(delayMs, COMMIT_NOTICE_RETRIES * options.retryMs)
+      const commitIsStale = follower.knownCommit < data.commit && (sent === undefined || now - sent.at >= noticeMs)
+      if (!follower.has(data.log.last) && late) {
+        if (timer.kind !== 'unset') retryTimer.missed()
+        if (!isWaiting) follower.misses++
+        if (data.commit < data.log.last && timer.kind !== 'unset') this.#state.peers.doubt(member)
+        follower.timer = { kind: 'overdue', since: now }
+        this.#probe(now, member, follower)
+      } else if (commitIsStale || (late && follower.settled < this.#slotEpoch(member)))
+        this.#probe(now, member, follower)
+    }
+  }
+
+  /** True if every live member has all entries and knows that they are committed. */
+  get quiescent(): boolean {
+    return this.#allAreCurrent(this.#term.data.commit)
+  }
+
+  /** True if every live member has all entries, even if it does not know the commit index yet. */
+  get canDeferTick(): boolean {
+    return this.#allAreCurrent(0)
+  }
+
+  /** True if every live follower has all entries and knows `commit`, or is lagging and a transfer is handling it. */
+  #allAreCurrent(commit: number): boolean {
+    const { data, view } = this.#term
+    for (const [member, follower] of this.#followers) {
+      if (!view.live.has(member)) continue
+      const { flow, knownCommit, settled } = follower
+      const isCurrent = follower.has(data.log.last) && knownCommit >= commit && settled >= this.#slotEpoch(member)
+      if (!(flow.kind === 'lagging' ? this.#term.sendsTo(member) : isCurrent)) return false
+    }
+    return true
+  }
+
+  /**
+   * The epoch in which a member got its slot, if only this leader can tell it that the slot is filled. Otherwise 0: the
+   * group does not implement the placement yet, or was formed for that slot, which its base fills.
+   */
+  #slotEpoch(member: StoreId): number {
+    const { view, group, settledEpoch } = this.#term
+    if (settledEpoch === 0) return 0
+    const epoch = view.slotEpochs[view.slots.indexOf(member)] ?? 0
+    return epoch > group.epoch ? epoch : 0
+  }
+
+  /** Throws if an invariant is broken. A candidate may have no log yet. */
+  invariants(): void {
+    const last = this.#state.data?.log.last ?? 0
+    for (const follower of this.#followers.values()) follower.invariants(this.#term.group.base, last)
+  }
+}
+
+/** Returns the highest index that a majority of the members has reached, given each member's index. */
+export function atMajority(members: readonly StoreId[], reached: (member: StoreId) => number): number {
+  // Insertion sort, because groups are small.
+  const indexes = new Array<number>(members.length)
+  for (let count = 0; count < members.length; count++) {
+    const seq = reached(members[count]!)
+    let index = count
+    for (; index > 0 && indexes[index - 1]! < seq; index--) indexes[index] = indexes[index - 1]!
+    indexes[index] = seq
+  }
+  return indexes[majorityOf(members.length) - 1]!
+}

@@ -1,0 +1,488 @@
+/**
+ * Implements TTLs: the leader logs entries that remove expired values.
+ *
+ * **Time.** Values expire by the partition time (partition-clock.ts). A new leader continues from the latest time in
+ * the log, and only wall clocks can tell it how much has passed since. Leases do not rely on those, and so lose that
+ * time. While any value has a TTL, the leader therefore logs the time in a *stamp*: periodically, together with other
+ * partitions (../../../partitions/stamp-rounds.ts), and before it hands over or closes.
+ *
+ * **Removal.** A value exists until an entry that removes it commits, like any deletion (rule S10). The leader finds
+ * expired values in the expiry index on disk (../../../storage/reads/reader.ts). Its records may be stale, so a key is
+ * removed only if it still has the recorded version at the end of the log.
+ *
+ * No value is missed. The index is searched up to `time` only after every entry logged by then is applied, and later
+ * entries expire after `time`. That also holds for a put with `keepTtl`, because an expired value is removed before
+ * such a put is logged. A value that a transaction locks is set aside until the lock is released, so that a stuck
+ * transaction does not keep other values from expiring. So is a lease that a skip has extended, until its deadline.
+ *
+ * **Overdue values** have reached their expiry time, but have not been removed yet. A request that meets one has it
+ * removed at once, ahead of the search, and responds only after that entry has committed. Hiding the value would not be
+ * enough: the next leader may continue from an earlier time, and would show it again.
+ *
+ * Pure.
+ */
+import { Fifo } from '../../../../../membership/base/index.ts'
+import { deadlineOf, type Skip, skippedAfter } from '../../../../protocol/records/clock-record.ts'
+import { isInternalKey } from '../../../../protocol/records/internal-keys.ts'
+import { keyText } from '../../../../protocol/records/key-range.ts'
+import type { EffectQueue, ExpiryRecord, ReplicaErrorResponse } from '../../protocol/effects.ts'
+import { type EntryChange, CHANGED_KEYS_BYTES_MAX, ownOperation } from '../../../log/entries.ts'
+import { type Operation, WIRE_LIMITS } from '../../../../protocol/client-messages.ts'
+import { ephemeralExpiry, isEphemeral } from '../../../../protocol/records/ephemeral-records.ts'
+import { definiteError } from '../../state/rejections.ts'
+import type { ReplicaState } from '../../state/replica-state.ts'
+import type { LeaderModule, Term } from '../../state/term.ts'
+import { type Conditional, type Conditions, type KeyState, observesValue } from './conditions.ts'
+import type { PartitionClock } from './partition-clock.ts'
+import { Access, LOCK_WAIT_MS_MAX, type LockTable, plainClaim, removalClaim } from './locks.ts'
+
+/**
+ * Expiry times are rounded up to a step of at most 1/32 of the TTL. Rewrites of a key within one step then share one
+ * record in the expiry index.
+ */
+const STEPS_MIN = 32
+
+export interface StampTimes {
+  /** How long a stamp may wait for others to share its sync. It is due that much earlier. */
+  readonly gatherMs: number
+  /**
+   * A leader joins a round of stamps if its log has had no time for this long. That is less than half of the interval,
+   * so of any two leaders, one joins the other.
+   */
+  readonly earlyMs: number
+}
+
+export const stampTimes = (expiryStampMs: number): StampTimes => ({
+  gatherMs: Math.min(100, expiryStampMs / 100),
+  earlyMs: 0.4 * expiryStampMs
+})
+
+const NO_DELETIONS: readonly Operation[] = Object.freeze([])
+
+/** The state of a search of the expiry index. */
+type Search =
+  /** Waits until the entries up to `seq`, which were logged by `time`, are applied. */
+  | { readonly kind: 'applying'; readonly seq: number; readonly time: number }
+  | { readonly kind: 'reading'; readonly token: number; readonly time: number }
+  /** Reads the current versions of the expired keys. */
+  | { readonly kind: 'checking' }
+  /** Waits until the entries up to `seq`, which remove the values, are committed. */
+  | { readonly kind: 'removing'; readonly seq: number }
+
+/** `paused` means that the leader accepts no writes. An error means that a key stayed locked for too long. */
+export type RemovalOutcome = 'removed' | 'paused' | ReplicaErrorResponse
+
+interface CommitWaiter {
+  readonly seq: number
+  readonly since: number
+  readonly then: (outcome: RemovalOutcome) => void
+}
+
+export class Expiry implements LeaderModule {
+  readonly #state: ReplicaState
+  readonly #term: Term
+  readonly #out: EffectQueue
+  readonly #conditions: Conditions
+  readonly #locks: LockTable
+  readonly #stampTimes: StampTimes
+  readonly #clock: PartitionClock
+  /** True once this term has met a user's key with a TTL, or may have missed one. */
+  #hasUserTtls = false
+  /** The index of the latest entry that carries only the time. */
+  #timeEntry = 0
+  /** True once the time has been logged because this node is closing. */
+  #hasClosed = false
+  /** No value expires before this time. */
+  #earliest = Infinity
+  /** The same bound for the values logged since the current search started. */
+  #earliestLater = Infinity
+  #search: Search | undefined
+  /** The last record of the expiry index that has been handled. */
+  #after: ExpiryRecord | null = null
+  /** The records before `#after` whose keys were locked. The next tick retries those that are `due`. */
+  readonly #locked = new Map<ExpiryRecord, 'due' | 'waiting'>()
+  /** The records before `#after` whose leases have been extended, with their deadlines. */
+  readonly #extended = new Map<ExpiryRecord, number>()
+  /** The earliest of those deadlines. */
+  #extendedUntil = Infinity
+  /** Once this index is committed, so is the removal or the overwrite of every value that has left `#locked`. */
+  #unlockedUpTo = 0
+  /** The requests that wait for the commit of a removal, in the order of `seq`. */
+  #commitWaiters = new Fifo<CommitWaiter>()
+
+  constructor(
+    state: ReplicaState,
+    term: Term,
+    out: EffectQueue,
+    conditions: Conditions,
+    locks: LockTable,
+    clock: PartitionClock
+  ) {
+    this.#clock = clock
+    this.#state = state
+    this.#term = term
+    this.#out = out
+    this.#conditions = conditions
+    this.#locks = locks
+    this.#stampTimes = stampTimes(state.options.expiryStampMs)
+  }
+
+  /** Called when the leader has adopted its history. */
+  begin(): void {
+    // A history that carries no time has no TTLs.
+    this.#earliest = this.#term.data.log.time === 0 ? Infinity : 0
+  }
+
+  /** The partition time at this monotonic time, by default the current one. */
+  timeAt(now = this.#state.now): number {
+    return this.#clock.timeAt(now)
+  }
+
+  /** The skips of the partition time, for `deadlineOf`. */
+  get skips(): readonly Skip[] {
+    return this.#clock.skips
+  }
+
+  /** The remaining TTL of a value with this deadline. */
+  remainingMs(deadline: number, now = this.#state.now): number {
+    return remainingMs(deadline, this.timeAt(now))
+  }
+
+  /** A key at the end of the log, with its deadline as `expires`. Undefined if the disk must be read. */
+  #stateOf(key: Uint8Array): KeyState | undefined {
+    const state = this.#conditions.stateOf(key)
+    if (state?.expires === undefined || this.skips.length === 0) return state
+    return { version: state.version, expires: deadlineOf(this.skips, key, state.version, state.expires) }
+  }
+
+  /**
+   * Returns the partition time at the monotonic time `at`, or undefined if it is certain that neither the committed
+   * state nor the end of the log has a value that expires by then.
+   */
+  overdueTime(at = this.#state.now): number | undefined {
+    const time = this.timeAt(at)
+    const isRemoving =
+      this.#search !== undefined || this.#locked.size > 0 || this.#term.data.commit < this.#unlockedUpTo
+    return isRemoving || Math.min(this.#earliest, this.#extendedUntil) <= time ? time : undefined
+  }
+
+  /**
+   * Returns the deletions of the overdue values that operations depend on, one per key. Call it before their conditions
+   * are checked.
+   */
+  overdueFor(operations: readonly Conditional[]): readonly Operation[] {
+    if (!operations.some(observesValue) || this.overdueTime() === undefined) return NO_DELETIONS
+    return this.overdue(operations.filter(observesValue).map(({ key }) => key))
+  }
+
+  /**
+   * Returns the deletions of the keys whose values at the end of the log are overdue, one per key. It skips keys whose
+   * state is not in memory.
+   */
+  overdue(keys: readonly Uint8Array[], time = this.overdueTime()): readonly Operation[] {
+    if (time === undefined) return NO_DELETIONS
+    const deletions = new Map<string, Operation>()
+    for (const key of keys)
+      if ((this.#stateOf(key)?.expires ?? Infinity) <= time) deletions.set(keyText(key), { kind: 'del', key })
+    return [...deletions.values()]
+  }
+
+  /**
+   * Logs the deletions that `overdue` or `overdueFor` has just returned. Returns false, and logs nothing, if the
+   * leader accepts no writes or a transaction locks one of the keys.
+   */
+  tryRemove(deletions: readonly Operation[]): boolean {
+    if (deletions.length === 0) return true
+    if (this.#term.phase !== 'serving') return false
+    if (!this.#locks.isFree && this.#locks.blocksClaim(removalClaim(Access.of(deletions)))) return false
+    this.#remove(
+      deletions.map(({ key }) => key),
+      0
+    )
+    return true
+  }
+
+  /** Calls `then` with the result of `overdue`, after reading the keys if necessary. `clear` drops the call. */
+  findOverdue(keys: readonly Uint8Array[], then: (deletions: readonly Operation[]) => void): void {
+    const find = (): void => then(this.overdue(keys, this.timeAt()))
+    if (keys.every(key => this.#conditions.stateOf(key) !== undefined)) find()
+    else this.#conditions.read(keys, find)
+  }
+
+  /**
+   * Removes the overdue values of keys, and calls `then` once the committed state has none of them. `clear` drops the
+   * call.
+   */
+  removeOverdue(keys: readonly Uint8Array[], then: (outcome: RemovalOutcome) => void): void {
+    this.findOverdue(keys, deletions => {
+      if (this.tryRemove(deletions)) {
+        // An uncommitted entry may have removed or overwritten a value already.
+        this.#commitWaiters.push({ seq: this.#term.data.log.last, since: this.#state.now, then })
+        this.#term.hurry()
+        this.committed()
+      } else if (this.#term.phase !== 'serving') then('paused')
+      else
+        this.#locks.wait(removalClaim(Access.of(deletions)), timeout => {
+          if (timeout === undefined) this.removeOverdue(keys, then)
+          else then(timeout)
+        })
+    })
+  }
+
+  /** Called when the commit index has advanced. */
+  committed(): void {
+    const waiters = this.#commitWaiters
+    while (waiters.size > 0 && waiters.peek()!.seq <= this.#term.data.commit) waiters.shift()!.then('removed')
+  }
+
+  /** Call it before logging a TTL of this key, or a transaction that will set one. It may log an entry. */
+  beforeTtl(key: Uint8Array): void {
+    if (isInternalKey(key)) return
+    this.#hasUserTtls = true
+    this.#clock.beforeTtl()
+  }
+
+  /**
+   * Converts operations that are about to be logged into changes, with TTLs converted to expiry times. It may log an
+   * entry.
+   * @param preparedAt the index of the transaction's prepared record. The downtime since then counts toward its TTLs.
+   */
+  changes(
+    operations: readonly Operation[],
+    preparedAt = Infinity
+  ): { readonly operations: readonly EntryChange[]; readonly time?: number } {
+    let time: number | undefined
+    /** By key, the state left by earlier operations of the same write. */
+    const written = operations.some(keepsTtl) ? new Map<string, KeyState>() : undefined
+    const changeOf = (operation: Operation): EntryChange => {
+      const { key } = operation
+      if (operation.kind === 'del') return { kind: 'del', key }
+      const { value, ttlMs, keepTtl, session } = operation
+      if (session !== undefined) return { kind: 'put', key, value, expires: ephemeralExpiry(session) }
+      const before = keepTtl === true ? (written!.get(keyText(key)) ?? this.#stateOf(key)!) : undefined
+      const kept = before !== undefined && before.version > 0 ? before : undefined
+      if (isEphemeral(kept?.expires)) return { kind: 'put', key, value, expires: kept!.expires! }
+      if ((kept === undefined ? ttlMs : kept.expires) === undefined) return { kind: 'put', key, value }
+      const lostMs =
+        kept !== undefined || preparedAt === Infinity || isInternalKey(key) ? 0 : skippedAfter(this.skips, preparedAt)
+      if (lostMs > 0 && lostMs >= ttlMs!) return { kind: 'del', key }
+      this.beforeTtl(key)
+      time ??= this.takeTime()
+      // A kept TTL leaves only one record in the index, so it needs no rounding.
+      const wanted = kept?.expires ?? (keepTtl === true ? time + ttlMs! - lostMs : expiryOf(time, ttlMs! - lostMs))
+      // A kept TTL may have run out while a transaction was prepared, and the search may be past that time.
+      const expires = Math.max(wanted, time + 1)
+      this.#earliest = Math.min(this.#earliest, expires)
+      this.#earliestLater = Math.min(this.#earliestLater, expires)
+      return { kind: 'put', key, value, expires }
+    }
+    const changes = operations.map(operation => {
+      const change = changeOf(operation)
+      written?.set(
+        keyText(change.key),
+        change.kind === 'put'
+          ? { version: this.#term.data.log.last + 1, expires: change.expires }
+          : { version: 0, expires: undefined }
+      )
+      return change
+    })
+    return time === undefined ? { operations: changes } : { operations: changes, time }
+  }
+
+  /** Returns the partition time for an entry that is about to be logged. */
+  takeTime(now = this.#state.now): number {
+    return this.#clock.takeTime(now)
+  }
+
+  /** True if this leader knows of no value that will expire. */
+  get quiescent(): boolean {
+    return this.#earliest === Infinity && this.#search === undefined && this.#locked.size + this.#extended.size === 0
+  }
+
+  get canDeferTick(): boolean {
+    return this.quiescent
+  }
+
+  tick(now: number): void {
+    const { data } = this.#term
+    const { options } = this.#state
+    // While commits stall, the requests of clients that have given up must not pile up.
+    while (now - (this.#commitWaiters.peek()?.since ?? now) >= LOCK_WAIT_MS_MAX)
+      this.#commitWaiters.shift()!.then(definiteError(this.#term, 'NOT_READY', 'an expired key is being removed'))
+    if (this.#term.phase !== 'serving' || !this.#locks.isLoaded) return
+    const time = this.timeAt(now)
+    if (!this.quiescent && (this.#hasUserTtls || this.#clock.hasRecord)) this.#clock.watch(now)
+    if (time >= this.#extendedUntil) this.#endExtensions(time)
+    for (const [record, state] of this.#locked) if (state === 'due') this.#removeWhenUnlocked(record)
+    if (this.#search?.kind === 'removing' && data.commit >= this.#search.seq) this.#search = undefined
+    if (this.#search === undefined && time >= this.#earliest) {
+      this.#search = { kind: 'applying', seq: data.log.last, time }
+      this.#earliestLater = Infinity
+    }
+    if (this.#search?.kind === 'applying' && data.applied >= this.#search.seq) {
+      const token = this.#out.token()
+      // Read one extra record, to learn when the next value expires.
+      this.#out.push({
+        kind: 'readExpiryIndex',
+        token,
+        dataId: data.id,
+        after: this.#after,
+        limit: options.expiryBatchMax + 1
+      })
+      this.#search = { kind: 'reading', token, time: this.#search.time }
+    }
+    const closes = !this.#hasClosed && this.#state.closing.stores.has(this.#state.self)
+    if (closes) this.#hasClosed = true
+    if (closes) this.logTime(now)
+    else this.#stampAfter(now, options.expiryStampMs - this.#stampTimes.gatherMs)
+  }
+
+  /** Has the extended leases whose deadlines have come removed, in the same way as values that were locked. */
+  #endExtensions(time: number): void {
+    this.#extendedUntil = Infinity
+    for (const [record, deadline] of this.#extended) {
+      if (deadline > time) this.#extendedUntil = Math.min(this.#extendedUntil, deadline)
+      else {
+        this.#extended.delete(record)
+        this.#locked.set(record, 'due')
+      }
+    }
+  }
+
+  /** Called when other partitions are logging their times. */
+  joinRound(now: number): void {
+    if (this.#term.phase === 'serving' && this.#locks.isLoaded) this.#stampAfter(now, this.#stampTimes.earlyMs)
+  }
+
+  #stampAfter(now: number, ageMs: number): void {
+    // Keep at most one time entry uncommitted, in case commits have stalled.
+    if (this.timeAt(now) - this.#clock.logged >= ageMs && this.#term.data.commit >= this.#timeEntry) this.#stamp(now)
+  }
+
+  /** Logs the partition time without waiting for a round, so that the next leader continues from here. */
+  logTime(now: number): void {
+    this.#stamp(now)
+    this.#term.hurry()
+  }
+
+  /** Logs the partition time if any value has a TTL. */
+  #stamp(now: number): void {
+    if (this.quiescent || this.timeAt(now) === this.#clock.logged) return
+    this.#timeEntry = this.#term.append({ kind: 'noop', time: this.takeTime(now) }).seq
+    this.#term.flush(now)
+  }
+
+  /** True until the latest time entry is durable on this store. */
+  get isLoggingTime(): boolean {
+    return this.#term.members.matchIndex(this.#state.self) < this.#timeEntry
+  }
+
+  /** Handles the records read from the expiry index. */
+  found(token: number, records: readonly ExpiryRecord[]): void {
+    const search = this.#search
+    if (search?.kind !== 'reading' || search.token !== token) return
+    // TTLs from before the cluster's upgrade have no clock record yet.
+    this.#hasUserTtls ||=
+      records.length > this.#state.options.expiryBatchMax || records.some(({ key }) => !isInternalKey(key))
+    const due = records.filter(({ expires }) => expires <= search.time).slice(0, this.#state.options.expiryBatchMax)
+    const next = records[due.length]?.expires ?? Infinity
+    this.#earliest = Math.min(next, this.#earliestLater)
+    this.#search = undefined
+    if (due.length === 0) return
+    this.#search = { kind: 'checking' }
+    this.#removeCurrent(due, Math.min(search.time, next - 1))
+  }
+
+  /** Removes the expired values that are still the current versions of their keys, and sets aside those that must wait. */
+  #removeCurrent(due: readonly ExpiryRecord[], swept: number): void {
+    const records = new Map(due.map(record => [deletionOf(record), record]))
+    this.#conditions.filterByVersion([...records.keys()], current => {
+      if (this.#term.phase !== 'serving') return this.#abandonSearch()
+      const keys: Uint8Array[] = []
+      for (const deletion of current) {
+        const record = records.get(deletion)!
+        const deadline = deadlineOf(this.skips, record.key, record.seq, record.expires)
+        if (deadline > this.timeAt()) {
+          this.#extended.set(record, deadline)
+          this.#extendedUntil = Math.min(this.#extendedUntil, deadline)
+        } else if (this.#locks.isFree || !this.#locks.blocks(Access.of([deletion]))) keys.push(deletion.key)
+        else this.#locked.set(record, 'due')
+      }
+      const setAside = [...this.#locked.keys(), ...this.#extended.keys()]
+      const upTo = setAside.reduce((min, { expires }) => Math.min(min, expires - 1), swept)
+      this.#remove(keys, upTo)
+      this.#search = { kind: 'removing', seq: this.#term.data.log.last }
+      this.#after = due.at(-1)!
+    })
+  }
+
+  #removeWhenUnlocked(record: ExpiryRecord): void {
+    const deletion = deletionOf(record)
+    const access = Access.of([deletion])
+    this.#locked.set(record, 'waiting')
+    this.#conditions.filterByVersion([deletion], ([current]) => {
+      if (current === undefined) this.#forgetLocked(record)
+      else if (this.#term.phase !== 'serving') this.#locked.set(record, 'due')
+      else if (this.#locks.blocks(access)) this.#locks.wait(plainClaim(access), () => this.#removeWhenUnlocked(record))
+      else {
+        this.#remove([record.key], 0)
+        this.#forgetLocked(record)
+      }
+    })
+  }
+
+  #forgetLocked(record: ExpiryRecord): void {
+    this.#locked.delete(record)
+    this.#unlockedUpTo = this.#term.data.log.last
+  }
+
+  /** Logs the removal of keys. The last entry records that all values expiring by `swept` are gone. */
+  #remove(keys: readonly Uint8Array[], swept: number): void {
+    const { data } = this.#term
+    const time = this.takeTime()
+    let operations: EntryChange[] = []
+    let bytes = 0
+    const log = (upTo: number): void => {
+      this.#conditions.append({ kind: 'write', id: ownOperation(data.log.last + 1), operations, time, swept: upTo })
+      operations = []
+      bytes = 0
+    }
+    for (const key of keys) {
+      // Keep each entry small enough for its keys-only form to retain the keys, so that deltas remain possible.
+      if (operations.length > 0 && bytes + key.length > CHANGED_KEYS_BYTES_MAX) log(0)
+      operations.push({ kind: 'del', key })
+      bytes += key.length
+    }
+    log(swept)
+  }
+
+  clear(): void {
+    this.#commitWaiters = new Fifo()
+    for (const record of this.#locked.keys()) this.#locked.set(record, 'due')
+    this.#abandonSearch()
+  }
+
+  /** The next tick starts another search. */
+  #abandonSearch(): void {
+    if (this.#search === undefined) return
+    this.#search = undefined
+    this.#earliest = 0
+  }
+}
+
+const deletionOf = ({ key, seq }: ExpiryRecord): Operation => ({ kind: 'del', key, ifVersion: seq })
+
+const keepsTtl = (operation: Operation): boolean => operation.kind === 'put' && operation.keepTtl === true
+
+/**
+ * The remaining TTL at the partition's time `time`. It is at least 1 ms: a value exists until an entry removes it. An
+ * ephemeral key has no TTL, and gets 0.
+ */
+export const remainingMs = (expires: number, time: number): number =>
+  isEphemeral(expires) ? 0 : Math.max(1, Math.min(WIRE_LIMITS.ttlMsMax, expires - time))
+
+/** The partition's time at which a value expires that is logged at `time`. */
+export function expiryOf(time: number, ttlMs: number): number {
+  const step = 2 ** Math.max(0, Math.floor(Math.log2(ttlMs / STEPS_MIN)))
+  return Math.ceil((time + ttlMs) / step) * step
+}

@@ -1,0 +1,727 @@
+/**
+ * Leads a group for one term. It collects promises from a majority, adopts the most advanced log among them, serves
+ * requests, and stops when it sees a higher ballot.
+ *
+ *     candidate -> deferring
+ *     candidate -> recovering -> serving <-> pausing -> stopping
+ *
+ * ../state/term.ts describes the phases. The first leader of a generation goes straight from `candidate` to `serving`
+ * once its own promise is durable, because all members promised its ballot by entering the generation. Any leader is
+ * `recovering` until its clock has caught up (partition-clock.ts).
+ *
+ * This class runs the phases and advances the commit index. Every other job belongs to a `LeaderModule`.
+ *
+ * Pure.
+ */
+import { plainCount } from '../../../../membership/base/index.ts'
+import type { StoreId } from '../../../../membership/model/index.ts'
+import type { ReplicaData } from '../../log/replica-data.ts'
+import type { EffectQueue } from '../protocol/effects.ts'
+import type { StoredValues } from '../../log/item-block.ts'
+import type { StoreWrite } from '../../log/store-writes.ts'
+import type { Ballot } from '../../../protocol/records/log-position.ts'
+import { compareBallots, type Entry, type EntryBody, type Group, isStamp, sameMembers } from '../../log/entries.ts'
+import { BLOCK_BYTES } from '../../log/entry-block.ts'
+import type { GroupMessage } from '../protocol/messages.ts'
+import type { ReplicaDisk } from '../state/disk.ts'
+import type { ReplicaHost, Request, TransactionRequest, TwoPhaseRequest, ValidateRequest } from '../state/host.ts'
+import type { OpenBlock } from '../protocol/open-block.ts'
+import { cancelled, definiteError, indefiniteError, unavailable } from '../state/rejections.ts'
+import { isUntouched, type PartitionView, type ReplicaState } from '../state/replica-state.ts'
+import { RetryTimer } from '../state/retry-timer.ts'
+import type { LeaderModule, Phase, Term } from '../state/term.ts'
+import { ReplicaReleases } from '../transfer/replica-release.ts'
+import { Handover } from '../transfer/handover.ts'
+import type { ReplicaSlot } from '../transfer/replica-slot.ts'
+import { Conditions } from './guards/conditions.ts'
+import { Expiry } from './guards/expiry.ts'
+import { Followers } from './followers.ts'
+import { LeaderHold } from './hold.ts'
+import { CommandReads } from './command-reads.ts'
+import { LeadershipCheck } from './leadership-check.ts'
+import { Candidacy } from './candidacy.ts'
+import { PartitionClock } from './guards/partition-clock.ts'
+import { LeaderRun } from './pending-run.ts'
+import { ReadLease } from './guards/read-lease.ts'
+import { Reads } from './reads.ts'
+import { Writes } from './writes.ts'
+import { LockTable } from './guards/locks.ts'
+import { Transactions } from './transactions/transactions.ts'
+
+/** The longest retry delay, as a multiple of `retryMs`. */
+const RETRY_FACTOR_MAX = 4
+
+export class Leader implements Term {
+  readonly ballot: Ballot
+  readonly group: Group
+  readonly startedAt: number
+  readonly members: Followers
+  readonly handover: Handover
+  readonly lease: ReadLease
+  readonly reads: Reads
+  readonly commandReads: CommandReads
+  readonly clock: PartitionClock
+  readonly expiry: Expiry
+  readonly locks: LockTable
+  readonly hold = new LeaderHold()
+  readonly #state: ReplicaState
+  readonly #disk: ReplicaDisk
+  readonly #out: EffectQueue
+  readonly #host: ReplicaHost
+  readonly #check: LeadershipCheck
+  readonly #conditions: Conditions
+  readonly #writes: Writes
+  readonly #transactions: Transactions
+  readonly #releases: ReplicaReleases
+  readonly #candidacy: Candidacy
+  readonly #modules: readonly LeaderModule[]
+  #phase: Phase = 'candidate'
+  #hasStoppedServing = false
+  #ended = false
+  #confirmedEpoch = 0
+  /** The epoch in which this term started. Any promise of this ballot was made after that epoch began. */
+  readonly #firstEpoch: number
+  /** When promises were last requested. */
+  #askedAt = -Infinity
+  /** Times the retries of requests for promises and confirmations. */
+  readonly #retryTimer: RetryTimer
+  /** The first entry of this ballot. Adopted entries commit only together with it (rule S3). */
+  #firstOwnIndex = Infinity
+  /** The entries up to this index have been handed to the disk. */
+  #persisting = 0
+  /** The index of the latest stamp that was hurried. */
+  #hurried = 0
+  /** The members that asked for this generation's group and were sent it. */
+  readonly #introduced = new Set<StoreId>()
+  /** The requests waiting for the `serving` phase, in order of arrival. */
+  #waiting: Request[] = []
+  /** True if entries were appended since the last flush. */
+  #hasAppended = false
+  /** True if the latest entries went to all live followers as a run, and no handover depended on their acks. */
+  #wasSteady = false
+  /** True if the latest entries were logged as a run. */
+  #logsRuns = false
+
+  constructor(
+    state: ReplicaState,
+    disk: ReplicaDisk,
+    out: EffectQueue,
+    host: ReplicaHost,
+    slot: ReplicaSlot,
+    ballot: Ballot,
+    now: number
+  ) {
+    this.#state = state
+    this.#disk = disk
+    this.#out = out
+    this.#host = host
+    this.ballot = ballot
+    this.startedAt = now
+    this.group = state.group!
+    this.#firstEpoch = this.view.epoch
+    this.#retryTimer = new RetryTimer(state.options.retryMs, RETRY_FACTOR_MAX, state.slowdown)
+    this.members = new Followers(state, this, out, disk)
+    this.handover = new Handover(state, this, out, slot)
+    this.#check = new LeadershipCheck(state, this, out, this.#retryTimer)
+    this.lease = new ReadLease(state, this)
+    this.locks = new LockTable(state)
+    this.#conditions = new Conditions(this, out)
+    this.clock = new PartitionClock(state, this, this.#conditions)
+    this.expiry = new Expiry(state, this, out, this.#conditions, this.locks, this.clock)
+    this.reads = new Reads(this, out, this.lease, this.locks, this.#conditions, this.expiry)
+    this.commandReads = new CommandReads(this, out, this.#conditions, this.expiry)
+    const shared = { state, term: this, out, locks: this.locks, conditions: this.#conditions, expiry: this.expiry }
+    this.#transactions = new Transactions({
+      ...shared,
+      lease: this.lease,
+      respondOnCommit: (seq, request) => this.#writes.respondOnCommit(seq, request)
+    })
+    this.#writes = new Writes({ ...shared, commandReads: this.commandReads, transactions: this.#transactions })
+    this.#releases = new ReplicaReleases(state, this, out, this.handover)
+    this.#candidacy = new Candidacy(state, this, out)
+    this.#modules = [
+      this.members,
+      this.#conditions,
+      this.commandReads,
+      this.handover,
+      this.#check,
+      this.reads,
+      this.clock,
+      this.expiry,
+      this.#releases,
+      this.#writes,
+      this.locks,
+      ...this.#transactions.modules
+    ]
+  }
+
+  get phase(): Phase {
+    return this.#phase
+  }
+  get serving(): boolean {
+    return this.#phase === 'serving' || this.#phase === 'pausing'
+  }
+  /** Like `serving`, but stays true while the leader ends its generation. */
+  get hasServed(): boolean {
+    return this.serving || this.#hasStoppedServing
+  }
+  get isSteady(): boolean {
+    return this.#wasSteady && this.#phase === 'serving'
+  }
+  get ended(): boolean {
+    return this.#ended
+  }
+  get confirmedEpoch(): number {
+    return this.#confirmedEpoch
+  }
+  get settledEpoch(): number {
+    return this.handover.settledEpoch
+  }
+  get transactions(): Pick<Transactions, 'preparedParts' | 'decidedParts'> {
+    return this.#transactions
+  }
+  get view(): PartitionView {
+    return this.#state.view!
+  }
+  /** True until the leader has adopted a history. */
+  get #isElecting(): boolean {
+    return this.#phase === 'candidate' || this.#phase === 'deferring'
+  }
+  get data(): ReplicaData {
+    return this.#state.data!
+  }
+
+  /**
+   * Called once this store's own promise is durable.
+   * @param inherited true if all members promised the ballot by entering the generation
+   */
+  start(now: number, inherited: boolean): void {
+    if (inherited) this.#inherit(now)
+    else {
+      this.#candidacy.begin(now)
+      this.#ask(now)
+      this.#elect(now)
+    }
+  }
+
+  /**
+   * Leads from the start of a generation. The ballot is the lowest, so no entry has been logged in this generation, and
+   * the whole base is committed and present here. There is nothing to request or adopt. The first entry announces the
+   * leader.
+   */
+  #inherit(now: number): void {
+    const { data } = this
+    const { generation, base } = this.group
+    if (data.log.last !== base)
+      throw new Error(`invariant: generation ${generation} begins at ${base}, not ${data.log.last}`)
+    this.#persisting = data.log.last
+    this.members.ownDurable(data.log.last)
+    this.#firstOwnIndex = data.log.last + 1
+    this.#phase = 'recovering'
+    this.#beginHistory(now, { kind: 'noop' })
+    this.members.inherit(now)
+    this.clock.catchUp(() => {
+      this.#transactions.load()
+      this.resume(this.#state.now)
+      if (this.#confirmedEpoch > 0) this.#confirmView()
+      this.handover.progress(this.#state.now)
+    })
+    if (!this.clock.isRunning) this.flush(now)
+  }
+
+  /** Appends the first entry of this ballot. */
+  #beginHistory(now: number, first: EntryBody): void {
+    this.clock.begin(now)
+    this.expiry.begin()
+    this.append(first)
+  }
+
+  /**
+   * Resends what a member dropped before it learned of this generation. This happens once per member. If the group
+   * update was lost as well, ticks retry everything. Resending every time would let each response trigger more
+   * messages.
+   */
+  onIntroduced(now: number, member: StoreId): void {
+    if (!this.group.members.includes(member) || this.#introduced.has(member)) return
+    this.#introduced.add(member)
+    if (this.#phase === 'candidate') {
+      if (this.#candidacy.begun) this.#candidacy.askOne(member)
+    } else if (this.#phase !== 'deferring') {
+      this.members.onIntroduced(now, member)
+      this.#check.onIntroduced(member)
+    }
+  }
+
+  /**
+   * Handles a request to lead, which may also ask whether the sender may delete its replica. Returns false if the
+   * sender has seen a higher ballot.
+   */
+  onTransferLeader(
+    now: number,
+    from: StoreId,
+    { seen, releaseId }: GroupMessage & { kind: 'transferLeader' }
+  ): boolean {
+    if (compareBallots(seen, this.ballot) > 0) return false
+    if (this.serving) {
+      this.#out.send(from, { kind: 'leading', generation: this.group.generation, ballot: this.ballot })
+      this.members.asked(now, from)
+    }
+    if (releaseId > 0) this.#releases.asked(now, from, releaseId)
+    return true
+  }
+
+  /** A refusal with this ballot comes from a stranded store, which will not lead although it was asked (rule S38). */
+  onRefused(now: number, from: StoreId, promised: Ballot): void {
+    if (compareBallots(promised, this.ballot) !== 0) return
+    if (this.#phase !== 'deferring') return this.handover.onRefused(now, from)
+    // Any other quorum of promises has every committed entry too.
+    if (!this.#candidacy.discard(from)) return
+    this.#phase = 'candidate'
+    this.#elect(now)
+  }
+
+  #ask(now: number): void {
+    this.#askedAt = now
+    this.#candidacy.ask()
+  }
+
+  /**
+   * Once a quorum has promised, starts recovery if this store has the most advanced log. Otherwise asks the store that
+   * has it to lead.
+   */
+  #elect(now: number): void {
+    const { self } = this.#state
+    const { group } = this
+    if (this.#phase !== 'candidate' || !this.#candidacy.begun) return
+    if (!this.#candidacy.sufficient) {
+      this.#rejectRetryable(this.#candidacy.awaited())
+      return
+    }
+    const best = this.#candidacy.best()
+    if (best === undefined) return
+    this.#askedAt = now
+    if (best !== self) {
+      this.#phase = 'deferring'
+      this.#out.send(best, { kind: 'transferLeader', generation: group.generation, seen: this.ballot, releaseId: 0 })
+      return
+    }
+    this.#phase = 'recovering'
+    const { promises } = this.#candidacy
+    for (const { leases = [] } of promises.values())
+      this.lease.wait(
+        now,
+        leases.filter(({ holder }) => !promises.has(holder))
+      )
+    this.#out.wake(this.lease.waitMs(now))
+    this.#recover(now)
+  }
+
+  /** Adopts this store's log as the history, appends the first entry of this ballot, and starts replicating. */
+  #recover(now: number): void {
+    const { data, group } = this
+    const { promises } = this.#candidacy
+    for (const { hasBase, commit } of promises.values())
+      if (hasBase && commit > data.commit && commit <= data.log.last) data.advanceCommit(commit)
+    const final = data.log.last > data.commit ? data.log.entry(data.log.last)!.body : undefined
+    const stops = final?.kind === 'stop' && final.next.generation > group.generation
+    // An adopted stop sign is proposed again at the same index, because no entry of this generation may follow it (rule
+    // S5).
+    if (stops) data.truncate(data.log.last)
+    const adopted = data.log.last
+    this.#persisting = adopted
+    this.members.ownDurable(adopted)
+    this.#firstOwnIndex = adopted + 1
+    this.#state.markLogComplete()
+    if (stops) this.#phase = 'stopping'
+    this.#beginHistory(now, stops ? final : { kind: 'noop' })
+    if (stops) this.#transactions.load()
+    else
+      this.clock.catchUp(() => {
+        this.#transactions.load()
+        if (this.#confirmedEpoch > 0) this.#onFirstCommit(this.#state.now)
+      })
+    this.members.begin(now, promises, adopted)
+    this.flush(now)
+  }
+
+  append(body: EntryBody): Entry {
+    this.#hasAppended = true
+    return this.data.log.propose(this.ballot, body, this.#state.cluster?.level)
+  }
+
+  hurry(): void {
+    const { log } = this.data
+    if (log.last === this.#hurried || !isStamp(log.decodedBody(log.last))) return
+    this.#hurried = log.last
+    if (this.members.matchIndex(this.#state.self) < log.last) this.#disk.persist([])
+    this.members.hurry(this.#state.now)
+  }
+
+  sync(then: () => void): void {
+    this.#disk.persist([], then)
+  }
+
+  confirm(then: () => void): void {
+    this.#check.ask(then)
+  }
+
+  pause(): void {
+    this.expiry.logTime(this.#state.now)
+    this.#phase = 'pausing'
+  }
+
+  proposeNext(now: number, next: Group): void {
+    this.#hasStoppedServing ||= this.serving
+    this.#phase = 'stopping'
+    this.append({ kind: 'stop', next })
+    this.flush(now)
+  }
+
+  /**
+   * Followers or transfers need the entries after this index. That includes each store's last entry, because the next
+   * append names its ballot.
+   */
+  neededAfter(): number {
+    return Math.max(0, Math.min(this.members.neededAfter(), this.handover.neededAfter()) - 1)
+  }
+
+  missing(): readonly StoreId[] | undefined {
+    return (
+      this.#state.missingMajority() ??
+      (this.#phase === 'candidate' ? (this.#candidacy.awaited() ?? this.#state.crashedMajority()) : undefined)
+    )
+  }
+
+  sendsTo(store: StoreId): boolean {
+    return this.handover.sendsTo(store)
+  }
+
+  /** Fails waiting requests immediately if too many members have crashed for an election to succeed. */
+  onCrashes(): void {
+    if (this.#phase === 'candidate') this.#rejectRetryable(this.missing())
+  }
+
+  /** Handles a client's request. */
+  request(now: number, request: Request): void {
+    const { options } = this.#state
+    if (this.#dropIfCancelled(request)) return
+    const pending = this.#waiting.length + this.#inProgress(request)
+    // A serving leader takes every two-phase message, because it may free the locks that other requests wait for.
+    if (pending >= options.waitingMax && !(request.kind === 'twoPhase' && this.serving) && !isRenewal(request)) {
+      const message =
+        `${plainCount(options.waitingMax, 'request is', 'requests are')} ` + 'already in progress at this partition'
+      this.#out.respond(request.ticket, definiteError(this, 'STORE_OVERLOADED', message))
+      return
+    }
+    const missing = this.missing()
+    if (missing !== undefined) this.#out.respond(request.ticket, unavailable(this.#state, missing))
+    else if (!this.serving || this.handover.mustYield) this.wait(request)
+    else if (request.kind === 'write' || request.kind === 'commandRead') this.#writes.request(request)
+    else if (request.kind === 'reserve') this.#transactions.reserve(request)
+    else if (request.kind === 'transaction' || request.kind === 'twoPhase' || request.kind === 'validate')
+      this.#transactionRequest(request)
+    else this.reads.request(now, request)
+  }
+
+  /** Reads and writes are counted separately, so that a flood of one cannot lock out the other. */
+  #inProgress(request: Request): number {
+    if (request.kind === 'read') return this.reads.pending
+    if (request.kind === 'validate' || (request.kind === 'reserve' && request.isReadLock === true))
+      return this.#transactions.validating
+    return this.#writes.pending + this.#transactions.pending
+  }
+
+  #dropIfCancelled(request: Request): boolean {
+    if (!this.#state.isCancelled(request)) return false
+    this.#out.respond(request.ticket, cancelled(this.#state))
+    return true
+  }
+
+  #transactionRequest(request: TransactionRequest | TwoPhaseRequest | ValidateRequest): void {
+    if (this.#transactions.awaitsRecords(request)) return
+    if (request.kind === 'transaction') this.#writes.request(request)
+    else if (request.kind === 'twoPhase') this.#transactions.receive(request)
+    else this.#transactions.validate(request)
+  }
+
+  retry(request: Request): void {
+    this.request(this.#state.now, request)
+  }
+
+  wait(request: Request): void {
+    this.#waiting.push(request)
+  }
+
+  /** If the partition is waiting for missing stores, rejects the requests that have had no effect yet. */
+  #rejectRetryable(waitingFor: readonly StoreId[] | undefined): void {
+    if (waitingFor === undefined) return
+    for (const { ticket } of this.#takeRetryable()) this.#out.respond(ticket, unavailable(this.#state, waitingFor))
+  }
+
+  /** True if `flush` has work to do. */
+  get hasUnsent(): boolean {
+    return this.#hasAppended || this.#check.hasUnsent
+  }
+
+  /** Ends a turn with one run or append per follower, one disk write and one confirmation round for all requests. */
+  flush(now: number, block?: OpenBlock): void {
+    if (this.#hasAppended) {
+      this.#logsRuns = block !== undefined && this.#fitsBlock
+      const isSent = this.#logsRuns && this.#addRun(now, block!)
+      this.#wasSteady = isSent && this.handover.ignoresMembers
+      if (!isSent) this.members.replicate(now)
+      this.logAppended()
+    }
+    if (this.serving) this.#check.flush(now)
+  }
+
+  /**
+   * True if the new entries can be a run of a block (rule S17): they are writes, they follow an entry of this ballot,
+   * and they are small enough to share a message with other partitions.
+   */
+  get #fitsBlock(): boolean {
+    const { log } = this.data
+    const { batchEntriesMax, batchBytesMax } = this.#state.options
+    const before = this.#persisting
+    if (before < this.#firstOwnIndex || log.last - before > batchEntriesMax) return false
+    // Followers can commit entries that an acknowledgement has sent to them before this flush.
+    if (this.data.commit > before) return false
+    if (log.bytesBetween(before, log.last) > Math.min(batchBytesMax, BLOCK_BYTES)) return false
+    for (let seq = before + 1; seq <= log.last; seq++)
+      if ((log.decodedBody(seq)?.kind ?? 'write') !== 'write') return false
+    return true
+  }
+
+  /** Returns true if the run goes to all live followers. */
+  #addRun(now: number, block: OpenBlock): boolean {
+    const { id, log } = this.data
+    const run = new LeaderRun(this, this.#persisting + 1)
+    block.addRun(run, id, log)
+    this.#disk.logRun(run.last, block.count)
+    this.#persisting = run.last
+    this.#hasAppended = false
+    return this.members.sendRun(now, run, block)
+  }
+
+  /**
+   * Hands the entries appended in this turn to the disk. A leader that steps down must call this too, or its log on
+   * disk would have a gap.
+   */
+  logAppended(): void {
+    if (!this.#hasAppended) return
+    this.#hasAppended = false
+    const { data } = this
+    const last = data.log.last
+    const writes: StoreWrite[] = []
+    for (let seq = this.#persisting + 1; seq <= last; seq++)
+      writes.push({ kind: 'entry', dataId: data.id, entry: data.log.entry(seq)! })
+    this.#persisting = last
+    this.#disk.log(writes, () => {
+      this.members.ownDurable(last)
+    })
+  }
+
+  /** Passes values read from disk to the module that requested them. Returns false if none has. */
+  keysRead(now: number, token: number, found: StoredValues): boolean {
+    return (
+      this.reads.keysRead(now, token, found) ||
+      this.#conditions.keysRead(token, found) ||
+      this.handover.keysRead(now, token, found)
+    )
+  }
+
+  /** Handles a response to one of this leader's messages. */
+  receive(now: number, from: StoreId, message: GroupMessage): void {
+    if (!('ballot' in message) || compareBallots(message.ballot, this.ballot) !== 0) return
+    switch (message.kind) {
+      case 'promise':
+        if (!this.group.members.includes(from)) return
+        this.lease.acknowledged(from, message.lease)
+        if (!this.#isElecting) {
+          this.progress(now)
+          return
+        }
+        this.#candidacy.add(from, message)
+        this.#elect(now)
+        return
+      case 'confirmed':
+        this.lease.acknowledged(from, message.lease)
+        this.#check.confirmed(now, from, message)
+        return
+      case 'appended':
+        this.lease.acknowledged(from, message.lease)
+        this.members.appended(now, from, message)
+        break
+      case 'mismatch':
+        this.members.mismatch(now, from, message)
+        break
+      case 'lagging':
+        if (this.members.lagging(from)) this.handover.tick(now)
+        break
+      case 'damaged':
+        if (!this.group.members.includes(from) || !this.view.live.has(from)) return
+        if (this.handover.damaged.report(from)) this.#out.push({ kind: 'compareReplicas' })
+        break
+      case 'transferAck':
+        this.#learnCommit(message)
+        this.#wasSteady = false
+        this.handover.onTransferAck(now, from, message)
+        break
+      case 'transferDue':
+        this.handover.due(now, from)
+        break
+      default:
+        return
+    }
+    if (this.#isElecting) return
+    this.members.replicate(now)
+    this.progress(now)
+  }
+
+  /**
+   * Adopts the commit index of a transfer's receiver, which an earlier leader may have advanced beyond this leader's.
+   * If this log has the same entry at that index, all earlier entries match too. Without this, the receiver could wait
+   * for entries that the leader can commit only with the receiver's help.
+   */
+  #learnCommit({ known }: GroupMessage & { kind: 'transferAck' }): void {
+    const { data } = this
+    if (known === undefined || known.seq <= data.commit || known.seq >= this.#firstOwnIndex) return
+    const own = data.log.ballotAt(known.seq)
+    if (own !== undefined && compareBallots(own, known.ballot) === 0) data.advanceCommit(known.seq)
+  }
+
+  /** Advances the commit index, responds to the committed writes, and advances the handover. */
+  progress(now: number): void {
+    if (this.#isElecting) return
+    const { data } = this
+    const mayCommit = data.commit < data.log.last && !this.hold.stopsCommits
+    const committed = mayCommit ? Math.min(this.members.committed(), data.log.last) : data.commit
+    if (committed > data.commit && committed >= this.#firstOwnIndex && !this.lease.waits(now)) {
+      data.advanceCommit(committed)
+      this.locks.committed(data)
+      this.#writes.committed()
+      this.#transactions.committed()
+      this.expiry.committed()
+      const body = data.log.decodedBody(committed)
+      if (body?.kind === 'stop' && body.next.generation > this.group.generation) {
+        this.handover.announce(body.next)
+        this.#host.adoptGroup(now, body.next)
+        return
+      }
+      this.handover.committed(now)
+      if (this.#logsRuns) this.#disk.applyIfDue()
+    }
+    if (this.#confirmedEpoch < this.#firstEpoch && data.commit >= this.#firstOwnIndex) this.#onFirstCommit(now)
+    if (!this.hold.stopsHandover) this.handover.progress(now)
+    if (!this.#ended) this.#releases.tick(now)
+  }
+
+  /**
+   * Called when the first entry of this ballot commits, and again if the clock catches up later. A majority has then
+   * accepted the ballot, which confirms it for the epoch in which the term started.
+   */
+  #onFirstCommit(now: number): void {
+    const recovered = this.#phase === 'recovering' && this.clock.isRunning
+    if (recovered) this.#phase = 'serving'
+    this.#confirmedEpoch = this.#firstEpoch
+    this.#confirmView()
+    if (recovered) this.resume(now)
+  }
+
+  resume(now: number): void {
+    this.#phase = 'serving'
+    const waiting = this.#waiting
+    this.#waiting = []
+    for (const request of waiting) this.request(now, request)
+    this.flush(now)
+  }
+
+  /**
+   * Confirms the ballot for the current epoch, if it was last confirmed in an earlier one. A group that is about to
+   * change needs no confirmation, because it implements no placement.
+   */
+  #confirmView(): void {
+    const { epoch, slots } = this.view
+    if (this.serving && epoch > this.#confirmedEpoch && sameMembers(slots, this.group.members))
+      this.confirm(() => {
+        this.#confirmedEpoch = Math.max(this.#confirmedEpoch, epoch)
+      })
+  }
+
+  viewChanged(now: number, before: PartitionView | undefined): void {
+    const wasSettled = before?.epoch === this.#confirmedEpoch && sameMembers(before.slots, this.group.members)
+    if (wasSettled && isUntouched(before, this.view)) this.#confirmedEpoch = this.view.epoch
+    this.#wasSteady = false
+    this.#rejectRetryable(this.#state.missingMajority())
+    if (!this.#isElecting) this.members.viewChanged(now)
+    this.#confirmView()
+    this.flush(now)
+    this.handover.viewChanged(now, before)
+    this.progress(now)
+  }
+
+  /**
+   * True if no write, transfer or release is in progress, no value will expire, and every live member has all entries
+   * and knows that they are committed.
+   */
+  get quiescent(): boolean {
+    return this.#phase === 'serving' && this.#modules.every(module => module.quiescent !== false)
+  }
+
+  /** True if ticks have nothing to do until the next input. */
+  get idle(): boolean {
+    return this.canDeferTick && this.members.quiescent
+  }
+
+  /** True if a tick would only send the commit index to followers and apply committed entries. */
+  get canDeferTick(): boolean {
+    return this.#phase === 'serving' && this.#modules.every(module => module.canDeferTick !== false)
+  }
+
+  tick(now: number): void {
+    if (this.#waiting.length > 0) this.#waiting = this.#waiting.filter(request => !this.#dropIfCancelled(request))
+    if (this.#isElecting) {
+      // The store that was asked to lead needs as long for its own ballot as for its promise, if its disk is slow.
+      const deferMs =
+        this.#phase === 'deferring' ? Math.min(2 * (this.#askedAt - this.startedAt), this.#state.options.takeoverMs) : 0
+      // No other store may learn of the ballot before this store's own promise is durable.
+      if (now - this.#askedAt < Math.max(this.#retryTimer.delayMs, deferMs) || !this.#candidacy.begun) return
+      this.#retryTimer.missed()
+      if (this.#phase === 'candidate') {
+        for (const member of this.group.members)
+          if (!this.#candidacy.promises.has(member)) this.#state.peers.doubt(member)
+        this.#ask(now)
+        this.#elect(now)
+      } else this.#host.stepDown(now, true)
+      return
+    }
+    for (const module of this.#modules) module.tick?.(now)
+    // A transfer may have started. A store that is closing, slow or damaged makes a handover due without a view change.
+    this.#wasSteady &&= this.handover.ignoresMembers
+    // A damaged leader serves the waiting requests after all if no other member is left to take over.
+    if (this.#phase === 'serving' && this.#waiting.length > 0 && !this.handover.mustYield) this.resume(now)
+    if (this.data.hasUnapplied) this.#disk.applyCommitted()
+    this.progress(now)
+    if (this.hasUnsent && !this.#ended) this.flush(now)
+  }
+
+  /** Ends this term. Returns the requests that had no effect and can be retried elsewhere, and fails the rest. */
+  stop(): Request[] {
+    this.#ended = true
+    const notLeader = indefiniteError(this, 'NOT_LEADER', 'leadership moved to another node')
+    const requests: Request[] = []
+    for (const module of this.#modules) module.stop?.(notLeader, request => requests.push(request))
+    return [...requests, ...this.#takeRetryable()]
+  }
+
+  /** Removes and returns the requests that have had no effect yet, such as unconfirmed reads and waiting writes. */
+  #takeRetryable(): Request[] {
+    for (const module of this.#modules) module.clear?.()
+    const waiting = this.#waiting
+    this.#waiting = []
+    return [...this.#modules.flatMap(module => module.takeRetryable?.() ?? []), ...waiting]
+  }
+}
+
+/** The node limits the number of renewals, apart from all other requests. */
+const isRenewal = (request: Request): boolean => 'isRenewal' in request && request.isRenewal === true

@@ -1,0 +1,229 @@
+/**
+ * The second phase of the transactions whose home is this partition: has every participant finish, then responds.
+ *
+ * A decision record stays until every participant's finish is durable, so a new leader can resume from the records
+ * alone. Nothing is erased because of its age (rule X7). The client gets its response only after the finishes, with
+ * their log indexes, so that its session reads see the whole transaction. If the participants only check, their
+ * finishes change no data, so the response has the indexes of their votes, and is sent once the decision is durable.
+ *
+ * Pure.
+ */
+import { operationName } from '../../../log/entries.ts'
+import {
+  isWrite,
+  type Operation,
+  type OperationId,
+  type TwoPhaseMessage,
+  WIRE_LIMITS
+} from '../../../../protocol/client-messages.ts'
+import type { DecidedPart } from '../../../../protocol/snapshot-messages.ts'
+import { isLargeTransaction } from '../../../../protocol/transaction-parts.ts'
+import type { CommitRecord } from '../../../../protocol/transaction-records.ts'
+import type { ReplicaErrorResponse, ReplicaResponse } from '../../protocol/effects.ts'
+import type { TransactionRequest } from '../../state/host.ts'
+import { indefiniteError } from '../../state/rejections.ts'
+import type { LeaderModule } from '../../state/term.ts'
+import type { TransactionContext } from './context.ts'
+
+/** A finished record is erased after this long, unless another record has overwritten it. That saves a log entry. */
+const ERASE_AFTER_MS = 3000
+/**
+ * A request waits this long for the finishes. Its client then gets an indefinite error, and sends it again. A large
+ * request waits until it is cancelled instead, unless a participant is out of service.
+ */
+const FINISH_WAIT_MS_MAX = 10_000
+
+interface UnfinishedDecision {
+  readonly record: CommitRecord
+  /** Undefined if the record was erased earlier, and the participants are asked only for their log indexes. */
+  readonly slot: number | undefined
+  /** The log index of the decision. */
+  readonly seq: number
+  isStarted: boolean
+  /** For each participant that has finished, a log index that includes its part. */
+  readonly finished: Map<number, number>
+  /** True if one of the indexes in `finished` is only an upper bound. */
+  isInexact: boolean
+  /** When a finish last failed for another reason than a lost message. */
+  failedAt: number
+  /** The requests that wait for the response, and since when. */
+  readonly requests: Map<TransactionRequest, number>
+}
+
+export class Decisions implements LeaderModule {
+  readonly #context: TransactionContext
+  /** Decisions in the log that have unfinished participants, by the name of the client's operation. */
+  readonly #unfinished = new Map<string, UnfinishedDecision>()
+  /** The slots of finished decisions and when to erase each, earliest first. */
+  readonly #spareSlots: { readonly slot: number; readonly eraseAt: number }[] = []
+  /** When the requested tick is due. Invariant: finite while there is a spare slot. */
+  #wakeAt = Infinity
+
+  constructor(context: TransactionContext) {
+    this.#context = context
+  }
+
+  /** True if a decision in the log commits the prepared record that a participant has at `seq`. */
+  commits(attempt: string, participant: number, seq: number): boolean {
+    return [...this.#unfinished.values()].some(
+      ({ record }) => record.attempt === attempt && record.votes.get(participant) === seq
+    )
+  }
+
+  /** The parts of the committed decisions that are not known to be finished. */
+  decidedParts(): DecidedPart[] {
+    const parts: DecidedPart[] = []
+    for (const { record, slot, seq, finished } of this.#unfinished.values()) {
+      if (slot === undefined || seq > this.#context.term.data.commit) continue
+      for (const [partition, vote] of record.votes)
+        if (!finished.has(partition)) parts.push({ attempt: record.attempt, partition, seq: vote })
+    }
+    return parts
+  }
+
+  /** Like `TransactionRecords.freeSlot`, but prefers the slot of a finished decision, which then needs no erasure. */
+  takeSlot(): number | undefined {
+    return this.#spareSlots.shift()?.slot ?? this.#context.records.freeSlot()
+  }
+
+  /** Logs a decision together with the home's writes. @returns its log index, or undefined if no slot is free */
+  log(id: OperationId, operations: readonly Operation[], record: CommitRecord): number | undefined {
+    const { records } = this.#context
+    const slot = this.takeSlot()
+    if (slot === undefined) return undefined
+    const seq = records.append({ id, operations, store: { slot, record } })
+    this.#start(this.add(record, slot, seq))
+    return seq
+  }
+
+  /** Takes over a decision that is in the log. The next tick starts to finish it. */
+  add(record: CommitRecord, slot: number | undefined, seq: number): UnfinishedDecision {
+    const decision: UnfinishedDecision = {
+      record,
+      slot,
+      seq,
+      isStarted: false,
+      finished: new Map(),
+      isInexact: false,
+      failedAt: -Infinity,
+      requests: new Map()
+    }
+    this.#unfinished.set(record.operation, decision)
+    return decision
+  }
+
+  /** Responds to a request whose transaction has committed at `seq`, once all of its writes are durable. */
+  respond(request: TransactionRequest, seq: number): void {
+    const { state, out, commits } = this.#context
+    if (request.remote.length === 0) return out.respond(request.ticket, committed(seq, new Map(), false))
+    const operation = operationName(request.id)
+    let decision = this.#unfinished.get(operation)
+    if (decision === undefined) {
+      // This is a late retry. No prepared record has the index 0, so these finishes change nothing.
+      const votes = new Map(request.remote.map(({ partition }) => [partition, 0]))
+      decision = this.add({ kind: 'decision', attempt: '', operation, votes }, undefined, seq)
+    }
+    decision.requests.set(request, state.now)
+    this.#start(decision)
+    // A late retry has no votes to report, and waits for the participants' log indexes.
+    if (decision.slot === undefined || hasRemoteWrites(request)) return
+    const { requests, record } = decision
+    commits.after(seq, () => {
+      if (requests.delete(request)) out.respond(request.ticket, committed(seq, record.votes, false))
+    })
+  }
+
+  #start(decision: UnfinishedDecision): void {
+    if (decision.isStarted) return
+    decision.isStarted = true
+    const { state, commits, calls } = this.#context
+    const { attempt, operation, votes } = decision.record
+    commits.after(decision.seq, () => {
+      for (const [partition, seq] of votes) {
+        const handle = (response: ReplicaResponse): boolean => {
+          if (response.kind === 'error' && response.code !== 'NOT_READY') decision.failedAt = state.now
+          if (response.kind !== 'done') return false
+          decision.finished.set(partition, response.seq)
+          decision.isInexact ||= response.inexact === true
+          if (decision.finished.size === votes.size) this.#complete(decision)
+          return true
+        }
+        // The name only helps a repeated finish to find its versions. One that is too long would never be accepted.
+        const message: TwoPhaseMessage =
+          operation.length <= WIRE_LIMITS.textMax
+            ? { kind: 'finish', attempt, seq, operation }
+            : { kind: 'finish', attempt, seq }
+        calls.send({ partition, message, isWanted: () => true, handle })
+      }
+    })
+  }
+
+  #complete({ record, slot, seq, finished, isInexact, requests }: UnfinishedDecision): void {
+    const { state, out } = this.#context
+    this.#unfinished.delete(record.operation)
+    for (const request of requests.keys())
+      out.respond(request.ticket, committed(seq, finished, isInexact && hasRemoteWrites(request)))
+    requests.clear()
+    if (slot === undefined) return
+    this.#spareSlots.push({ slot, eraseAt: state.now + ERASE_AFTER_MS })
+    if (this.#wakeAt === Infinity) this.#wakeForErasure()
+  }
+
+  #wakeForErasure(): void {
+    const { state, out } = this.#context
+    this.#wakeAt = this.#spareSlots[0]?.eraseAt ?? Infinity
+    if (this.#wakeAt < Infinity) out.wake(this.#wakeAt - state.now + 1)
+  }
+
+  get quiescent(): boolean {
+    return this.#unfinished.size === 0 && this.#spareSlots.length === 0
+  }
+
+  get canDeferTick(): boolean {
+    return this.#unfinished.size === 0 && this.#context.state.now < this.#wakeAt
+  }
+
+  tick(now: number): void {
+    const { term, records } = this.#context
+    if (!term.serving) return
+    for (const decision of this.#unfinished.values()) {
+      this.#start(decision)
+      for (const [request, since] of decision.requests)
+        if (this.#hasWaitedEnough(decision, request, since + FINISH_WAIT_MS_MAX)) this.#timeOut(decision, request)
+    }
+    if (now < this.#wakeAt || term.phase !== 'serving') return
+    // If one record is due, the others go with it, so that a burst of transactions costs one entry.
+    if (now >= (this.#spareSlots[0]?.eraseAt ?? Infinity))
+      records.append({ erase: this.#spareSlots.splice(0).map(({ slot }) => slot) })
+    this.#wakeForErasure()
+  }
+
+  #hasWaitedEnough({ failedAt }: UnfinishedDecision, request: TransactionRequest, dueAt: number): boolean {
+    const { state } = this.#context
+    if (state.now < dueAt) return false
+    return failedAt >= dueAt || state.isCancelled(request) || !isLargeTransaction(request.local, request.remote)
+  }
+
+  #timeOut({ record, finished, requests }: UnfinishedDecision, request: TransactionRequest): void {
+    const { term, out } = this.#context
+    const late = [...record.votes.keys()].find(partition => !finished.has(partition))
+    const message = `the transaction has committed, but partition ${late} has not applied its part yet`
+    requests.delete(request)
+    out.respond(request.ticket, indefiniteError(term, 'NOT_READY', message))
+  }
+
+  stop(notLeader: ReplicaErrorResponse): void {
+    for (const { requests } of this.#unfinished.values())
+      for (const { ticket } of requests.keys()) this.#context.out.respond(ticket, notLeader)
+  }
+}
+
+const hasRemoteWrites = ({ remote }: TransactionRequest): boolean => remote.some(({ steps }) => steps.some(isWrite))
+
+const committed = (seq: number, indexes: ReadonlyMap<number, number>, isInexact: boolean): ReplicaResponse => ({
+  kind: 'committed',
+  seq,
+  partitions: [...indexes.keys()],
+  seqs: [...indexes.values()],
+  ...(isInexact && { inexact: true })
+})

@@ -1,0 +1,148 @@
+/**
+ * Decides whether one partition's part of a transaction may be logged: it waits for locks, removes the overdue
+ * values that the part depends on, and then tests the part's conditions at the end of the log.
+ *
+ * A key that exists is validated by its version. Version 0 cannot tell whether a key was created and deleted again, and
+ * a range has no version, so absent keys and ranges are also validated against the entries logged since they were read
+ * (rule X8). The check of a lock's record also holds if this leader has only renewed the lock since (rule F2).
+ *
+ * Pure.
+ */
+import type { FailedCondition } from '../../../../base/errors.ts'
+import type { TransactionStep } from '../../../../protocol/client-messages.ts'
+import { ephemeralExpiry } from '../../../../protocol/records/ephemeral-records.ts'
+import { isInternalKey } from '../../../../protocol/records/internal-keys.ts'
+import { isLockKey } from '../../../../protocol/records/lock-records.ts'
+import { type Conditions, needsState } from '../guards/conditions.ts'
+import { changedSinceRead } from '../guards/stale-reads.ts'
+import type { Expiry } from '../guards/expiry.ts'
+import type { Term } from '../../state/term.ts'
+import { Access, type LockClaim, type LockTable } from '../guards/locks.ts'
+import type { Reservations } from './reservations.ts'
+
+/** A leader remembers this many renewals. A check from before them fails, and its client commits again. */
+export const RENEWALS_MAX = 1024
+
+export type GateVerdict =
+  /** No lock is in the way and all conditions hold. The caller may append to the log before it returns. */
+  | { readonly kind: 'granted' }
+  /** `failed.operation` is an index into the part's steps. */
+  | { readonly kind: 'failed'; readonly failed: FailedCondition }
+  /** The transaction must release its other locks and start again. */
+  | { readonly kind: 'backOff' }
+  /** The leader is not accepting writes, because it is recovering or handing the partition over. */
+  | { readonly kind: 'paused' }
+
+interface GateRequest extends LockClaim {
+  readonly steps: readonly TransactionStep[]
+  /** True if the part will take a lock once it is granted. */
+  readonly locks: boolean
+  /** True if the part fails when an older transaction has reserved one of its keys. */
+  readonly yields?: boolean
+  /** True if the versions of users' keys stand for reads, which have looked for overdue values themselves. */
+  readonly hasRead?: boolean
+}
+
+/** A transaction that reads keys which keep expiring would never commit if its reads were judged again. */
+const isNoRead = (step: TransactionStep): boolean => 'keepTtl' in step || isInternalKey(step.key)
+
+export class TransactionGate {
+  readonly #term: Term
+  readonly #conditions: Conditions
+  readonly #expiry: Expiry
+  readonly #locks: LockTable
+  readonly #reservations: Reservations
+  /** Maps the versions that the latest renewals of locks have replaced to those that they wrote, oldest first. */
+  readonly #renewals = new Map<number, number>()
+
+  constructor(term: Term, conditions: Conditions, expiry: Expiry, locks: LockTable, reservations: Reservations) {
+    this.#term = term
+    this.#conditions = conditions
+    this.#expiry = expiry
+    this.#locks = locks
+    this.#reservations = reservations
+  }
+
+  /**
+   * Calls `then` once, possibly before it returns. The call is dropped if the leader clears its modules first.
+   * @returns a function that cancels the call
+   */
+  enter(request: GateRequest, then: (verdict: GateVerdict) => void): () => void {
+    let isCancelled = false
+    let cancelWait: (() => void) | undefined
+    /** Returns false if the part has backed off, or waits for a lock. */
+    const proceeds = (claim: LockClaim, locks: boolean): boolean => {
+      const judgement = this.#locks.judge(claim, locks)
+      if (judgement === 'backOff') then({ kind: 'backOff' })
+      else if (judgement === 'wait')
+        cancelWait = this.#locks.wait(claim, timeout => (timeout ? then({ kind: 'backOff' }) : attempt()))
+      return judgement === 'proceed'
+    }
+    const attempt = (): void => {
+      if (isCancelled) return
+      if (this.#term.phase !== 'serving') return then({ kind: 'paused' })
+      if (request.yields === true && this.#reservations.blocks(request.access, request.age))
+        return then({ kind: 'failed', failed: { operation: 0, version: 0 } })
+      if (!proceeds(request, request.locks) || !this.hasVersions(request.steps, attempt)) return
+      const overdue = this.#expiry.overdueFor(request.hasRead === true ? request.steps.filter(isNoRead) : request.steps)
+      // A check shares its key with other transactions, but the removal does not.
+      if (overdue.length > 0 && !proceeds({ ...request, access: Access.of(overdue) }, false)) return
+      this.#expiry.tryRemove(overdue)
+      const steps = this.#renewals.size === 0 ? request.steps : request.steps.map(step => this.#renewed(step))
+      const failed = this.#conditions.failed(steps) ?? changedSinceRead(this.#term.data.log, this.#withinLog(steps))
+      then(failed === undefined ? { kind: 'granted' } : { kind: 'failed', failed })
+    }
+    attempt()
+    return () => {
+      isCancelled = true
+      cancelWait?.()
+    }
+  }
+
+  /** Moves the checks whose reads have left the log in memory ahead, as far as read locks have seen no change. */
+  #withinLog(steps: readonly TransactionStep[]): readonly TransactionStep[] {
+    if (this.#locks.isFree) return steps
+    const { archivedIndex } = this.#term.data.log
+    return steps.map(step =>
+      'since' in step && step.since! < archivedIndex
+        ? { ...step, since: this.#locks.unchangedUpTo(step, step.since!) }
+        : step
+    )
+  }
+
+  /** Without this, a write would starve if its upload or its commit took longer than the interval of renewals. */
+  lockRenewed(before: number, after: number): void {
+    this.#renewals.set(before, after)
+    if (this.#renewals.size > RENEWALS_MAX) this.#renewals.delete(this.#renewals.keys().next().value!)
+  }
+
+  /** Moves the check of a lock to the last version that renewals alone lead to. */
+  #renewed(step: TransactionStep): TransactionStep {
+    if (step.kind !== 'check' || !this.#renewals.has(step.ifVersion) || !isLockKey(step.key)) return step
+    let { ifVersion } = step
+    while (this.#renewals.has(ifVersion)) ifVersion = this.#renewals.get(ifVersion)!
+    return { ...step, ifVersion }
+  }
+
+  /** True if the versions and TTLs that the steps depend on are in memory. Otherwise reads them and calls `retry`. */
+  hasVersions(steps: readonly TransactionStep[], retry: () => void): boolean {
+    if (this.#conditions.unknown(steps).length === 0) return true
+    // Reads the known keys too, which keeps their versions in memory until the disk has responded.
+    this.#conditions.readVersions(
+      steps.filter(needsState).map(({ key }) => key),
+      retry
+    )
+    return false
+  }
+
+  /**
+   * Drops the deletes whose keys are not tied to their session. Call it when the steps have just been granted.
+   */
+  effective(steps: readonly TransactionStep[]): readonly TransactionStep[] {
+    const isVoid = (step: TransactionStep): boolean =>
+      step.kind === 'del' &&
+      step.session !== undefined &&
+      this.#conditions.stateOf(step.key)!.expires !== ephemeralExpiry(step.session)
+    return steps.some(isVoid) ? steps.filter(step => !isVoid(step)) : steps
+  }
+}

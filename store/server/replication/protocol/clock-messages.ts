@@ -1,0 +1,18 @@
+/**
+ * The messages with which nodes read each other's wall clocks (../state/wall-clocks.ts), from level 6 on.
+ *
+ * Pure.
+ */
+import { wire } from '../../../../membership/base/index.ts'
+
+/** Keeps sums of clock readings exact. */
+const WALL_MAX = 2 ** 50
+
+export const ClockMessage = wire.union({
+  /** `request` is a fresh number, which the response repeats. */
+  ask: wire.object({ request: wire.natural() }),
+  clock: wire.object({ request: wire.natural(), wall: wire.integer(-WALL_MAX, WALL_MAX) }),
+  /** The sender's clock has stepped since it last responded to the receiver. */
+  stepped: wire.object({})
+})
+export type ClockMessage = wire.Infer<typeof ClockMessage>

@@ -1,0 +1,474 @@
+/**
+ * Keeps the database up to date with the write-ahead log.
+ *
+ * Each log frame is applied to a memtable and to the log index. A checkpoint syncs the log, then writes the memtable
+ * and its own log position in one synced batch. The database therefore always reflects a durable prefix of the log, and
+ * recovery replays the rest through the same code. Point reads and scans merge the memtable with the database.
+ * Full transfers and expiry wait for a checkpoint if their replica has changes in the memtable.
+ *
+ * Database updates run one at a time. Each reads the records that it replaces, which keeps the live byte counts and the
+ * key index exact (update-builder.ts). It skips the reads whose result is known (stored-replicas.ts).
+ *
+ * Owns: all database writes while the node runs, except for the identity, membership's records and
+ * database-segments.ts.
+ */
+import type { Clock, Database } from '../../../../membership/environment/index.ts'
+import { Block } from '../../log/byte-pool.ts'
+import { EncodedWrite, forEachChange, isOrdinaryKind } from '../../log/encoded-write.ts'
+import { ItemCursor } from '../../log/item-block.ts'
+import { readSummaries } from '../../log/entry-summary.ts'
+import { type KeyRange, keyText } from '../../../protocol/records/key-range.ts'
+import type { BatchChain } from '../base/batch-chain.ts'
+import { type DatabaseChange, type DatabaseRecord, nextTurn, SLICE_RECORDS, writeBatch } from '../base/batches.ts'
+import { checksumOf } from '../base/checksum.ts'
+import type { Compactor } from './compactor.ts'
+import { retryTransient } from '../base/disk-errors.ts'
+import { FrameBacklog } from './frame-backlog.ts'
+import { type FrameVisitor, isLastFrame, visitFrame } from '../wal/frames.ts'
+import { indexChanges } from './key-index.ts'
+import type { LargeWrites } from '../base/large-writes.ts'
+import { batchKey, BINARY, checkpointKey, encodeBatch, encodeRecord } from '../base/layout.ts'
+import { LogIndex } from './log-index.ts'
+import { type AppliedEntries, changesIn, changesOf, type LoggedBody, pointerInto } from '../wal/logged-entries.ts'
+import { Memtable } from './memtable.ts'
+import type { SegmentTable } from '../segments/segment-table.ts'
+import { StoredReplicas } from './stored-replicas.ts'
+import { type DataTotals, UpdateBuilder } from './update-builder.ts'
+import { positionAfter, type WalPosition } from '../wal/wal.ts'
+
+/**
+ * A checkpoint is due when the memtable reaches this many keys or bytes, or when the log has moved on to a new segment.
+ * The larger a checkpoint, the more often a key is overwritten before it costs the database anything.
+ */
+const DUE = Object.freeze({ keys: 32 * 1024, bytes: 8 * 1024 * 1024 })
+/**
+ * A checkpoint is also due when this much time has passed with fewer changes than this. It only shortens a recovery and
+ * updates `liveBytes`, so a saturated process postpones it by up to `lateMs`.
+ */
+const QUIET = Object.freeze({ changes: 2048, ms: 1000, lateMs: 14_000 })
+/** A page of a scan, or a pin, makes a checkpoint due if it copies this many changes from the memtable. */
+const SCANNED_KEYS_MAX = 4096
+/**
+ * The log waits while this multiple of `DUE` has yet to be added to a batch, or while it is this many segments ahead.
+ * That bounds memory use and recovery time. Each slice of a checkpoint makes room, because waiting for a whole
+ * checkpoint would stop all writes for seconds.
+ */
+const BACKLOG = Object.freeze({ factor: 2, segments: 4 })
+/** About how much more than in the memtable a key takes in a batch, with its record of the key index. */
+const BATCH_BYTES_PER_KEY = 64
+
+/** The `c` record: the log position that the database reflects, and the data totals at that position. */
+export interface Checkpoint extends WalPosition {
+  /** The total size of all replicas' keys and values. */
+  readonly liveBytes: number
+  /** The total size of the data records, in which a large value counts only as a pointer. */
+  readonly recordBytes: number
+}
+
+export interface StoreIndexComponents {
+  readonly database: Database
+  readonly clock: Clock
+  readonly batches: BatchChain
+  readonly segments: SegmentTable
+  readonly compactor: Compactor
+  readonly largeWrites: LargeWrites
+  /** See `SegmentStore`. */
+  readonly valueBytesMin: number
+  /** Makes every applied frame durable. */
+  readonly syncLog: () => Promise<void>
+  /** Called before each batch, which waits for the result. */
+  readonly beforeWrite: (changes: Iterable<DatabaseChange>, read: DatabaseUpdate['read']) => Promise<void> | undefined
+}
+
+/** One atomic update of the database. */
+export interface DatabaseUpdate {
+  /** Reads records as they are before this update. */
+  read(keys: Uint8Array[]): Promise<(Uint8Array | undefined)[]>
+  /**
+   * Writes a record, or deletes it if `after` is null.
+   * @param before the record that the database currently has for the key
+   */
+  replace(key: Uint8Array, before: Uint8Array | undefined, after: Uint8Array | null): void
+  /** Writes the latest version of a record again. The counts and the key index already reflect it. */
+  rewrite(key: Uint8Array, record: Uint8Array | null): void
+  /** Deletes records of replicas, which are in key order and as the database currently has them. */
+  remove(records: readonly DatabaseRecord[]): void
+}
+
+export class StoreIndex {
+  readonly segments: SegmentTable
+  readonly stored = new StoredReplicas()
+  readonly #components: StoreIndexComponents
+  /** These two lack the frames in the backlog, so read them through `logs` and `#memtable`. */
+  readonly #logIndex = new LogIndex()
+  #changes = new Memtable()
+  readonly #backlog = new FrameBacklog((frame, position, applied) => {
+    visitFrame(frame, this.#visitor(frame, position, applied, true))
+  })
+  /** The memtable being written, and a promise for that write. */
+  #frozen: { readonly memtable: Memtable; readonly written: Promise<void> } | undefined
+  /** The share of the frozen memtable that has yet to be added to its batch. */
+  #frozenLeft = 0
+  /** Called when that share falls. */
+  #onRoom: (() => void) | undefined
+  /** A checkpoint that is queued but has not started. */
+  #queued: Promise<void> | undefined
+  /** The tail of the update queue. After one update fails, all later updates fail with the same error (rule S8). */
+  #updates = Promise.resolve()
+  /** The position that the database reflects, or will once the current update is written. */
+  #checkpointed: WalPosition
+  /** The position after the last frame that was applied. */
+  #applied: WalPosition
+  /**
+   * When the next checkpoint is due by time, and the memtable's `added` when that was set. Undefined if no frame has
+   * been applied since the last checkpoint.
+   */
+  #due: { readonly at: number; readonly added: number } | undefined
+  /** True if a scan has found the memtable too large. */
+  #slowsScans = false
+  /** The reads in progress that writes to the database must wait for; see `readStable`. */
+  readonly #stableReads = new Set<Promise<unknown>>()
+  #lateAt = -Infinity
+  readonly #totals: DataTotals
+  #version = 0
+
+  constructor(components: StoreIndexComponents, { segment, offset, liveBytes, recordBytes }: Checkpoint) {
+    this.#components = components
+    this.segments = components.segments
+    this.#checkpointed = this.#applied = { segment, offset }
+    this.#totals = { liveBytes, recordBytes }
+  }
+
+  /** As of the last checkpoint; see `Checkpoint`. */
+  get liveBytes(): number {
+    return this.#totals.liveBytes
+  }
+  get recordBytes(): number {
+    return this.#totals.recordBytes
+  }
+
+  /** Counts the completed updates of the database. A change that is applied now stays buffered until it rises. */
+  get version(): number {
+    return this.#version
+  }
+
+  /** About the bytes that the next checkpoints will add to the database. */
+  get bufferedBytes(): number {
+    return this.#memtable.bytes + (this.#frozen?.memtable.bytes ?? 0)
+  }
+
+  /** The log index of all frames so far. Get it again after an `await`. */
+  get logs(): LogIndex {
+    this.#backlog.drain()
+    return this.#logIndex
+  }
+
+  get #memtable(): Memtable {
+    this.#backlog.drain()
+    return this.#changes
+  }
+
+  /** False for a frame that recovery replays although the checkpoint covers it. */
+  isNew({ segment, offset }: WalPosition): boolean {
+    return segment > this.#applied.segment || offset >= this.#applied.offset
+  }
+
+  /**
+   * Applies a log frame, or only its summaries if it is not new.
+   * @param applied the entries of each `applied` record in a new frame
+   */
+  apply(frame: Buffer, position: WalPosition, applied: readonly AppliedEntries[]): void {
+    const { segment, offset } = position
+    const now = this.#components.clock.now()
+    const isNew = this.isNew(position)
+    if (isNew) this.#backlog.add(frame, position, applied)
+    else visitFrame(frame, this.#visitor(frame, position, applied, false))
+    this.segments.appended(now, segment, offset + frame.length)
+    if (!isNew) return
+    this.#applied = positionAfter(position, frame.length, isLastFrame(frame))
+    const { added } = this.#changes
+    if (this.#due === undefined || added - this.#due.added >= QUIET.changes) this.#due = { at: now + QUIET.ms, added }
+  }
+
+  #visitor(
+    frame: Buffer,
+    { segment, offset }: WalPosition,
+    applied: readonly AppliedEntries[],
+    withData: boolean
+  ): FrameVisitor {
+    const logs = this.#logIndex
+    let runs = 0
+    return {
+      entry: (partition, dataId, { seq, ballot, lacksOutcome, summaryStart, summaryEnd, bodyStart, bodyEnd }) => {
+        const summaries = logs.append(partition, dataId, segment, seq)
+        if (summaryStart === summaryEnd) summaries.addOrdinary(ballot, offset + bodyStart, frame, bodyStart, bodyEnd)
+        else
+          summaries.add({
+            ballot,
+            offset: offset + bodyStart,
+            length: bodyEnd - bodyStart,
+            lacksOutcome,
+            body: frame.subarray(summaryStart, summaryEnd)
+          })
+      },
+      truncate: (partition, dataId, from) => {
+        logs.truncate(partition, dataId, segment, from)
+      },
+      drop: (partition, dataId, to) => {
+        logs.drop(partition, dataId, to)
+      },
+      summaries: (partition, dataId, first, block) => {
+        for (const summary of readSummaries(block, first))
+          logs.append(partition, dataId, segment, summary.seq).add(summary)
+      },
+      items: (partition, dataId, block, start) => {
+        if (withData) this.#applyItems(partition, dataId, block, { segment, offset: offset + start })
+      },
+      applied: (partition, dataId, first) => {
+        if (withData) this.#applyEntries(partition, dataId, first, applied[runs++]!)
+      },
+      change: (key, record) => {
+        if (withData) this.#changes.set(Buffer.from(key), record === null ? null : Buffer.from(record))
+      }
+    }
+  }
+
+  #applyItems(partition: number, dataId: number, block: Buffer, { segment, offset }: WalPosition): void {
+    const views = new Block(block)
+    for (const cursor = new ItemCursor(block); cursor.next(); ) {
+      const { keyStart, valueStart, end, seq, expires } = cursor
+      const bytes = views.view(valueStart, end)
+      const { length } = bytes
+      const value =
+        length < this.#components.valueBytesMin
+          ? bytes
+          : { segment, offset: offset + valueStart, length, checksum: checksumOf(bytes) }
+      this.#changes.setItem(partition, dataId, block.toString('latin1', keyStart, valueStart), seq, value, expires)
+    }
+  }
+
+  #applyEntries(partition: number, dataId: number, first: number, entries: AppliedEntries): void {
+    let seq = first
+    for (const entry of entries) {
+      if (entry instanceof EncodedWrite) this.#applyWrite(partition, dataId, seq++, entry)
+      else this.#applyEntry(partition, dataId, seq++, entry)
+    }
+  }
+
+  /** Like `#applyEntry`, without decoding the write. */
+  #applyWrite(partition: number, dataId: number, seq: number, { block, start }: EncodedWrite): void {
+    forEachChange(block.bytes, start, (keyStart, keyEnd, valueStart, valueEnd, expires) => {
+      const value = valueStart === keyEnd ? null : block.view(valueStart, valueEnd)
+      this.#changes.setItem(partition, dataId, block.bytes.toString('latin1', keyStart, keyEnd), seq, value, expires)
+    })
+  }
+
+  /** Like `#applyWrite`, for a write that may have large values. */
+  #applyLogged(partition: number, dataId: number, seq: number, entry: LoggedBody): void {
+    const block = new Block(entry.bytes)
+    const { bytes } = block
+    forEachChange(bytes, 0, (keyStart, keyEnd, valueStart, valueEnd, expires) => {
+      const view = valueStart === keyEnd ? null : block.view(valueStart, valueEnd)
+      const value = view !== null && view.length >= this.#components.valueBytesMin ? pointerInto(entry, view) : view
+      this.#changes.setItem(partition, dataId, bytes.toString('latin1', keyStart, keyEnd), seq, value, expires)
+    })
+  }
+
+  #applyEntry(partition: number, dataId: number, seq: number, entry: AppliedEntries[number]): void {
+    if (entry.kind === 'logged' && isOrdinaryKind(entry.bytes[0]))
+      return this.#applyLogged(partition, dataId, seq, entry)
+    for (const change of entry.kind === 'logged' ? changesIn(entry.bytes) : changesOf(entry)) {
+      const name = keyText(change.key)
+      if (change.kind === 'del') this.#changes.setItem(partition, dataId, name, seq, null)
+      else {
+        const { value, expires } = change
+        const isLarge = entry.kind === 'logged' && value.length >= this.#components.valueBytesMin
+        this.#changes.setItem(partition, dataId, name, seq, isLarge ? pointerInto(entry, value) : value, expires)
+      }
+    }
+  }
+
+  /** Returns a key's latest change, if the database may not have it yet. */
+  buffered(key: Uint8Array): DatabaseChange | undefined {
+    return this.#memtable.get(key) ?? this.#frozen?.memtable.get(key)
+  }
+
+  /** Resolves when the database has all of a replica's applied changes. Returns undefined if it already does. */
+  flushReplica(partition: number, dataId: number): Promise<void> | undefined {
+    if (this.#memtable.hasChangesOf(partition, dataId)) return this.checkpoint()
+    return this.#frozen?.memtable.hasChangesOf(partition, dataId) === true ? this.#frozen.written : undefined
+  }
+
+  /** Like `bufferedChanges`, for a range of the data of the replicas with these `replicaKey`s. */
+  bufferedRange(replicas: readonly number[], range: KeyRange): DatabaseChange[] {
+    const older = this.#frozen?.memtable.copyRangeTo([], replicas, range) ?? []
+    const olderCount = older.length
+    const changes = this.#memtable.copyRangeTo(older, replicas, range)
+    if (changes.length - olderCount >= SCANNED_KEYS_MAX) this.#slowsScans = true
+    return changes
+  }
+
+  /** The changes that the database may not have yet. If a key occurs twice, the later change is the newer one. */
+  bufferedChanges(): DatabaseChange[] {
+    if (this.#memtable.size >= SCANNED_KEYS_MAX) this.#slowsScans = true
+    return this.#memtable.copyTo(this.#frozen?.memtable.copyTo([]) ?? [])
+  }
+
+  /**
+   * Runs `read` now, and keeps newer changes out of the database until it settles. The database may receive what
+   * `bufferedChanges` returns at this moment, but nothing later. So any number of requests to the database, overlaid
+   * with these changes, see one state. This works with every engine, whereas few engines can share a snapshot between
+   * an iterator and `getMany`.
+   *
+   * `read` must be short and must not wait for an update.
+   */
+  async readStable<Result>(read: () => Promise<Result>): Promise<Result> {
+    const result = read()
+    this.#stableReads.add(result)
+    try {
+      return await result
+    } finally {
+      this.#stableReads.delete(result)
+    }
+  }
+
+  /** @param frozenShare how much of the frozen memtable counts */
+  #isBehind(factor: number, segments: number, frozenShare = 0): boolean {
+    const { size, bytes } = this.#changes
+    const frozen = this.#frozen?.memtable
+    return (
+      size + frozenShare * (frozen?.size ?? 0) >= factor * DUE.keys ||
+      bytes + frozenShare * (frozen?.bytes ?? 0) >= factor * DUE.bytes ||
+      this.#applied.segment - this.#checkpointed.segment >= segments
+    )
+  }
+
+  /** Called while the process is saturated, so that this time does not count as quiet. */
+  postponeCheckpoint(now: number): void {
+    this.#lateAt = now
+  }
+
+  isCheckpointDue(now: number): boolean {
+    if (this.#queued !== undefined || this.#due === undefined) return false
+    const lateMs = now - this.#lateAt < QUIET.ms ? QUIET.lateMs : 0
+    return now >= this.#due.at + lateMs || this.#slowsScans || this.#isBehind(1, 1)
+  }
+
+  /** True if the log should wait for `makeRoom` before it accepts more writes. */
+  get isBacklogged(): boolean {
+    return this.#isBehind(BACKLOG.factor, BACKLOG.segments, this.#frozenLeft)
+  }
+
+  /**
+   * Resolves when the log is no longer backlogged. Calls must not overlap.
+   * @param watch gets each checkpoint that this call starts, because it may fail after the call has ended
+   */
+  async makeRoom(watch: (written: Promise<void>) => void): Promise<void> {
+    while (this.isBacklogged) {
+      let written = this.#frozen?.written
+      if (written === undefined) watch((written = this.checkpoint()))
+      await Promise.race([written, new Promise<void>(resolve => (this.#onRoom = resolve))])
+    }
+  }
+
+  /** Resolves when everything applied so far is durable in the database. */
+  checkpoint(): Promise<void> {
+    if (this.#queued !== undefined) return this.#queued
+    const written: Promise<void> = (this.#queued = this.#enqueue(async () => {
+      this.#queued = undefined
+      if (this.#due === undefined) return
+      const memtable = this.#memtable
+      this.#frozen = { memtable, written }
+      this.#frozenLeft = 1
+      this.#changes = new Memtable()
+      this.#due = undefined
+      this.#slowsScans = false
+      await this.#writeCheckpoint(memtable)
+      this.#frozen = undefined
+    }))
+    return written
+  }
+
+  async #writeCheckpoint(memtable: Memtable): Promise<void> {
+    for (let { segment } = this.#checkpointed; segment <= this.#applied.segment; segment++) this.segments.touch(segment)
+    this.#checkpointed = this.#applied
+    const { changes, written } = this.logs.takeChanges(this.#applied.segment)
+    const logBytes = changes.reduce((sum, [key, record]) => sum + key.length + (record?.length ?? 0), 0)
+    const builder = this.#builder(logBytes + memtable.bytes + BATCH_BYTES_PER_KEY * (changes.length + memtable.size))
+    for (const change of changes) builder.otherRecord(change)
+    const earlierReads = Promise.allSettled([...this.#stableReads])
+    await Promise.all([this.#addMemtable(builder, memtable), this.#components.syncLog()])
+    await this.#write(builder, earlierReads)
+    written()
+  }
+
+  #builder(capacityBytes?: number): UpdateBuilder {
+    const { stored, segments } = this
+    const { compactor, clock } = this.#components
+    return new UpdateBuilder({ stored, segments, compactor, totals: this.#totals, now: clock.now() }, capacityBytes)
+  }
+
+  /** Adds a memtable's changes in slices, between which the event loop runs. */
+  async #addMemtable(builder: UpdateBuilder, memtable: Memtable): Promise<void> {
+    for (const replica of memtable.replicas) this.stored.register(replica % 0x1_0000, Math.floor(replica / 0x1_0000))
+    const slices = memtable.visit(SLICE_RECORDS, builder)
+    for (let isLast = false; !isLast; ) {
+      isLast = slices.next().done === true
+      if (builder.unreadKeys.length > 0) builder.wereRead(await this.#read(builder.unreadKeys))
+      else if (!isLast) await nextTurn(this.#components.clock)
+      this.#frozenLeft = isLast ? 0 : this.#frozenLeft - SLICE_RECORDS / memtable.size
+      this.#onRoom?.()
+    }
+  }
+
+  /** Runs `work` while nothing else changes the database, then writes its changes durably. */
+  update(work: (update: DatabaseUpdate) => Promise<void> | void): Promise<void> {
+    return this.#enqueue(async () => {
+      const builder = this.#builder()
+      const earlierReads = Promise.allSettled([...this.#stableReads])
+      await work({
+        read: keys => this.#read(keys),
+        replace: (key, before, after) => builder.replace(key, before, after),
+        rewrite: (key, record) => builder.otherRecord([key, record]),
+        remove: records => builder.remove(records)
+      })
+      if (builder.batch.length > 0 || this.segments.hasChanges) await this.#write(builder, earlierReads)
+    })
+  }
+
+  #enqueue(work: () => Promise<void>): Promise<void> {
+    return (this.#updates = this.#updates.then(work))
+  }
+
+  async #read(keys: Uint8Array[]): Promise<(Uint8Array | undefined)[]> {
+    const { database, clock } = this.#components
+    return keys.length === 0
+      ? []
+      : await retryTransient(clock, () => database.getMany<Uint8Array, Uint8Array>(keys, BINARY))
+  }
+
+  /** @param earlierReads settles when the stable reads that must not see this batch have ended */
+  async #write({ batch, indexEdits }: UpdateBuilder, earlierReads: Promise<unknown>): Promise<void> {
+    const { database, clock, batches, compactor, largeWrites } = this.#components
+    for (const [key, record] of await indexChanges(indexEdits, keys => this.#read(keys))) {
+      batch.add(key, record)
+      if (record === null) compactor.deletedFromIndex(clock.now(), key)
+    }
+    const checkpoint: Checkpoint = { ...this.#checkpointed, ...this.#totals }
+    for (const [key, record] of this.segments.takeChanges()) batch.add(key, record)
+    batch.add(checkpointKey, encodeRecord(checkpointKey, checkpoint))
+    const { number, expired } = batches.append(batch.contentBytes)
+    batch.add(batchKey(number), encodeBatch(number, batches.oldest))
+    for (const old of expired) batch.add(batchKey(old), null)
+    await this.#components.beforeWrite(batch, keys => this.#read(keys))
+    await earlierReads
+    compactor.wrote(batch.contentBytes)
+    await largeWrites.run(batch.contentBytes, () => writeBatch(database, clock, batch, true))
+    this.#version++
+  }
+
+  /** Resolves when no update is in progress. Failures are reported to the caller of the update. */
+  async idle(): Promise<void> {
+    await Promise.allSettled([this.#updates])
+  }
+}

@@ -1,0 +1,155 @@
+/**
+ * Group commit: writes all pending changes as one frame of the write-ahead log, with one frame in flight at a time.
+ *
+ * A frame is synced if any write in it requires that, which with durability 'sync' is always. A sync also covers all
+ * earlier frames.
+ *
+ * Rule S8: after a write error the node acknowledges nothing more, even if the disk would accept further writes.
+ *
+ * Owns: the commit in progress.
+ */
+import type { BodyBytes } from '../../log/body-bytes.ts'
+import type { BlockTotals } from '../../log/entry-block.ts'
+import type { StoreWrite } from '../../log/store-writes.ts'
+import { Histogram } from '../../../base/histogram.ts'
+import type { Journal } from './journal.ts'
+import type { DiskTimes } from '../../../protocol/cluster/status-parts.ts'
+
+export interface StoreWriterComponents {
+  readonly journal: Pick<Journal, 'add' | 'addBlock' | 'commit' | 'unwrittenBytes'>
+  readonly bodies: BodyBytes
+  /** The current time in milliseconds, for measuring write latency. */
+  readonly now: () => number
+  /**
+   * Delays a commit until the end of the event loop turn, so that more writes can join it. By default a commit starts
+   * immediately.
+   */
+  readonly afterTurn?: ((begin: () => void) => void) | undefined
+  /** Called before a commit is encoded, so that its CPU time can be measured. */
+  readonly working?: () => void
+  /** Called before each commit, to add records that must share a frame with the writes already persisted. */
+  readonly collect: () => void
+  /** Called with the duration of each commit. */
+  readonly committed?: (tookMs: number) => void
+  /** Called once, with the error that stopped the writer. */
+  readonly failed: (error: unknown) => void
+}
+
+export class StoreWriter {
+  readonly #components: StoreWriterComponents
+  #callbacks: (() => void)[] = []
+  /** True if any pending write must be synced. */
+  #mustSync = false
+  /** False while all pending writes may wait for `hurry`. */
+  #isDue = false
+  #writing: Promise<void> | undefined
+  /** True from `flush` until its frame is written. */
+  #busy = false
+  #writingSince = Infinity
+  #stopped = false
+  readonly #times = { synced: new Histogram(), unsynced: new Histogram() }
+
+  constructor(components: StoreWriterComponents) {
+    this.#components = components
+  }
+
+  /**
+   * Adds the writes of one partition. `done` is called once they and all earlier writes are durable or, if `synced` is
+   * false, once the operating system has them. Callbacks run in call order.
+   */
+  persist(partition: number, writes: readonly StoreWrite[], done: () => void, synced = true): void {
+    this.persistLater(partition, writes, done, synced)
+    this.#isDue = true
+  }
+
+  /** Like `persist`, but the writes wait for other writes or for `hurry`. */
+  persistLater(partition: number, writes: readonly StoreWrite[], done: () => void, synced: boolean): void {
+    if (synced) this.#mustSync = true
+    this.#components.journal.add(partition, writes, this.#components.bodies)
+    this.#callbacks.push(done)
+  }
+
+  /** Like `persist`, for a block of entries (../../log/entry-block.ts). */
+  persistBlock(block: Uint8Array, totals: BlockTotals, done: () => void, synced: boolean): void {
+    if (synced) this.#mustSync = true
+    this.#components.journal.addBlock(block, totals)
+    this.#callbacks.push(done)
+    this.#isDue = true
+  }
+
+  /** Like `flush`, and includes the writes of `persistLater`. */
+  hurry(): void {
+    this.#isDue = this.#callbacks.length > 0
+    this.flush()
+  }
+
+  /** Bytes not yet written, including the frame in flight. */
+  get unwrittenBytes(): number {
+    return this.#components.journal.unwrittenBytes
+  }
+
+  /** When the commit in flight began, or Infinity. */
+  get writingSince(): number {
+    return this.#writingSince
+  }
+
+  /** Number of callbacks that wait for the next commit. */
+  get waiting(): number {
+    return this.#callbacks.length
+  }
+
+  get times(): DiskTimes {
+    const { synced, unsynced } = this.#times
+    return { synced: synced.totals(), unsynced: unsynced.totals() }
+  }
+
+  /** Commits the pending writes, after the commit in progress if there is one. */
+  flush(): void {
+    if (this.#busy || this.#stopped || !this.#isDue) return
+    this.#busy = true
+    if (this.#components.afterTurn === undefined) this.#begin()
+    else this.#components.afterTurn(this.#begin)
+  }
+
+  readonly #begin = (): void => {
+    if (!this.#stopped)
+      this.#writing = this.#run().finally(() => {
+        this.#busy = false
+        this.flush()
+      })
+  }
+
+  async #run(): Promise<void> {
+    const { journal, collect, now } = this.#components
+    this.#components.working?.()
+    collect()
+    const sync = this.#mustSync
+    const callbacks = this.#callbacks
+    this.#callbacks = []
+    this.#mustSync = this.#isDue = false
+    try {
+      const begunAtMs = now()
+      const written = journal.commit(sync)
+      if (written !== undefined) {
+        this.#writingSince = begunAtMs
+        await written
+        this.#writingSince = Infinity
+        const tookMs = now() - begunAtMs
+        this.#times[sync ? 'synced' : 'unsynced'].add(tookMs)
+        this.#components.committed?.(tookMs)
+      }
+    } catch (error) {
+      if (this.#stopped) return
+      this.#stopped = true
+      this.#components.failed(error)
+      return
+    }
+    for (const callback of callbacks) if (!this.#stopped) callback()
+  }
+
+  /** Stops committing and suppresses all callbacks. Resolves when the commit in progress has finished. */
+  async stop(): Promise<void> {
+    this.#stopped = true
+    await this.#writing
+  }
+}
