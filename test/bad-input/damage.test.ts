@@ -35,7 +35,7 @@ import { type CoterieNode, levelStorage, setAside } from '../../store/launch/sta
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { compareReplicas } from '../../store/testing/verify/replica-comparison.ts'
 import { StoppedDirectory } from '../../store/testing/verify/stopped-directory.ts'
-import { hasTornTail, tearTail, writtenSegments } from '../process/torn-tail.ts'
+import { hasTornTail, tearTail, writtenSegments } from '../process/harness/torn-tail.ts'
 import { Nodes } from './nodes.ts'
 import { blockTypeOffsets, withGarbledBlocks } from './table-blocks.ts'
 

@@ -1,7 +1,7 @@
 /**
  * Each limit in the table "Data" of store/docs/reference/limits.md holds at its value with the costliest options, and
  * the next larger input is refused definitely. The nodes are real and replicate over WebSockets. The limits of snapshots
- * are tested in test/sim/store/snapshots.test.ts.
+ * are tested in test/sim/store/data/snapshots.test.ts.
  */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { partitionOf } from '../../ring/index.ts'

@@ -206,7 +206,8 @@ test.runIf(POSIX)('restores file-system snapshots from different moments with hi
 })
 
 test.runIf(POSIX)('deletes keys to free a disk', async () => {
-  // test/process/full-disk.test.ts shows that deletions work on a disk that is really full, if it may mount one.
+  // test/process/storage/full-disk.test.ts shows that deletions work on a disk that is really full, if it may mount
+  // one.
   await db.put('cache/1', 'large')
   await runBlock('Free a full disk')
   expect(await db.get('cache/1')).toBeUndefined()

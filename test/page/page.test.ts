@@ -12,7 +12,7 @@ import type { Overview } from '../../store/http/reports/overview.ts'
 import { type Client, connect, createToken } from '../../store/index.ts'
 import type { NodeOptions } from '../../store/server/node/setup/options.ts'
 import { type CoterieNode, startNode } from '../../store/launch/start.ts'
-import { reportService, serviceStatus } from '../unit/store/admin/service-reports.ts'
+import { reportService, serviceStatus } from '../unit/store/health/service-reports.ts'
 import { CHROMIUM, launch } from './browser.ts'
 
 const PARTITIONS = 64

@@ -16,7 +16,7 @@
  * The store that started a generation's highest ballot has that ballot on disk, so it runs again by itself after a
  * restart. If it has left the configuration, all stores that know the ballot expect the same successor.
  *
- * Three states change independently. test/unit/store/replication/transcripts/election.txt shows them at work.
+ * Three states change independently. test/unit/store/server/replication/transcripts/election.txt shows them at work.
  *
  *     state    from        to          when
  *     request  none        unanswered  this store asks the expected leader to lead. It takes over after `takeoverMs`

@@ -7,7 +7,7 @@
  */
 import { type Client, connect } from '../../../store/index.ts'
 import { ENGINES } from '../../../examples/engines/index.ts'
-import { EngineCluster } from '../../process/engine-cluster.ts'
+import { EngineCluster } from '../../process/harness/engine-cluster.ts'
 import { UsageError } from '../../program.ts'
 import { median, rounded } from '../samples.ts'
 import { closedLoop } from './closed-loop.ts'

@@ -6,7 +6,7 @@ import { partitionOf } from '../../../ring/index.ts'
 import { type IndexStore, type IndexUpdate, planForce } from '../../../store/index.ts'
 import { LEVELS } from '../../../store/protocol/cluster/levels.ts'
 import { createTestWorld } from '../../../store/testing/index.ts'
-import { StoreCluster } from '../store/cluster.ts'
+import { StoreCluster } from '../store/harness/cluster.ts'
 import { COUNTING, IndexedWorld, rowsOf, totalOf } from './indexed-world.ts'
 import { simulatedIndex } from './simulated-index.ts'
 

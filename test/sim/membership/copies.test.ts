@@ -12,7 +12,7 @@ import { LAN, type MembershipOptions } from '../../../membership/model/options.t
 import type { MembershipMessage } from '../../../membership/protocol/messages.ts'
 import type { SortedMap } from '../../../store/testing/world/sorted-map.ts'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
-import { tampered } from '../store/tampering.ts'
+import { tampered } from '../store/scenarios/tampering.ts'
 import { addressOf, fold, MembershipCluster } from './harness.ts'
 
 const range = (count: number): number[] => Array.from({ length: count }, (_, index) => index)

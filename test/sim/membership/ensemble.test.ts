@@ -13,7 +13,7 @@ import type { MembershipOptions } from '../../../membership/model/options.ts'
 import { seedsToRun } from '../../effort.ts'
 import { runEnsembleScenario } from './ensemble-scenario.ts'
 import { addressOf, MembershipCluster } from './harness.ts'
-import type { Tampering } from '../store/tampering.ts'
+import type { Tampering } from '../store/scenarios/tampering.ts'
 
 /** Voters have the lowest addresses, and the first bootstraps the cluster. */
 async function form(

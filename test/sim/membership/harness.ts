@@ -14,7 +14,7 @@ import { fastQuorum, majorityOf } from '../../../membership/model/voters.ts'
 import { BootstrapOracle } from './bootstrap-oracle.ts'
 import { DiskOracle } from './disks.ts'
 import { Simulation, type SimulationOptions } from '../../../store/testing/world/simulation.ts'
-import { tampered, type Tampering } from '../store/tampering.ts'
+import { tampered, type Tampering } from '../store/scenarios/tampering.ts'
 
 /** Far more than any scenario needs in one wait. Exceeding it means a message loop. */
 const EVENTS_MAX = 150_000

@@ -12,7 +12,7 @@ import type { MembershipMessage } from '../../../membership/protocol/messages.ts
 import type { MembershipOptions } from '../../../membership/model/options.ts'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
 import { addressOf, MembershipCluster, type Process } from './harness.ts'
-import type { Tampering } from '../store/tampering.ts'
+import type { Tampering } from '../store/scenarios/tampering.ts'
 import { WIRE_VERSIONS } from '../../../membership/base/versions.ts'
 
 /** An upper bound for a join without loss: request, probe, alert batch, quiet window and votes. */

@@ -1,7 +1,7 @@
 /** A simulated cluster of durable members, for the tests of joins beside broken links. Nodes are named by index. */
 import { expect } from 'vitest'
 import type { MembershipOptions } from '../../../membership/model/options.ts'
-import type { Tampering } from '../store/tampering.ts'
+import type { Tampering } from '../store/scenarios/tampering.ts'
 import { addressOf, MembershipCluster, type Process } from './harness.ts'
 
 export class LinkCluster extends MembershipCluster {

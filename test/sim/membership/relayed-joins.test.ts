@@ -1,7 +1,7 @@
 /** A process joins beside one broken link, and the member that it cannot reach keeps its veto (rule M22). */
 import { describe, expect, test } from 'vitest'
 import { seedsToRun } from '../../effort.ts'
-import type { Tampering } from '../store/tampering.ts'
+import type { Tampering } from '../store/scenarios/tampering.ts'
 import { addressOf } from './harness.ts'
 import { LinkCluster } from './link-cluster.ts'
 

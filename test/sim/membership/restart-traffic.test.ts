@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { LAN } from '../../../membership/model/options.ts'
 import type { MembershipMessage } from '../../../membership/protocol/messages.ts'
 import { seedsToRun } from '../../effort.ts'
-import type { Tampering } from '../store/tampering.ts'
+import type { Tampering } from '../store/scenarios/tampering.ts'
 import { addressOf, MembershipCluster } from './harness.ts'
 
 const SIZE = 20

@@ -1,6 +1,6 @@
 /**
- * Absent voters (rule M19) with the disks under watch (`disks.ts`). test/sim/store/two-of-three.test.ts has the same
- * sequences with data.
+ * Absent voters (rule M19) with the disks under watch (`disks.ts`). test/sim/store/failures/two-of-three.test.ts has
+ * the same sequences with data.
  */
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'

@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 
 const MODEL = 'test/unit/membership/consensus/absent-voters.test.ts'
 const MEMBERSHIP = 'test/sim/membership/two-of-three.test.ts'
-const STORE = 'test/sim/store/two-of-three.test.ts'
+const STORE = 'test/sim/store/failures/two-of-three.test.ts'
 
 export const ABSENT_VOTER_MUTANTS: readonly Mutant[] = [
   {

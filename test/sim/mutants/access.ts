@@ -88,7 +88,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     file: 'store/server/access/gate.ts',
     find: 'return missing === undefined',
     replace: 'return true',
-    test: 'test/unit/store/access/cluster.test.ts'
+    test: 'test/unit/store/server/access/cluster.test.ts'
   },
   {
     name: 'the writes of a bundle lose their token',
@@ -96,7 +96,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/handlers/bundled-remote.ts',
     find: 'this.principal = remote.principal',
     replace: '',
-    test: 'test/unit/store/access/cluster.test.ts'
+    test: 'test/unit/store/server/access/cluster.test.ts'
   },
   {
     name: 'a watch is opened without a check of its token',
@@ -104,7 +104,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/watch/handler.ts',
     find: 'const refusal = this.#gate.check(remote, request)',
     replace: 'const refusal = this.#gate.check({}, request)',
-    test: 'test/unit/store/access/cluster.test.ts'
+    test: 'test/unit/store/server/access/cluster.test.ts'
   },
   {
     name: "the watch of a lock's waiter shows users' keys",
@@ -112,7 +112,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/watch/entry-changes.ts',
     find: 'isInternalKey(key) === (this.#lock !== undefined)',
     replace: '(this.#lock !== undefined || !isInternalKey(key))',
-    test: 'test/unit/store/access/records.test.ts'
+    test: 'test/unit/store/server/access/records.test.ts'
   },
   {
     name: "the command of a lock or a queue may use users' keys",
@@ -120,7 +120,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     file: 'store/server/commands/run.ts',
     find: 'else if (!isInternalKeyText(name))',
     replace: 'else if (key.length === 0)',
-    test: 'test/unit/store/access/records.test.ts'
+    test: 'test/unit/store/server/access/records.test.ts'
   },
   {
     name: 'a range may end beyond the prefix of its token',
@@ -128,7 +128,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     file: 'store/server/access/grants.ts',
     find: '(to !== null && compareKeys(to, end) <= 0)',
     replace: 'to !== null',
-    test: 'test/unit/store/access/authorize.test.ts'
+    test: 'test/unit/store/server/access/authorize.test.ts'
   },
   {
     name: 'a token for the prefix of internal keys covers every lock',
@@ -136,7 +136,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     file: 'store/server/access/grants.ts',
     find: 'if (hasPrefix(name, this.#prefixes[access]))',
     replace: 'if (hasPrefix(name, this.#prefixes[access]) || hasPrefix(key, this.#prefixes[access]))',
-    test: 'test/unit/store/access/authorize.test.ts'
+    test: 'test/unit/store/server/access/authorize.test.ts'
   },
   {
     name: 'a built-in command needs only a token that reads its key',
@@ -144,7 +144,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     file: 'store/server/access/authorize.ts',
     find: "isExpected ? grants.key('write', key)",
     replace: "isExpected ? grants.key('read', key)",
-    test: 'test/unit/store/access/authorize.test.ts'
+    test: 'test/unit/store/server/access/authorize.test.ts'
   },
   {
     name: 'an HTTP batch checks its token against the first key only',
@@ -152,7 +152,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     file: 'store/http/data/keys.ts',
     find: 'for (const { type, key } of operations) requireAccess',
     replace: 'for (const { type, key } of operations.slice(0, 1)) requireAccess',
-    test: 'test/unit/store/access/cluster.test.ts'
+    test: 'test/unit/store/server/access/cluster.test.ts'
   },
   {
     name: 'an HTTP read of several keys checks its token against the first key only',
@@ -160,7 +160,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     file: 'store/http/handler.ts',
     find: 'for (const key of keys) requireAccess',
     replace: 'for (const key of keys.slice(0, 1)) requireAccess',
-    test: 'test/unit/store/access/cluster.test.ts'
+    test: 'test/unit/store/server/access/cluster.test.ts'
   },
   {
     name: 'a revoked token is still accepted',
@@ -168,7 +168,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     file: 'membership/transport/access/authenticator.ts',
     find: 'if (this.#revoked.includes(token))',
     replace: "if (this.#revoked.includes(''))",
-    test: 'test/unit/store/access/cluster.test.ts'
+    test: 'test/unit/store/server/access/cluster.test.ts'
   },
   {
     name: 'a node that learns of no revocation serves keys to tokens over HTTP',
@@ -176,7 +176,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     file: 'store/http/base/access.ts',
     find: 'if (usesKeys && !this.#node.followsCluster)',
     replace: 'if (usesKeys && this.#node === undefined)',
-    test: 'test/unit/store/access/failed-node.test.ts'
+    test: 'test/unit/store/server/access/failed-node.test.ts'
   },
   {
     name: 'nodes do not prove a new secret on their open connections',
@@ -184,6 +184,6 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     file: 'membership/transport/websocket/peers.ts',
     find: 'if (this.#hasOldProof(connection)) this.#migrations.onStalled(connection)',
     replace: 'connection.authentication = { ...authentication, secrets: authenticator.settings.keyring!.secrets }',
-    test: 'test/unit/store/access/rotation.test.ts'
+    test: 'test/unit/store/server/access/rotation.test.ts'
   }
 ]

@@ -4,7 +4,7 @@ import type { Mutant } from './mutant.ts'
 const CHECK = 'test/unit/store/backup/check.test.ts'
 const PARTITION = 'test/unit/store/backup/partition-backup.test.ts'
 const RESTORE = 'test/unit/store/backup/restore.test.ts'
-const SIMULATED = 'test/sim/store/restore.test.ts'
+const SIMULATED = 'test/sim/store/data/restore.test.ts'
 
 export const BACKUP_MUTANTS: readonly Mutant[] = [
   {
@@ -126,7 +126,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/handlers/restore-gate.ts',
     find: "&& request.message.kind !== 'prepare'",
     replace: '',
-    test: 'test/unit/store/node/restore-gate.test.ts'
+    test: 'test/unit/store/server/node/handlers/restore-gate.test.ts'
   },
   {
     name: 'an incremental backup trusts log indexes after a rollback',
@@ -134,7 +134,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     file: 'store/server/partitions/reads/snapshot-server.ts',
     find: '(this.#run ??= random.id())',
     replace: "'run'",
-    test: 'test/sim/store/file-snapshots.test.ts'
+    test: 'test/sim/store/failures/file-snapshots.test.ts'
   },
   {
     name: 'a restore ignores the versions of the backup',

@@ -1,14 +1,14 @@
 /** Mutants of rule S17: blocks, and the runs in them. */
 import type { Mutant } from './mutant.ts'
 
-const RUNS = 'test/unit/store/replication/runs.test.ts'
-const NODE = 'test/unit/store/partitions/blocks.test.ts'
-const SIM = 'test/sim/store/blocks.test.ts'
-const STEADY = 'test/sim/store/steady-leaders.test.ts'
-const TICKS = 'test/unit/store/partitions/tick-schedule.test.ts'
-const CHANNEL = 'test/unit/store/peers/channel.test.ts'
-const MESSAGES = 'test/unit/store/peers/block-messages.test.ts'
-const CODEC = 'test/unit/store/log/entry-block.test.ts'
+const RUNS = 'test/unit/store/server/replication/runs.test.ts'
+const NODE = 'test/unit/store/server/partitions/blocks.test.ts'
+const SIM = 'test/sim/store/data/blocks.test.ts'
+const STEADY = 'test/sim/store/liveness/steady-leaders.test.ts'
+const TICKS = 'test/unit/store/server/partitions/tick-schedule.test.ts'
+const CHANNEL = 'test/unit/store/server/peers/channel.test.ts'
+const MESSAGES = 'test/unit/store/server/peers/block-messages.test.ts'
+const CODEC = 'test/unit/store/server/log/entry-block.test.ts'
 
 export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
@@ -291,7 +291,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     file: 'store/server/partitions/host.ts',
     find: '!this.#isBacklogged && this.space',
     replace: 'this.space',
-    test: 'test/sim/store/slow-disk.test.ts'
+    test: 'test/sim/store/liveness/slow-disk.test.ts'
   },
   {
     name: 'a node logs blocks however full its disk is',

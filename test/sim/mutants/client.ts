@@ -48,7 +48,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'store/server/commands/built-in/lock.ts',
     find: '(this.#queue[0]?.id ?? holder) === holder',
     replace: 'true',
-    test: 'test/sim/store/locks.test.ts'
+    test: 'test/sim/store/primitives/locks.test.ts'
   },
   {
     name: 'a skipped waiter loses its place',
@@ -56,7 +56,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'store/server/commands/built-in/lock.ts',
     find: 'earlierTicket ?? this.#lastTicket + 1',
     replace: 'this.#lastTicket + 1',
-    test: 'test/sim/store/locks.test.ts'
+    test: 'test/sim/store/primitives/locks.test.ts'
   },
   {
     name: 'every roll call includes all waiters',
@@ -64,7 +64,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'store/server/commands/built-in/lock.ts',
     find: '!waiter.hasAnswered || groups.has(groupOf(waiter.id))',
     replace: 'true',
-    test: 'test/sim/store/locks.test.ts'
+    test: 'test/sim/store/primitives/locks.test.ts'
   },
   {
     name: 'a roll call includes only the waiters ahead',
@@ -72,7 +72,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'store/server/commands/built-in/lock.ts',
     find: 'waiter.isSuspect = !waiter.hasAnswered || ',
     replace: 'waiter.isSuspect = ',
-    test: 'test/sim/store/locks.test.ts'
+    test: 'test/sim/store/primitives/locks.test.ts'
   },
   {
     name: 'a group vouches for calls that have ended',
@@ -80,7 +80,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'store/server/commands/built-in/lock.ts',
     find: 'of this.#queue.slice(index))',
     replace: 'of this.#queue)',
-    test: 'test/sim/store/locks.test.ts'
+    test: 'test/sim/store/primitives/locks.test.ts'
   },
   {
     name: 'all waiters act at once when a lock expires',
@@ -88,7 +88,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'store/client/locks/waiter-group.ts',
     find: 'const still = due.groupsAhead > 0 ? await this.#findDue(signal) : due',
     replace: 'const still = due',
-    test: 'test/sim/store/locks.test.ts'
+    test: 'test/sim/store/primitives/locks.test.ts'
   },
   {
     name: 'a job runs in every process',
@@ -105,6 +105,6 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     find: 'if (result === undefined) this.#rerun(job)',
     replace:
       "if (failed) this.#finish(job, { kind: 'ran', outcome, seq: 0 })\nelse if (result === undefined) this.#rerun(job)",
-    test: 'test/unit/store/commands/runner.test.ts'
+    test: 'test/unit/store/server/commands/runner.test.ts'
   }
 ]

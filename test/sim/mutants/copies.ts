@@ -2,7 +2,7 @@
 import { type Mutant, mutantsOf } from './mutant.ts'
 
 const COPIES = { rule: 'M20', test: 'test/sim/membership/copies.test.ts' }
-const CLONES = { rule: 'M20', test: 'test/sim/store/clones.test.ts' }
+const CLONES = { rule: 'M20', test: 'test/sim/store/failures/clones.test.ts' }
 const JOINER = { ...COPIES, file: 'membership/restart/copy-guard.ts' }
 const PENDING = { ...COPIES, file: 'membership/joining/pending-member.ts' }
 const MEMBER = { ...COPIES, file: 'membership/restart/successor-guard.ts' }
@@ -11,7 +11,7 @@ const MONITOR = { ...COPIES, file: 'membership/detection/monitor.ts' }
 const MARKS = {
   rule: 'M20',
   file: 'store/server/peers/write-marks.ts',
-  test: 'test/unit/store/peers/write-marks.test.ts'
+  test: 'test/unit/store/server/peers/write-marks.test.ts'
 }
 
 const mutant = mutantsOf('copies')

@@ -1,7 +1,7 @@
 /** Mutants of the handling of partial partitions. */
 import type { Mutant } from './mutant.ts'
 
-const MODEL = 'test/unit/store/protocol/majorities.test.ts'
+const MODEL = 'test/unit/store/protocol/cluster/majorities.test.ts'
 const DETECTOR = 'test/unit/membership/cut-detection/cut-detector.test.ts'
 const CLUSTERS = 'test/sim/membership/partial-partitions.test.ts'
 

@@ -8,7 +8,7 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
     file: 'store/client/routing/distances.ts',
     find: 'return !isFar',
     replace: 'return true',
-    test: 'test/sim/store/nearby.test.ts'
+    test: 'test/sim/store/liveness/nearby.test.ts'
   },
   {
     name: 'distance: a far replica is never measured again',
@@ -16,7 +16,7 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
     file: 'store/client/routing/distances.ts',
     find: 'isFar || node.isInDoubt',
     replace: 'node.isInDoubt',
-    test: 'test/sim/store/nearby.test.ts'
+    test: 'test/sim/store/liveness/nearby.test.ts'
   },
   {
     name: 'distance: a worker takes distance for an outage',
@@ -32,7 +32,7 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/transactions/coordinator.ts',
     find: 'asked.size === 0 ||',
     replace: 'asked.size >= 0 ||',
-    test: 'test/sim/store/thin-links.test.ts'
+    test: 'test/sim/store/liveness/thin-links.test.ts'
   },
   {
     name: 'distance: a large attempt keeps its locks for a dead participant',
@@ -40,7 +40,7 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/transactions/coordinator.ts',
     find: 'if (hasStalled || ',
     replace: 'if (',
-    test: 'test/unit/store/replication/leader/transactions/transactions.test.ts'
+    test: 'test/unit/store/server/replication/leader/transactions/transactions.test.ts'
   },
   {
     name: 'distance: a large attempt keeps its locks without progress',
@@ -48,7 +48,7 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/transactions/coordinator.ts',
     find: 'timeoutMs * IDLE_SHARE',
     replace: 'timeoutMs * IDLE_SHARE * Infinity',
-    test: 'test/sim/store/thin-links.test.ts'
+    test: 'test/sim/store/liveness/thin-links.test.ts'
   },
   {
     name: 'distance: a large transaction is resent during its finishes',
@@ -56,7 +56,7 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/transactions/decisions.ts',
     find: 'failedAt >= dueAt',
     replace: 'failedAt < dueAt',
-    test: 'test/sim/store/thin-links.test.ts'
+    test: 'test/sim/store/liveness/thin-links.test.ts'
   },
   {
     name: 'distance: the probe of a call overtakes it',
@@ -64,7 +64,7 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/calls/call-exchange.ts',
     find: 'PROBE }, call.stream)',
     replace: 'PROBE }, 0)',
-    test: 'test/sim/store/thin-links.test.ts'
+    test: 'test/sim/store/liveness/thin-links.test.ts'
   },
   {
     name: 'distance: a call at a leader without a quorum never ends',
@@ -72,7 +72,7 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/calls/local-calls.ts',
     find: 'silentMs + REVIEW_MS / 2',
     replace: 'REVIEW_MS / 2',
-    test: 'test/unit/store/node/local-calls.test.ts'
+    test: 'test/unit/store/server/node/calls/local-calls.test.ts'
   },
   {
     name: 'distance: a watch drops a stream whose data is moving',
@@ -80,7 +80,7 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
     file: 'store/client/watch/stream.ts',
     find: 'aliveAt > since',
     replace: 'aliveAt > Infinity',
-    test: 'test/sim/store/thin-links.test.ts'
+    test: 'test/sim/store/liveness/thin-links.test.ts'
   },
   {
     name: 'distance: a timer resends the state of a service',
@@ -88,7 +88,7 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
     file: 'store/service/ownership-protocol.ts',
     find: '> UNPROBED_BYTES_MAX',
     replace: '> Infinity',
-    test: 'test/sim/store/thin-links.test.ts'
+    test: 'test/sim/store/liveness/thin-links.test.ts'
   },
   {
     name: 'distance: a scan ignores the rate of its link',
@@ -96,7 +96,7 @@ export const DISTANCE_MUTANTS: readonly Mutant[] = [
     file: 'store/client/ranges/scan.ts',
     find: 'pace?.bytes ?? Infinity',
     replace: 'Infinity',
-    test: 'test/sim/store/thin-links.test.ts'
+    test: 'test/sim/store/liveness/thin-links.test.ts'
   },
   {
     name: 'distance: every observer sends a joiner the configuration',

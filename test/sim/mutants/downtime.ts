@@ -2,7 +2,7 @@
 import { type Mutant, mutantsOf } from './mutant.ts'
 
 const LEADER = 'store/server/replication/leader'
-const DOWNTIME = { rule: 'S40', test: 'test/sim/store/downtime.test.ts' }
+const DOWNTIME = { rule: 'S40', test: 'test/sim/store/failures/downtime.test.ts' }
 const CLOCK = { ...DOWNTIME, file: `${LEADER}/partition-clock.ts` }
 const VOTE = { ...DOWNTIME, file: `${LEADER}/clock-vote.ts` }
 const EXPIRY = { ...DOWNTIME, file: `${LEADER}/expiry.ts` }

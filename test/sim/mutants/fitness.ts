@@ -5,14 +5,14 @@ const mutant = mutantsOf('lasting faults')
 const at =
   (rule: string, test: string) =>
   (file: string): Pick<Mutant, 'rule' | 'file' | 'test'> => ({ rule, test, file: `${file}.ts` })
-const liveness = at('S26', 'test/sim/store/liveness.test.ts')
-const fitness = at('S27', 'test/sim/store/fitness.test.ts')
-const detector = at('S27', 'test/unit/store/liveness/slow-node-detector.test.ts')
-const hot = at('S27', 'test/sim/store/hot-partition.test.ts')
-const contacts = at('S27', 'test/unit/store/liveness/contacts.test.ts')
-const observers = at('S30', 'test/sim/store/observed-disks.test.ts')
-const largeWrites = at('health', 'test/sim/store/observed-disks.test.ts')
-const failover = at('S28', 'test/sim/store/failover.test.ts')
+const liveness = at('S26', 'test/sim/store/liveness/liveness.test.ts')
+const fitness = at('S27', 'test/sim/store/liveness/fitness.test.ts')
+const detector = at('S27', 'test/unit/store/server/liveness/slow-node-detector.test.ts')
+const hot = at('S27', 'test/sim/store/liveness/hot-partition.test.ts')
+const contacts = at('S27', 'test/unit/store/server/liveness/evidence/contacts.test.ts')
+const observers = at('S30', 'test/sim/store/failures/observed-disks.test.ts')
+const largeWrites = at('health', 'test/sim/store/failures/observed-disks.test.ts')
+const failover = at('S28', 'test/sim/store/failures/failover.test.ts')
 
 export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant(
@@ -30,7 +30,7 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant('reads are never tested', fitness('store/server/liveness/fitness/sampler'), 'now < this.#until.read', 'false'),
   mutant(
     'a detour ends without a response',
-    at('S26', 'test/unit/store/liveness/detours.test.ts')('store/server/liveness/detours'),
+    at('S26', 'test/unit/store/server/liveness/detours.test.ts')('store/server/liveness/detours'),
     'delayMs < PROBE_MS',
     'delayMs >= 0'
   ),
@@ -115,7 +115,7 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'stalls of different links at different times add up',
-    at('S27', 'test/unit/store/liveness/delay-meter.test.ts')('store/server/liveness/fitness/delay-meter'),
+    at('S27', 'test/unit/store/server/liveness/delay-meter.test.ts')('store/server/liveness/fitness/delay-meter'),
     'soundIn(periodOf(slot)) <= spare',
     'soundIn(periodOf(slot)) >= 0'
   ),

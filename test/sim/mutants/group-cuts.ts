@@ -1,7 +1,7 @@
 /** Mutants of the store's handling of cuts between groups. */
 import type { Mutant } from './mutant.ts'
 
-const ELECTION = { rule: 'S38', test: 'test/unit/store/replication/stranded.test.ts' } as const
+const ELECTION = { rule: 'S38', test: 'test/unit/store/server/replication/stranded.test.ts' } as const
 
 export const GROUP_CUT_MUTANTS: readonly Mutant[] = [
   {
@@ -38,7 +38,7 @@ export const GROUP_CUT_MUTANTS: readonly Mutant[] = [
     file: 'store/server/liveness/evidence/contacts.ts',
     find: ': -DOUBT.stepMs',
     replace: ': DOUBT.stepMs',
-    test: 'test/unit/store/liveness/broken-paths.test.ts'
+    test: 'test/unit/store/server/liveness/broken-paths.test.ts'
   },
   {
     rule: 'S38',
@@ -46,7 +46,7 @@ export const GROUP_CUT_MUTANTS: readonly Mutant[] = [
     file: 'store/server/liveness/evidence/contacts.ts',
     find: 'SURVEY_AFTER_MS = 5000',
     replace: 'SURVEY_AFTER_MS = 500_000',
-    test: 'test/sim/store/group-cuts.test.ts'
+    test: 'test/sim/store/failures/group-cuts.test.ts'
   },
   {
     rule: 'S38',
@@ -54,6 +54,6 @@ export const GROUP_CUT_MUTANTS: readonly Mutant[] = [
     file: 'store/server/liveness/detours.ts',
     find: '?.failed.add(relay)',
     replace: '?.failed.delete(relay)',
-    test: 'test/sim/store/group-cuts.test.ts'
+    test: 'test/sim/store/failures/group-cuts.test.ts'
   }
 ]

@@ -1,7 +1,7 @@
 /** Mutants of the hold of repairs. */
 import type { Mutant } from './mutant.ts'
 
-const HOLDS = { rule: 'S33', test: 'test/sim/store/holds.test.ts' } as const
+const HOLDS = { rule: 'S33', test: 'test/sim/store/rebalance/holds.test.ts' } as const
 
 export const HOLD_MUTANTS: readonly Mutant[] = [
   {

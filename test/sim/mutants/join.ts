@@ -6,7 +6,7 @@ import { type Mutant, mutantsOf } from './mutant.ts'
 
 const TREE = { rule: 'M18', file: 'membership/dissemination/tree.ts', test: 'test/sim/membership/tree.test.ts' }
 const DELAY = { rule: 'M6', file: 'membership/cut-detection/proposal-delay.ts' }
-const PUSH_TEST = 'test/unit/store/replication/transfer/push.test.ts'
+const PUSH_TEST = 'test/unit/store/server/replication/transfer/push.test.ts'
 const PUSH = { rule: 'S20', file: 'store/server/replication/transfer/sender.ts', test: PUSH_TEST }
 const UNTOUCHED = { rule: 'S21', file: 'store/server/replication/state/replica-state.ts', test: PUSH_TEST }
 const PROBES = { rule: 'M10', test: 'test/unit/membership/detection/monitor.test.ts' }
@@ -16,8 +16,8 @@ const RELAY = {
   file: 'membership/joining/join-relay.ts',
   test: 'test/sim/membership/relayed-joins.test.ts'
 }
-const RELAY_STORE = 'test/sim/store/broken-link-joins.test.ts'
-const COST = 'test/sim/store/join-cost.test.ts'
+const RELAY_STORE = 'test/sim/store/failures/broken-link-joins.test.ts'
+const COST = 'test/sim/store/rebalance/join-cost.test.ts'
 
 const mutant = mutantsOf('join')
 

@@ -5,7 +5,7 @@ const mutant = mutantsOf('links')
 const inFile = (file: string): Pick<Mutant, 'rule' | 'file' | 'test'> => ({
   rule: 'S24',
   file: `store/server/replication/${file}.ts`,
-  test: 'test/sim/store/links.test.ts'
+  test: 'test/sim/store/failures/links.test.ts'
 })
 const FOLLOWERS = inFile('leader/followers')
 const SENDER = inFile('transfer/sender')
@@ -20,7 +20,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
   mutant('a member without the base is sent entries', FOLLOWERS, 'this.#term.data.commit > follower.next', 'false'),
   mutant(
     'all partitions send their backlog at once',
-    { ...FOLLOWERS, test: 'test/unit/store/replication/backlog.test.ts' },
+    { ...FOLLOWERS, test: 'test/unit/store/server/replication/backlog.test.ts' },
     'if (next > data.commit) return false',
     'if (next > 0) return false'
   ),
@@ -34,7 +34,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'a new order voids a catch-up',
-    { ...inFile('transfer/handover'), test: 'test/unit/store/replication/transfer/handover.test.ts' },
+    { ...inFile('transfer/handover'), test: 'test/unit/store/server/replication/transfer/handover.test.ts' },
     'this.#term.members.isCatchingUp(store)',
     'false'
   ),

@@ -2,13 +2,13 @@
 import { type Mutant, mutantsOf } from './mutant.ts'
 
 const mutant = mutantsOf('margin')
-const inSimulation = (file: string) => ({ rule: 'S31', file, test: 'test/sim/store/margin.test.ts' })
+const inSimulation = (file: string) => ({ rule: 'S31', file, test: 'test/sim/store/failures/margin.test.ts' })
 const MANAGER = inSimulation('store/server/partitions/disk/space-manager.ts')
 const HANDOVER = inSimulation('store/server/replication/transfer/handover.ts')
 const ADMISSION = {
   rule: 'S31',
   file: 'store/server/partitions/disk/replica-admission.ts',
-  test: 'test/unit/store/partitions/replica-admission.test.ts'
+  test: 'test/unit/store/server/partitions/disk/replica-admission.test.ts'
 }
 
 export const MARGIN_MUTANTS: readonly Mutant[] = [

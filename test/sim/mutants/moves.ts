@@ -2,13 +2,17 @@
 import { type Mutant, mutantsOf } from './mutant.ts'
 
 const mutant = mutantsOf('moves')
-const PROGRESS = { rule: 'S25', test: 'test/sim/store/move-progress.test.ts' }
-const PACE = { rule: 'S18', file: 'store/server/partitions/host.ts', test: 'test/sim/store/move-pace.test.ts' }
+const PROGRESS = { rule: 'S25', test: 'test/sim/store/rebalance/move-progress.test.ts' }
+const PACE = {
+  rule: 'S18',
+  file: 'store/server/partitions/host.ts',
+  test: 'test/sim/store/rebalance/move-pace.test.ts'
+}
 const SENDER = 'store/server/replication/transfer/sender.ts'
 const COPY = {
   rule: 'health',
   file: 'store/server/replication/transfer/copy-progress.ts',
-  test: 'test/unit/store/replication/transfer/copy-progress.test.ts'
+  test: 'test/unit/store/server/replication/transfer/copy-progress.test.ts'
 }
 
 export const MOVE_MUTANTS: readonly Mutant[] = [

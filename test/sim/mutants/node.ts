@@ -8,7 +8,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/protocol/cluster/cluster-change.ts',
     find: 'proposal?.revision !== revision',
     replace: 'proposal === undefined',
-    test: 'test/sim/store/configure.test.ts'
+    test: 'test/sim/store/operations/configure.test.ts'
   },
   {
     name: 'the short form of a put loses its condition',
@@ -23,7 +23,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/protocol/cluster/force-order.ts',
     find: 'Math.max(before, order.era)',
     replace: 'before',
-    test: 'test/unit/store/admin/force.test.ts'
+    test: 'test/unit/store/server/admin/force.test.ts'
   },
   {
     name: 'a node counts as drained while it still has replicas',
@@ -31,7 +31,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/admin/drain.ts',
     find: 'leading + members + copies + seats === 0 && this.#components.isStorageEmpty()',
     replace: 'leading + seats === 0',
-    test: 'test/sim/store/drain.test.ts'
+    test: 'test/sim/store/operations/drain.test.ts'
   },
   {
     name: 'a node counts as drained before it has deleted its replicas',
@@ -39,7 +39,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/admin/drain.ts',
     find: ' && this.#components.isStorageEmpty()',
     replace: '',
-    test: 'test/sim/store/deletions.test.ts'
+    test: 'test/sim/store/data/deletions.test.ts'
   },
   {
     name: 'a drain starts although too few other nodes can take the data',
@@ -47,7 +47,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/admin/drain.ts',
     find: "if (blocked !== undefined) throw new StoreError('STORE_TOO_FEW_STORES', `this",
     replace: "if (blocked === '') throw new StoreError('STORE_TOO_FEW_STORES', `this",
-    test: 'test/sim/store/drain.test.ts'
+    test: 'test/sim/store/operations/drain.test.ts'
   },
   {
     name: 'a node leaves although a group that awaits its handover needs it',
@@ -55,7 +55,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/admin/leave-check.ts',
     find: 'return needed.length === 0',
     replace: 'return true',
-    test: 'test/sim/store/leave-check.test.ts'
+    test: 'test/sim/store/operations/leave-check.test.ts'
   },
   {
     name: 'two nodes leave with their replicas at the same time',
@@ -63,7 +63,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/admin/leave-check.ts',
     find: "return hasClaim ? 'leave' : 'next'",
     replace: "return 'leave'",
-    test: 'test/sim/store/operators.test.ts'
+    test: 'test/sim/store/operations/operators.test.ts'
   },
   {
     name: 'a handover counts on a node that has begun to leave',
@@ -71,7 +71,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/next-group.ts',
     find: ' && leaving?.has(store) !== true',
     replace: '',
-    test: 'test/sim/store/leave-check.test.ts'
+    test: 'test/sim/store/operations/leave-check.test.ts'
   },
   {
     name: 'a node leaves while the cancellation of its drain is pending',
@@ -79,7 +79,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/admin/leave-preparation.ts',
     find: 'if (!weight.isSettled) return false',
     replace: '',
-    test: 'test/sim/store/leave-check.test.ts'
+    test: 'test/sim/store/operations/leave-check.test.ts'
   },
   {
     name: 'the last voter leaves its agents behind',
@@ -87,7 +87,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/admin/voter-check.ts',
     find: "if (!leavers.has(this.#self)) return 'waiting'",
     replace: '',
-    test: 'test/sim/store/leave-check.test.ts'
+    test: 'test/sim/store/operations/leave-check.test.ts'
   },
   {
     name: 'the members dissolve a cluster although a node is only down',
@@ -95,7 +95,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/admin/remaining-nodes.ts',
     find: 'departedEpoch !== 0 && weight > 0',
     replace: 'departedEpoch < 0 && weight > 0',
-    test: 'test/sim/store/leave-check.test.ts'
+    test: 'test/sim/store/operations/leave-check.test.ts'
   },
   {
     name: 'leave on stop: a node leaves without a drain',
@@ -103,7 +103,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/admin/leave-on-stop.ts',
     find: "leaving.leave('drained', { signal })",
     replace: "leaving.leave('now', { signal })",
-    test: 'test/sim/store/leave-on-stop.test.ts'
+    test: 'test/sim/store/operations/leave-on-stop.test.ts'
   },
   {
     name: 'leave on stop: a node gives up although its transfers advance',
@@ -111,7 +111,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/admin/stop-check.ts',
     find: 'if (isMoving) this.progressed(now)',
     replace: 'if (isMoving) this.#waitedAt = -Infinity',
-    test: 'test/sim/store/leave-on-stop.test.ts'
+    test: 'test/sim/store/operations/leave-on-stop.test.ts'
   },
   {
     name: 'leave on stop: nodes do not notice that all of them are stopping',
@@ -119,7 +119,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/admin/stop-check.ts',
     find: 'others.every(store => stopping.has(store) || view.closing.has(store))',
     replace: 'others.length < 0',
-    test: 'test/sim/store/leave-on-stop.test.ts'
+    test: 'test/sim/store/operations/leave-on-stop.test.ts'
   },
   {
     name: 'leave on stop: a node that gave up says that it has left',
@@ -127,7 +127,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/node.ts',
     find: "this.#running?.leaving.status?.state === 'left'",
     replace: 'this.#running?.leaving.status !== undefined',
-    test: 'test/sim/store/left-reports.test.ts'
+    test: 'test/sim/store/operations/left-reports.test.ts'
   },
   {
     name: 'leave on stop: a closed node says that it has left',
@@ -135,7 +135,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/running-node.ts',
     find: 'owner.hasStopped() || this.placement.view === undefined',
     replace: 'this.placement.view === undefined',
-    test: 'test/sim/store/left-reports.test.ts'
+    test: 'test/sim/store/operations/left-reports.test.ts'
   },
   {
     name: 'leave on stop: a node that died in mid-drain is logged as drained',
@@ -143,7 +143,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/cli/cluster/node-log.ts',
     find: 'if (wasHolder && replicas.get(partition)?.isMember !== true) return false',
     replace: '',
-    test: 'test/sim/store/left-reports.test.ts'
+    test: 'test/sim/store/operations/left-reports.test.ts'
   },
   {
     name: 'leave on stop: a node that died in mid-drain is not missing',
@@ -151,7 +151,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/admin/former-members.ts',
     find: 'if (released.has(storeId)) continue',
     replace: 'if (metadata.weight === 0) continue',
-    test: 'test/sim/store/left-reports.test.ts'
+    test: 'test/sim/store/operations/left-reports.test.ts'
   },
   {
     name: 'health: waitFor counts members that are out of reach as down',
@@ -159,7 +159,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/client/wait.ts',
     find: ': withWitness(found, witness)',
     replace: ': found',
-    test: 'test/sim/store/tunnel.test.ts'
+    test: 'test/sim/store/failures/tunnel.test.ts'
   },
   {
     name: 'health: lost replicas count as rebuilt',
@@ -167,7 +167,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/health/partition-states.ts',
     find: 'present(group.members) < present(seats)',
     replace: 'false',
-    test: 'test/sim/store/health.test.ts'
+    test: 'test/sim/store/operations/health.test.ts'
   },
   {
     name: 'health: a report counts for the member at its address, whatever its store ID',
@@ -175,7 +175,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/health/member-states.ts',
     find: ' || report.status.storeId !== store',
     replace: '',
-    test: 'test/unit/store/admin/cluster-health.test.ts'
+    test: 'test/unit/store/health/cluster-health.test.ts'
   },
   {
     name: 'health: fault tolerance ignores the voters',
@@ -183,7 +183,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/health/fault-tolerance.ts',
     find: '[voters, ...partitions, ...current]',
     replace: '[...partitions, ...current]',
-    test: 'test/unit/store/admin/fault-tolerance.test.ts'
+    test: 'test/unit/store/health/fault-tolerance.test.ts'
   },
   {
     name: 'health: fault tolerance ignores the groups that have not moved yet',
@@ -191,7 +191,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/health/fault-tolerance.ts',
     find: '[voters, ...partitions, ...current]',
     replace: '[voters, ...partitions]',
-    test: 'test/unit/store/admin/cluster-health.test.ts'
+    test: 'test/unit/store/health/cluster-health.test.ts'
   },
   {
     name: 'health: a node warns about the layout while a machine restarts',
@@ -199,7 +199,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/admin/layout-notice.ts',
     find: 'if (this.#hasMissing()) {',
     replace: 'if (false) {',
-    test: 'test/sim/store/fault-tolerance.test.ts'
+    test: 'test/sim/store/failures/fault-tolerance.test.ts'
   },
   {
     name: 'health: a replacement node is ready while partitions still lack replicas',
@@ -207,7 +207,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/http/reports/health.ts',
     find: 'if (lacking > 0) {',
     replace: 'if (false) {',
-    test: 'test/unit/store/admin/cluster-health.test.ts'
+    test: 'test/unit/store/health/cluster-health.test.ts'
   },
   {
     name: 'damage found during a graceful shutdown is not recorded',
@@ -215,7 +215,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/node.ts',
     find: 'this.#isHandingOver = true',
     replace: 'this.#isHandingOver = false',
-    test: 'test/sim/store/disks.test.ts'
+    test: 'test/sim/store/failures/disks.test.ts'
   },
   {
     name: 'a node serves requests for another cluster',
@@ -223,7 +223,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/handlers/client-handler.ts',
     find: 'if (request.cluster !== responder.cluster && ',
     replace: 'if (request.cluster < 0 && ',
-    test: 'test/unit/store/node/client-handler.test.ts'
+    test: 'test/unit/store/server/node/handlers/client-handler.test.ts'
   },
   {
     name: 'a write in a bundle gets a new operation id each time it is sent',
@@ -231,7 +231,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/protocol/bundles.ts',
     find: 'numbers.push(request, partition, id.number,',
     replace: 'numbers.push(request, partition, 2 ** 40 + request,',
-    test: 'test/sim/store/batches.test.ts'
+    test: 'test/sim/store/data/batches.test.ts'
   },
   {
     name: 'a write in the outbox is sent although the client counts it as never sent',
@@ -247,7 +247,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/handlers/client-handler.ts',
     find: 'if (load.connectionId === remote.connectionId) load.release()',
     replace: 'void load',
-    test: 'test/sim/store/loads.test.ts'
+    test: 'test/sim/store/data/loads.test.ts'
   },
   {
     name: 'a load is sent although its deadline comes before the first check',
@@ -255,7 +255,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/client/calls/attempts.ts',
     find: 'hasTime ? payload.load : undefined',
     replace: 'payload.load',
-    test: 'test/sim/store/loads.test.ts'
+    test: 'test/sim/store/data/loads.test.ts'
   },
   {
     name: 'a later write can overtake a load',
@@ -287,7 +287,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/calls/client-relay.ts',
     find: 'const { relay, ...rest } = request',
     replace: 'const { relay } = request, rest = request',
-    test: 'test/unit/store/node/client-relay.test.ts'
+    test: 'test/unit/store/server/node/calls/client-relay.test.ts'
   },
   {
     name: 'a relayed write that may have arrived fails with a definite error',
@@ -295,7 +295,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/calls/client-relay.ts',
     find: "const mayTakeEffect = 'id' in request && request.id.base >= 0",
     replace: 'const mayTakeEffect = false',
-    test: 'test/unit/store/node/client-relay.test.ts'
+    test: 'test/unit/store/server/node/calls/client-relay.test.ts'
   },
   {
     name: 'the relay accepts a response from any node',
@@ -303,7 +303,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/calls/client-relay.ts',
     find: 'if (forwarded === undefined || forwarded.to !== from) return',
     replace: 'if (forwarded === undefined) return',
-    test: 'test/unit/store/node/client-relay.test.ts'
+    test: 'test/unit/store/server/node/calls/client-relay.test.ts'
   },
   {
     name: 'a retried read reserves no room for its response',
@@ -311,7 +311,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/handlers/data-handler.ts',
     find: 'this.#responder.budget.reserve(remote, expects)',
     replace: 'this.#responder.budget.reserve(remote, 1)',
-    test: 'test/sim/store/large-reads.test.ts'
+    test: 'test/sim/store/data/large-reads.test.ts'
   },
   {
     name: 'a retried read of a snapshot reserves no room for its response',
@@ -319,7 +319,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/handlers/snapshot-handler.ts',
     find: 'responder.budget.reserve(remote, expects)',
     replace: 'responder.budget.reserve(remote, 1)',
-    test: 'test/sim/store/large-reads.test.ts'
+    test: 'test/sim/store/data/large-reads.test.ts'
   },
   {
     name: 'one slow client takes all the room for large responses',
@@ -327,7 +327,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/calls/response-budget.ts',
     find: 'isLarge && own > this.#nodeBytesMax * CONNECTION_SHARE',
     replace: 'own < 0 * CONNECTION_SHARE',
-    test: 'test/sim/store/large-reads.test.ts'
+    test: 'test/sim/store/data/large-reads.test.ts'
   },
   {
     name: 'a cancelled read keeps the room for its response',
@@ -335,7 +335,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/handlers/data-handler.ts',
     find: 'this.#responder.budget.release(reservation)',
     replace: 'void reservation',
-    test: 'test/unit/store/node/client-handler.test.ts'
+    test: 'test/unit/store/server/node/handlers/client-handler.test.ts'
   },
   {
     name: 'a copy of a directory is admitted with an incarnation that the cluster has seen',
@@ -343,6 +343,6 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     file: 'store/protocol/agreed-state.ts',
     find: 'known === undefined || incarnation > known',
     replace: 'known === undefined || incarnation >= known',
-    test: 'test/unit/store/node/incarnation.test.ts'
+    test: 'test/unit/store/server/node/incarnation.test.ts'
   }
 ]

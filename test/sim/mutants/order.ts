@@ -1,10 +1,10 @@
 /** Mutants of the order in which replicas are copied (rule S18), and of an operator's control over it (C2). */
 import type { Mutant } from './mutant.ts'
 
-const SIMULATED = 'test/sim/store/staggered-joins.test.ts'
-const PLANNED = 'test/sim/store/planned-changes.test.ts'
-const WINDOW = 'test/unit/store/partitions/receive-order.test.ts'
-const DEFERRAL = 'test/unit/store/replication/transfer/deferral.test.ts'
+const SIMULATED = 'test/sim/store/rebalance/staggered-joins.test.ts'
+const PLANNED = 'test/sim/store/operations/planned-changes.test.ts'
+const WINDOW = 'test/unit/store/server/partitions/transfers/receive-order.test.ts'
+const DEFERRAL = 'test/unit/store/server/replication/transfer/deferral.test.ts'
 const ORDER = 'store/server/partitions/transfers/receive-order.ts'
 const SENDER = 'store/server/replication/transfer/sender.ts'
 
@@ -54,7 +54,7 @@ export const ORDER_MUTANTS: readonly Mutant[] = [
     'store/server/partitions/transfers/transfer-schedule.ts',
     'ranks.get(partition) ?? 0',
     '0',
-    'test/unit/store/partitions/transfer-schedule.test.ts'
+    'test/unit/store/server/partitions/transfers/transfer-schedule.test.ts'
   ),
   mutant(
     'receivers ignore the order',
@@ -73,7 +73,7 @@ export const ORDER_MUTANTS: readonly Mutant[] = [
     'store/server/partitions/transfers/transfer-rate.ts',
     'records * WORK_MS.record',
     '0 * records',
-    'test/unit/store/partitions/transfer-schedule.test.ts'
+    'test/unit/store/server/partitions/transfers/transfer-schedule.test.ts'
   ),
   mutant(
     'a deferred transfer never asks again',

@@ -7,12 +7,12 @@ const LEADER = 'store/server/replication/leader'
 const staged = (file: string): Pick<Mutant, 'rule' | 'file' | 'test'> => ({
   rule: 'S10',
   file: `${LEADER}/${file}`,
-  test: 'test/unit/store/replication/leader/overdue.test.ts'
+  test: 'test/unit/store/server/replication/leader/guards/overdue.test.ts'
 })
 const simulated = (file: string): Pick<Mutant, 'rule' | 'file' | 'test'> => ({
   rule: 'S10',
   file,
-  test: 'test/sim/store/overdue.test.ts'
+  test: 'test/sim/store/data/overdue.test.ts'
 })
 
 export const OVERDUE_MUTANTS: readonly Mutant[] = [

@@ -1,7 +1,7 @@
 /** Mutants of overload control. */
 import type { Mutant } from './mutant.ts'
 
-const SIMULATED = { rule: 'overload', test: 'test/sim/store/overload.test.ts' }
+const SIMULATED = { rule: 'overload', test: 'test/sim/store/liveness/overload.test.ts' }
 const CLIENT = { rule: 'overload', test: 'test/unit/store/client/calls/overload.test.ts' }
 
 export const OVERLOAD_MUTANTS: readonly Mutant[] = [
@@ -81,7 +81,7 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
     file: 'store/client/calls/progress-checks.ts',
     find: 'afterPauses(links.movedAt(now, attempt.to)) + this.timeoutMsOf(attempt.call)',
     replace: '-Infinity',
-    test: 'test/sim/store/large-values.test.ts'
+    test: 'test/sim/store/data/large-values.test.ts'
   },
   {
     name: 'slow link: a follower read moves on while its response is arriving',
@@ -89,7 +89,7 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
     file: 'store/client/calls/progress-checks.ts',
     find: ' && !isServed',
     replace: '',
-    test: 'test/sim/store/large-values.test.ts'
+    test: 'test/sim/store/data/large-values.test.ts'
   },
   {
     name: 'slow link: a leader reports a write that it is replicating as stalled',
@@ -97,7 +97,7 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/handlers/request-control.ts',
     find: '(partition) >= since',
     replace: '(partition) >= since + Infinity',
-    test: 'test/sim/store/large-values.test.ts'
+    test: 'test/sim/store/data/large-values.test.ts'
   },
   {
     name: 'slow link: a leader counts followers that have stopped receiving',
@@ -105,7 +105,7 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/handlers/request-control.ts',
     find: '(partition) >= since',
     replace: '(partition) >= since - Infinity',
-    test: 'test/sim/store/large-values.test.ts'
+    test: 'test/sim/store/data/large-values.test.ts'
   },
   {
     name: 'slow link: a relay gives up while data is moving',
@@ -113,6 +113,6 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/calls/client-relay.ts',
     find: '!forwarded.isStalled && isAlive',
     replace: 'false',
-    test: 'test/sim/store/large-values.test.ts'
+    test: 'test/sim/store/data/large-values.test.ts'
   }
 ]

@@ -3,9 +3,13 @@ import { type Mutant, mutantsOf } from './mutant.ts'
 
 const mutant = mutantsOf('ownership')
 const ring = (file: string) => ({ rule: 'R4', file: `ring/${file}.ts`, test: 'test/unit/ring/ownership.test.ts' })
-const store = (file: string) => ({ rule: 'S34', file: `store/${file}.ts`, test: 'test/sim/store/restarts.test.ts' })
+const store = (file: string) => ({
+  rule: 'S34',
+  file: `store/${file}.ts`,
+  test: 'test/sim/store/failures/restarts.test.ts'
+})
 const grace = store('replication/transfer/grace-period')
-const waste = (file: string) => ({ rule: 'S34', file: `${file}.ts`, test: 'test/sim/store/waste.test.ts' })
+const waste = (file: string) => ({ rule: 'S34', file: `${file}.ts`, test: 'test/sim/store/rebalance/waste.test.ts' })
 const wasteInGrace = waste('store/server/replication/transfer/grace-period')
 
 export const OWNERSHIP_MUTANTS: readonly Mutant[] = [
@@ -53,7 +57,7 @@ export const OWNERSHIP_MUTANTS: readonly Mutant[] = [
     {
       rule: 'S20',
       file: 'store/server/replication/transfer/sender.ts',
-      test: 'test/unit/store/replication/transfer/push.test.ts'
+      test: 'test/unit/store/server/replication/transfer/push.test.ts'
     },
     'if (this.#isComplete) return this.#continue(now)',
     ''

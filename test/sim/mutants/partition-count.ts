@@ -2,7 +2,7 @@
 import { type Mutant, mutantsOf } from './mutant.ts'
 
 const mutant = mutantsOf('few partitions')
-const test = 'test/sim/store/few-partitions.test.ts'
+const test = 'test/sim/store/rebalance/few-partitions.test.ts'
 const HOST = { rule: 'S9', file: 'store/server/partitions/host.ts', test }
 const BATCHES = { rule: 'overload', file: 'store/client/writes/batches.ts', test }
 const QUEUE = { ...BATCHES, file: 'store/client/writes/batch-queue.ts' }

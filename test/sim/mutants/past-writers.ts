@@ -5,12 +5,12 @@ const mutant = mutantsOf('past writers')
 const unit = (file: string) => ({
   rule: 'S9',
   file: `store/server/log/${file}.ts`,
-  test: 'test/unit/store/log/past-writers.test.ts'
+  test: 'test/unit/store/server/log/past-writers.test.ts'
 })
 const simulated = (file: string) => ({
   rule: 'S9',
   file: `store/${file}.ts`,
-  test: 'test/sim/store/quiet-clients.test.ts'
+  test: 'test/sim/store/costs/quiet-clients.test.ts'
 })
 const [TABLE, LOG] = [unit('past-writers'), unit('log')]
 

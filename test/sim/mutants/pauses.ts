@@ -1,7 +1,7 @@
 /** Mutants of the timeouts that exclude local pauses. */
 import type { Mutant } from './mutant.ts'
 
-const PAUSES = { rule: 'S29', test: 'test/sim/store/local-pauses.test.ts' } as const
+const PAUSES = { rule: 'S29', test: 'test/sim/store/liveness/local-pauses.test.ts' } as const
 
 export const PAUSE_MUTANTS: readonly Mutant[] = [
   {
@@ -10,7 +10,7 @@ export const PAUSE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/calls/call-exchange.ts',
     find: ' + this.#timer.pausedMs(call.aliveAt))',
     replace: ')',
-    test: 'test/unit/store/node/call-exchange.test.ts'
+    test: 'test/unit/store/server/node/calls/call-exchange.test.ts'
   },
   {
     ...PAUSES,

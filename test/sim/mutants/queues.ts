@@ -33,24 +33,24 @@ const BATCHER = 'store/server/node/sessions/heartbeat-batcher.ts'
 const REAPER = 'store/server/node/sessions/session-reaper.ts'
 const LEADER = 'store/server/replication/leader'
 
-const SIMULATED = 'test/sim/store/queues.test.ts'
-const RACES = 'test/sim/store/queue-races.test.ts'
-const UNRELATED = 'test/sim/store/unrelated-failure.test.ts'
-const MANY = 'test/sim/store/many-workers.test.ts'
-const BROKEN = 'test/sim/store/broken-workers.test.ts'
+const SIMULATED = 'test/sim/store/primitives/queues.test.ts'
+const RACES = 'test/sim/store/primitives/queue-races.test.ts'
+const UNRELATED = 'test/sim/store/failures/unrelated-failure.test.ts'
+const MANY = 'test/sim/store/primitives/many-workers.test.ts'
+const BROKEN = 'test/sim/store/primitives/broken-workers.test.ts'
 const QUEUES = 'test/unit/store/client/queue/queue.test.ts'
 const ATTEMPTS = 'test/unit/store/client/queue/attempts.test.ts'
 const FAULTS = 'test/unit/store/client/queue/faults.test.ts'
 const REMOVAL = 'test/unit/store/client/queue/removal.test.ts'
 const ADMISSION = 'test/unit/store/client/queue/process-gate.test.ts'
-const PROCESSES = 'test/process/job-worker.test.ts'
+const PROCESSES = 'test/process/embedding/job-worker.test.ts'
 const LOOKAHEAD = 'test/unit/store/client/queue/lookahead.test.ts'
 const FENCES = 'test/unit/store/client/writes/fenced-writes.test.ts'
-const EPHEMERAL = 'test/unit/store/client/writes/ephemeral-keys.test.ts'
+const EPHEMERAL = 'test/unit/store/client/transactions/ephemeral-keys.test.ts'
 const RENEWALS = 'test/unit/store/client/calls/renewals.test.ts'
-const BATCHES = 'test/unit/store/node/heartbeat-batcher.test.ts'
+const BATCHES = 'test/unit/store/server/node/sessions/heartbeat-batcher.test.ts'
 const LASTING = 'test/unit/store/backup/ephemeral-keys.test.ts'
-const RANGES = 'test/unit/store/commands/ranges.test.ts'
+const RANGES = 'test/unit/store/server/commands/ranges.test.ts'
 
 const about =
   (subject: string) =>
@@ -392,6 +392,6 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     `${LEADER}/writes.ts`,
     '...overdue, ...ranges]',
     '...overdue]',
-    'test/unit/store/commands/range-locks.test.ts'
+    'test/unit/store/server/commands/range-locks.test.ts'
   )
 ]

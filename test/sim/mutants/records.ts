@@ -1,12 +1,12 @@
 /** Mutants of what moving a record involves: the batch in one buffer, the check of a copy (rule D6), and the limiter. */
 import { type Mutant, mutantsOf } from './mutant.ts'
 
-const SCRUB = 'test/sim/store/scrub.test.ts'
-const SENT_TEST = 'test/unit/store/log/sent-items.test.ts'
+const SCRUB = 'test/sim/store/failures/scrub.test.ts'
+const SENT_TEST = 'test/unit/store/server/log/sent-items.test.ts'
 const CHECK = { rule: 'D6', file: 'store/server/scrub/copy-check.ts', test: SCRUB }
 const SENT = { rule: 'D6', file: 'store/server/log/sent-items.ts', test: SENT_TEST }
-const LIMIT = { rule: 'S18', test: 'test/sim/store/replica-count.test.ts' }
-const BATCH = { rule: 'S8', test: 'test/unit/store/storage/database/checkpoints.test.ts' }
+const LIMIT = { rule: 'S18', test: 'test/sim/store/rebalance/replica-count.test.ts' }
+const BATCH = { rule: 'S8', test: 'test/unit/store/server/storage/database/checkpoints.test.ts' }
 
 const mutant = mutantsOf('records')
 

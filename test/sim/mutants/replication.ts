@@ -15,7 +15,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/writes.ts',
     find: 'quotas.admit(term.group.members, operations)',
     replace: 'quotas.admit([this.#state.self], operations)',
-    test: 'test/sim/store/space.test.ts'
+    test: 'test/sim/store/rebalance/space.test.ts'
   },
   {
     name: 'writes between two measurements of a disk are not limited',
@@ -23,7 +23,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/state/disk-quotas.ts',
     find: 'report.shareBytes -= costBytes',
     replace: 'report.shareBytes -= 0',
-    test: 'test/sim/store/space.test.ts'
+    test: 'test/sim/store/rebalance/space.test.ts'
   },
   {
     name: 'an acknowledgement does not wait for the disk',
@@ -87,7 +87,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/log/entries.ts',
     find: 'compareBallots(a.ballot, b.ballot) || a.seq - b.seq',
     replace: 'a.seq - b.seq',
-    test: 'test/unit/store/replication/leader/leader.test.ts'
+    test: 'test/unit/store/server/replication/leader/leader.test.ts'
   },
   {
     name: 'the candidate adopts its own log',
@@ -123,7 +123,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/handover.ts',
     find: 'const holders = present.filter(store => this.#hasSynced(store, data.log.last))',
     replace: 'const holders = present',
-    test: 'test/unit/store/replication/transfer/handover.test.ts'
+    test: 'test/unit/store/server/replication/transfer/handover.test.ts'
   },
   {
     name: 'a receiver reports what is not durable',
@@ -138,7 +138,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/generations.ts',
     find: 'compareBallots(this.#state.ballotAt(stop) ?? NO_BALLOT, group.previous.ballot) === 0',
     replace: 'true',
-    test: 'test/unit/store/replication/transfer/handover.test.ts'
+    test: 'test/unit/store/server/replication/transfer/handover.test.ts'
   },
   {
     name: 'a replica is released while a member is incomplete',
@@ -174,7 +174,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/log/delta.ts',
     find: 'for (const { seq, body } of later) {',
     replace: 'for (const { seq, body } of [] as Entry[]) {',
-    test: 'test/unit/store/replication/transfer/delta.test.ts'
+    test: 'test/unit/store/server/replication/transfer/delta.test.ts'
   },
   {
     name: 'a retried operation is logged again',
@@ -189,7 +189,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/log/entry-list.ts',
     find: "if (body.kind === 'write' && ",
     replace: "if (body.kind === 'write' && body.operations !== null && ",
-    test: 'test/unit/store/replication/transfer/delta.test.ts'
+    test: 'test/unit/store/server/replication/transfer/delta.test.ts'
   },
   {
     name: 'a packed acknowledgement names another partition',
@@ -211,7 +211,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/log/varint.ts',
     find: 'number >= limit',
     replace: 'number > limit',
-    test: 'test/unit/store/peers/packets.test.ts'
+    test: 'test/unit/store/server/peers/packets.test.ts'
   },
   {
     name: 'a write reaches beyond its column',
@@ -219,7 +219,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/peers/packets.ts',
     find: 'this.#writesEnd - start)',
     replace: 'Infinity)',
-    test: 'test/unit/store/peers/packets.test.ts'
+    test: 'test/unit/store/server/peers/packets.test.ts'
   },
   {
     name: 'a packed acknowledgement counts as synced',
@@ -227,7 +227,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/peers/packets.ts',
     find: 'message.unsynced === true ? 1 : 0',
     replace: '0',
-    test: 'test/unit/store/peers/packets.test.ts'
+    test: 'test/unit/store/server/peers/packets.test.ts'
   },
   {
     name: 'two writes get the same bytes of the pool',
@@ -235,7 +235,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/log/byte-pool.ts',
     find: 'this.#used += bytes',
     replace: 'this.#used += Math.max(0, bytes - 1)',
-    test: 'test/unit/store/log/encoded-log.test.ts'
+    test: 'test/unit/store/server/log/encoded-log.test.ts'
   },
   {
     name: 'a read does not index the unapplied changes',
@@ -243,7 +243,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/log/replica-data.ts',
     find: 'this.#indexUnapplied() return this.#unapplied.get',
     replace: 'return this.#unapplied.get',
-    test: 'test/unit/store/log/encoded-log.test.ts'
+    test: 'test/unit/store/server/log/encoded-log.test.ts'
   },
   {
     name: 'retainChanges misses changes committed before the call',
@@ -251,7 +251,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/log/replica-data.ts',
     find: 'this.#indexUnapplied() this.#retentions =',
     replace: 'this.#retentions =',
-    test: 'test/unit/store/log/encoded-log.test.ts'
+    test: 'test/unit/store/server/log/encoded-log.test.ts'
   },
   {
     name: 'retainChanges misses changes committed after the call',
@@ -259,7 +259,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/log/replica-data.ts',
     find: 'if (this.#retentions.length > 0) this.#indexUnapplied()',
     replace: '',
-    test: 'test/unit/store/log/encoded-log.test.ts'
+    test: 'test/unit/store/server/log/encoded-log.test.ts'
   },
   {
     name: 'keys with the same fingerprint are confused',
@@ -267,7 +267,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/wal/applied-items.ts',
     find: ' || !sameKey(writes[index]!.key, key)',
     replace: '',
-    test: 'test/unit/store/log/encoded-log.test.ts'
+    test: 'test/unit/store/server/log/encoded-log.test.ts'
   },
   {
     name: 'a write is confused with an in-memory entry that has its fingerprint',
@@ -275,7 +275,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/log/entry-list.ts',
     find: ' && operationName(body.id) === operationName(id)',
     replace: '',
-    test: 'test/unit/store/log/encoded-log.test.ts'
+    test: 'test/unit/store/server/log/encoded-log.test.ts'
   },
   {
     name: 'a tick makes writes forget the versions that are being read',
@@ -283,7 +283,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/guards/conditions.ts',
     find: 'this.#hasVersions = this.#reading.size > 0',
     replace: 'this.#hasVersions = false',
-    test: 'test/unit/store/replication/leader/conditions.test.ts'
+    test: 'test/unit/store/server/replication/leader/guards/conditions.test.ts'
   },
   {
     name: 'a tick comes before new entries are sent',
@@ -291,7 +291,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/partitions/host.ts',
     find: 'if (hasUnsent) this.#unflushed.add(partition)',
     replace: "if (hasUnsent) this.#unflushed.add(partition)\nif (isFirstWrite) this.apply(partition, { kind: 'tick' })",
-    test: 'test/sim/store/retries.test.ts'
+    test: 'test/sim/store/failures/retries.test.ts'
   },
   {
     name: 'a replica that takes writes gets no tick',
@@ -299,7 +299,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/partitions/tick-schedule.ts',
     find: 'isWritten && (tick + partition) % (WRITTEN_TURNS * REST_TICKS) !== 0',
     replace: 'isWritten',
-    test: 'test/unit/store/partitions/tick-schedule.test.ts'
+    test: 'test/unit/store/server/partitions/tick-schedule.test.ts'
   },
   {
     name: 'a condition ignores uncommitted entries',
@@ -314,7 +314,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/guards/conditions.ts',
     find: 'if (reading !== undefined) reading.version = version',
     replace: '',
-    test: 'test/unit/store/replication/leader/conditions.test.ts'
+    test: 'test/unit/store/server/replication/leader/guards/conditions.test.ts'
   },
   {
     name: 'a failed condition is reported but not logged',
@@ -337,7 +337,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/writes.ts',
     find: 'if (candidate !== undefined) {\nthis.#readLog(request, candidate)\nreturn\n}',
     replace: '',
-    test: 'test/unit/store/log/log-memory.test.ts'
+    test: 'test/unit/store/server/log/log-memory.test.ts'
   },
   {
     name: 'a write is confused with an evicted entry that has its fingerprint',
@@ -345,7 +345,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/writes.ts',
     find: 'operationName(entry.body.id) === operationName(id)',
     replace: 'id.number >= 0',
-    test: 'test/unit/store/log/log-memory.test.ts'
+    test: 'test/unit/store/server/log/log-memory.test.ts'
   },
   {
     name: 'entries are evicted before they are on disk',
@@ -353,7 +353,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/log/replica-data.ts',
     find: 'Math.min(upTo, this.#stored)',
     replace: 'Math.min(upTo, this.#applied)',
-    test: 'test/unit/store/log/log-memory.test.ts'
+    test: 'test/unit/store/server/log/log-memory.test.ts'
   },
   {
     name: 'a follower gets a full transfer instead of evicted entries',
@@ -361,7 +361,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/followers.ts',
     find: 'this.#readLog(member, follower)',
     replace: 'follower.setLagging(true)',
-    test: 'test/unit/store/log/log-memory.test.ts'
+    test: 'test/unit/store/server/log/log-memory.test.ts'
   },
   {
     name: 'logs ignore their memory budget',
@@ -369,7 +369,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/log/log-memory.ts',
     find: 'const tries = this.isOverBudget && ',
     replace: 'const tries = this.bytesMax < 0 && ',
-    test: 'test/unit/store/log/log-memory.test.ts'
+    test: 'test/unit/store/server/log/log-memory.test.ts'
   },
   {
     name: 'a slow disk applies no backpressure',
@@ -377,7 +377,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/partitions/host.ts',
     find: 'this.unwrittenBytes > unwrittenBytesMax ||',
     replace: '',
-    test: 'test/sim/store/slow-disk.test.ts'
+    test: 'test/sim/store/liveness/slow-disk.test.ts'
   },
   {
     name: 'a stalled follower accepts any number of small records',
@@ -385,7 +385,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/partitions/host.ts',
     find: 'this.unwrittenRecords > unwrittenRecordsMax(unwrittenBytesMax)',
     replace: 'false',
-    test: 'test/sim/store/small-records.test.ts'
+    test: 'test/sim/store/rebalance/small-records.test.ts'
   },
   {
     name: 'a stalled leader accepts any number of small records',
@@ -393,7 +393,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/handlers/data-handler.ts',
     find: 'this.#host.unwrittenRecords > unwrittenRecordsMax(bytesInFlightMax)',
     replace: 'false',
-    test: 'test/sim/store/small-records.test.ts'
+    test: 'test/sim/store/rebalance/small-records.test.ts'
   },
   {
     name: 'a stalled follower asks for entries that it would drop',
@@ -401,7 +401,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/partitions/disk/backlog.ts',
     find: 'message.prev.seq > (replica?.data?.log.last ?? Infinity)',
     replace: 'false',
-    test: 'test/sim/store/small-records.test.ts'
+    test: 'test/sim/store/rebalance/small-records.test.ts'
   },
   {
     name: 'a receiver reports data that it has deleted',
@@ -409,7 +409,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/receiver.ts',
     find: 'if (data !== undefined && data !== this.#state.data && data !== this.#partial?.data) return',
     replace: '',
-    test: 'test/unit/store/replication/replica-modules.test.ts'
+    test: 'test/unit/store/server/replication/replica-modules.test.ts'
   },
   {
     name: 'a leader ignores the commit index of a receiver',
@@ -417,7 +417,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/leader.ts',
     find: 'if (own !== undefined && compareBallots(own, known.ballot) === 0) data.advanceCommit(known.seq)',
     replace: '',
-    test: 'test/unit/store/replication/transfer/partial-transfers.test.ts'
+    test: 'test/unit/store/server/replication/transfer/partial-transfers.test.ts'
   },
   {
     name: 'a write older than the dedup window is logged',
@@ -432,7 +432,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/reads.ts',
     find: 'this.#unconfirmed.add(request)\nthis.#term.confirm(',
     replace: 'then(); return\nthis.#term.confirm(',
-    test: 'test/sim/store/deposed.test.ts'
+    test: 'test/sim/store/failures/deposed.test.ts'
   },
   {
     name: 'reads ignore unapplied changes',
@@ -489,7 +489,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/writes.ts',
     find: 'this.#expiry.tryRemove(overdue)',
     replace: '',
-    test: 'test/unit/store/replication/leader/expiry.test.ts'
+    test: 'test/unit/store/server/replication/leader/guards/expiry.test.ts'
   },
   {
     name: 'a handover loses the time since the last entry',
@@ -497,7 +497,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/leader.ts',
     find: 'this.expiry.logTime(this.#state.now)',
     replace: '',
-    test: 'test/unit/store/replication/leader/expiry.test.ts'
+    test: 'test/unit/store/server/replication/leader/guards/expiry.test.ts'
   },
   {
     name: 'the swept time is too high',
@@ -520,7 +520,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/receiver.ts',
     find: "writes.push({ kind: 'item', dataId: data.id, ...item })",
     replace: "writes.push({ kind: 'item', dataId: data.id, ...item, seq: end.seq })",
-    test: 'test/unit/store/replication/transfer/delta.test.ts'
+    test: 'test/unit/store/server/replication/transfer/delta.test.ts'
   },
   {
     name: 'replaced data is never deleted',
@@ -535,7 +535,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/log/delta.ts',
     find: 'else items.push({ key, value, seq, ...(expires === undefined ? {} : { expires }) })',
     replace: 'else items.push({ key, value, seq })',
-    test: 'test/unit/store/replication/leader/expiry.test.ts'
+    test: 'test/unit/store/server/replication/leader/guards/expiry.test.ts'
   },
   {
     name: 'compaction forgets the partition time',
@@ -543,7 +543,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/log/log.ts',
     find: 'this.#compactedTime = this.#entries.timeAt(to) ?? this.#compactedTime',
     replace: '',
-    test: 'test/unit/store/replication/leader/expiry.test.ts'
+    test: 'test/unit/store/server/replication/leader/guards/expiry.test.ts'
   },
   {
     name: 'a restart forgets the partition time',
@@ -551,7 +551,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/state/replica-state.ts',
     find: 'entries, options, state.time, archive)',
     replace: 'entries, options, 0, archive)',
-    test: 'test/unit/store/replication/leader/expiry.test.ts'
+    test: 'test/unit/store/server/replication/leader/guards/expiry.test.ts'
   },
   {
     name: 'there is no grace period before re-replication',
@@ -559,7 +559,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/grace-period.ts',
     find: 'now < endOf(store)',
     replace: 'false',
-    test: 'test/unit/store/replication/transfer/grace-period.test.ts'
+    test: 'test/unit/store/server/replication/transfer/grace-period.test.ts'
   },
   {
     name: 'the grace period never ends',
@@ -567,7 +567,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/grace-period.ts',
     find: 'now < endOf(store)',
     replace: 'departed.has(store)',
-    test: 'test/unit/store/replication/transfer/grace-period.test.ts'
+    test: 'test/unit/store/server/replication/transfer/grace-period.test.ts'
   },
   {
     name: 'the merge of a split cluster counts duplicate transfers',
@@ -575,7 +575,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/placement-tracker.ts',
     find: 'recovery?.silent === undefined',
     replace: 'recovery?.silent?.length !== 0',
-    test: 'test/sim/store/split-merge.test.ts'
+    test: 'test/sim/store/failures/split-merge.test.ts'
   },
   {
     name: 'a split excuses duplicate transfers forever',
@@ -583,7 +583,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/replica-slot.ts',
     find: 'this.#memberEpoch = group.epoch',
     replace: '',
-    test: 'test/unit/store/replication/transfer/handover.test.ts'
+    test: 'test/unit/store/server/replication/transfer/handover.test.ts'
   },
   {
     name: 'permits ignore the number of live replicas',
@@ -591,7 +591,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/partitions/transfers/transfer-schedule.ts',
     find: 'a.liveReplicas - b.liveReplicas ||',
     replace: '',
-    test: 'test/unit/store/partitions/transfer-schedule.test.ts'
+    test: 'test/unit/store/server/partitions/transfers/transfer-schedule.test.ts'
   },
   {
     name: 'a transfer that waits for the rate limit is not woken',
@@ -599,7 +599,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/partitions/transfers/transfer-waker.ts',
     find: 'this.#awaitRate(now)',
     replace: '',
-    test: 'test/sim/store/parked.test.ts'
+    test: 'test/sim/store/failures/parked.test.ts'
   },
   {
     name: 'transfers run at four times the rate limit',
@@ -607,7 +607,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/partitions/transfers/transfer-rate.ts',
     find: 'this.#bytes.spend(now, bytes)',
     replace: 'this.#bytes.spend(now, bytes / 4)',
-    test: 'test/unit/store/partitions/transfer-schedule.test.ts'
+    test: 'test/unit/store/server/partitions/transfers/transfer-schedule.test.ts'
   },
   {
     name: 'the debt of a large chunk is forgiven',
@@ -615,7 +615,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/partitions/transfers/transfer-rate.ts',
     find: 'this.#bytes.charge(now, bytes)',
     replace: 'this.#bytes.spend(now, bytes)',
-    test: 'test/unit/store/partitions/byte-limit.test.ts'
+    test: 'test/unit/store/server/partitions/transfers/byte-limit.test.ts'
   },
   {
     name: 'a chunk is sent although it is larger than its reservation',
@@ -623,7 +623,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/partitions/transfers/transfer-schedule.ts',
     find: 'if (!isReserved && this.#room(now) <= 0) return false',
     replace: '',
-    test: 'test/sim/store/throttle.test.ts'
+    test: 'test/sim/store/rebalance/throttle.test.ts'
   },
   {
     name: 'transfers do not slow down for clients',
@@ -631,7 +631,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/partitions/transfers/transfer-rate.ts',
     find: 'Math.min(this.rate, achieved) / 2',
     replace: 'this.rate',
-    test: 'test/unit/store/partitions/transfer-schedule.test.ts'
+    test: 'test/unit/store/server/partitions/transfers/transfer-schedule.test.ts'
   },
   {
     name: 'a store whose connection closes counts as crashed at once',
@@ -639,7 +639,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/liveness/evidence/peer.ts',
     find: "running: { closed: 'disconnected'",
     replace: "running: { closed: 'exited'",
-    test: 'test/unit/store/liveness/failover.test.ts'
+    test: 'test/unit/store/server/liveness/failover.test.ts'
   },
   {
     name: 'each refused connection counts as another crash',
@@ -647,7 +647,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/liveness/evidence/roster.ts',
     find: 'if (next === undefined) return false',
     replace: 'if (next === undefined) return this.#crashed.has(store)',
-    test: 'test/unit/store/liveness/failover.test.ts'
+    test: 'test/unit/store/server/liveness/failover.test.ts'
   },
   {
     name: 'a store that has moved stays crashed',
@@ -655,7 +655,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/liveness/evidence/roster.ts',
     find: 'this.#peers.delete(store) this.#crashed.delete(store)',
     replace: 'this.#peers.delete(store); if (!live.has(store)) this.#crashed.delete(store)',
-    test: 'test/unit/store/liveness/roster.test.ts'
+    test: 'test/unit/store/server/liveness/evidence/roster.test.ts'
   },
   {
     name: 'health: a new store waits out the grace period',
@@ -663,7 +663,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/grace-period.ts',
     find: '(departed <= this.#replaced || this.#owners.has(store))',
     replace: 'false',
-    test: 'test/sim/store/health.test.ts'
+    test: 'test/sim/store/operations/health.test.ts'
   },
   {
     name: 'health: a restarted follower is complete with its first append',
@@ -671,7 +671,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/follower.ts',
     find: 'if (seq >= message.commit) this.mayBeBehind',
     replace: 'this.mayBeBehind',
-    test: 'test/sim/store/health.test.ts'
+    test: 'test/sim/store/operations/health.test.ts'
   },
   {
     name: 'health: a leader hands over to a slow store',
@@ -679,7 +679,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/liveness/evidence/who-may-lead.ts',
     find: 'Number(unfit.has(a)) - Number(unfit.has(b))',
     replace: '0',
-    test: 'test/sim/store/slow-node.test.ts'
+    test: 'test/sim/store/liveness/slow-node.test.ts'
   },
   {
     name: 'health: a store is slow although its peers are as late',
@@ -687,7 +687,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/liveness/fitness/verdict.ts',
     find: "it.delayMs < ratio * Math.max(1, ofPeers(it, 'delayMs'))",
     replace: 'false',
-    test: 'test/unit/store/liveness/slow-node-detector.test.ts'
+    test: 'test/unit/store/server/liveness/slow-node-detector.test.ts'
   },
   {
     name: 'health: a relapse does not lengthen the probation',
@@ -695,7 +695,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/liveness/fitness/probation.ts',
     find: '4 * this.#lengthMs',
     replace: 'this.#lengthMs',
-    test: 'test/unit/store/liveness/slow-node-detector.test.ts'
+    test: 'test/unit/store/server/liveness/slow-node-detector.test.ts'
   },
   {
     name: 'a closing store becomes a candidate',
@@ -703,7 +703,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/election.ts',
     find: 'if (state.closing.stores.has(self)) return',
     replace: '',
-    test: 'test/unit/store/replication/state/closing.test.ts'
+    test: 'test/unit/store/server/replication/state/closing.test.ts'
   },
   {
     name: 'leadership is transferred to a closing store',
@@ -711,7 +711,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/liveness/evidence/who-may-lead.ts',
     find: ' && !closing.stores.has(store) const ranked',
     replace: '; const ranked',
-    test: 'test/unit/store/replication/state/closing.test.ts'
+    test: 'test/unit/store/server/replication/state/closing.test.ts'
   },
   {
     name: 'a store closes before the next leader has its promise',
@@ -719,7 +719,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/replica.ts',
     find: '?? !this.disk.promiseDurable',
     replace: '?? false',
-    test: 'test/unit/store/replication/state/closing.test.ts'
+    test: 'test/unit/store/server/replication/state/closing.test.ts'
   },
   {
     name: 'a late closing notice applies to the next incarnation',
@@ -727,7 +727,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/liveness/evidence/peer.ts',
     find: 'this.notice >= this.incarnation',
     replace: 'this.notice >= 0',
-    test: 'test/unit/store/liveness/roster.test.ts'
+    test: 'test/unit/store/server/liveness/evidence/roster.test.ts'
   },
   {
     name: 'a closing leader asks only one store to lead',
@@ -735,7 +735,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/handover.ts',
     find: 'pause.nominee === store',
     replace: 'pause.nominee !== undefined',
-    test: 'test/unit/store/replication/state/closing.test.ts'
+    test: 'test/unit/store/server/replication/state/closing.test.ts'
   },
   {
     name: 'a closing leader keeps leading during a transfer',
@@ -743,7 +743,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/handover.ts',
     find: 'return this.#inPlace || this.#isClosing',
     replace: 'return this.#inPlace',
-    test: 'test/unit/store/replication/state/closing.test.ts'
+    test: 'test/unit/store/server/replication/state/closing.test.ts'
   },
   {
     name: 'leadership moves back while earlier leases may be valid',
@@ -751,7 +751,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/handover.ts',
     find: ' || this.#mayHaveOldLeases(now)',
     replace: '',
-    test: 'test/unit/store/replication/state/leases.test.ts'
+    test: 'test/unit/store/server/replication/state/leases.test.ts'
   },
   {
     name: 'a restarted store does not ask for its leader',
@@ -759,7 +759,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/replica.ts',
     find: 'const restarted = before === undefined && state.isMember',
     replace: 'const restarted = false',
-    test: 'test/unit/store/replication/transfer/returning.test.ts'
+    test: 'test/unit/store/server/replication/transfer/returning.test.ts'
   },
   {
     name: 'a restarted store counts as caught up immediately',
@@ -767,7 +767,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/follower.ts',
     find: 'this.mayBeBehind = state.isMember',
     replace: 'this.mayBeBehind = false',
-    test: 'test/sim/store/restart.test.ts'
+    test: 'test/sim/store/failures/restart.test.ts'
   },
   {
     name: 'every follower of a crashed leader becomes a candidate',
@@ -775,7 +775,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/election.ts',
     find: 'if (next === self) this.lead',
     replace: 'if (next !== undefined) this.lead',
-    test: 'test/unit/store/replication/crashed-leader.test.ts'
+    test: 'test/unit/store/server/replication/crashed-leader.test.ts'
   },
   {
     name: 'the first leader of a generation need not have its base',
@@ -783,7 +783,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/election.ts',
     find: '|| !hasBase || view?.live',
     replace: '|| view?.live',
-    test: 'test/unit/store/replication/inherited-ballot.test.ts'
+    test: 'test/unit/store/server/replication/inherited-ballot.test.ts'
   },
   {
     name: 'an inherited ballot is sent before it is durable',
@@ -791,7 +791,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/replica.ts',
     find: 'disk.persist([], () => {',
     replace: 'if (inherited) leader.start(now, true); else disk.persist([], () => {',
-    test: 'test/unit/store/replication/inherited-ballot.test.ts'
+    test: 'test/unit/store/server/replication/inherited-ballot.test.ts'
   },
   {
     name: 'a restarted store starts its inherited ballot again',
@@ -800,7 +800,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     find: 'if (!force && this.expected() !== self) return\n',
     replace:
       'if (!force && this.expected() !== self) return\nif (highestBallot.attempt === 0 && highestBallot.store === self && state.hasBase) { this.#host.startLeading(now, highestBallot, true); return }\n',
-    test: 'test/unit/store/replication/inherited-ballot.test.ts'
+    test: 'test/unit/store/server/replication/inherited-ballot.test.ts'
   },
   {
     name: 'a confirmation names a lease before the promise is durable',
@@ -808,7 +808,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/follower.ts',
     find: 'if (this.#disk.promiseDurable) respond()',
     replace: 'if (this.#state.group !== undefined) respond()',
-    test: 'test/unit/store/replication/inherited-ballot.test.ts'
+    test: 'test/unit/store/server/replication/inherited-ballot.test.ts'
   },
   {
     name: 'an abandoned full transfer is kept',
@@ -816,7 +816,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/replica.ts',
     find: 'this.receiver.tick()',
     replace: '',
-    test: 'test/sim/store/drain.test.ts'
+    test: 'test/sim/store/operations/drain.test.ts'
   },
   {
     name: 'a delta has no limit on its keys',
@@ -824,7 +824,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/log/delta.ts',
     find: ' || keys.size > DELTA_KEYS_MAX',
     replace: '',
-    test: 'test/unit/store/replication/message-limits.test.ts'
+    test: 'test/unit/store/server/replication/message-limits.test.ts'
   },
   {
     name: 'a receiver never compacts its catch-up entries',
@@ -832,7 +832,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/receiver.ts',
     find: 'writes.push(...partial.data.compact())',
     replace: '',
-    test: 'test/unit/store/replication/transfer/handover.test.ts'
+    test: 'test/unit/store/server/replication/transfer/handover.test.ts'
   },
   {
     name: 'a transfer keeps its permit while the receiver is silent',
@@ -840,7 +840,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/sender.ts',
     find: 'if (!this.#isComplete) this.#releasePermit()',
     replace: '',
-    test: 'test/unit/store/replication/transfer/next-group.test.ts'
+    test: 'test/unit/store/server/replication/transfer/next-group.test.ts'
   },
   {
     name: 'catch-up messages have no window',
@@ -848,7 +848,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/catch-up-stream.ts',
     find: 'if (!this.#hasRoom(from, to)) return',
     replace: '',
-    test: 'test/unit/store/replication/transfer/handover.test.ts'
+    test: 'test/unit/store/server/replication/transfer/handover.test.ts'
   },
   {
     name: 'promises are not synced with durability os',
@@ -856,7 +856,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/state/disk.ts',
     find: "synced || change === 'more' || ",
     replace: '',
-    test: 'test/unit/store/replication/state/disk.test.ts'
+    test: 'test/unit/store/server/replication/state/disk.test.ts'
   },
   {
     name: 'a store that lost power counts as having a complete log',
@@ -864,7 +864,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/protocol/cluster/promise-quorum.ts',
     find: 'if (doubted !== true) complete++',
     replace: 'complete++',
-    test: 'test/sim/store/power.test.ts'
+    test: 'test/sim/store/failures/power.test.ts'
   },
   {
     name: 'a majority that lost power elects a leader alone',
@@ -872,7 +872,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/protocol/cluster/promise-quorum.ts',
     find: 'complete > members - majority)',
     replace: '(complete > members - majority || all - complete >= majority))',
-    test: 'test/sim/store/power.test.ts'
+    test: 'test/sim/store/failures/power.test.ts'
   },
   {
     name: 'a receiver gets entries that no disk has synced',
@@ -880,7 +880,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/catch-up-stream.ts',
     find: 'const stable = Math.min(data.commit, members.stableIndex)',
     replace: 'const stable = data.commit',
-    test: 'test/unit/store/replication/transfer/unsynced-entries.test.ts'
+    test: 'test/unit/store/server/replication/transfer/unsynced-entries.test.ts'
   },
   {
     name: 'a full transfer reflects entries that no disk has synced',
@@ -888,7 +888,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/sender.ts',
     find: 'if (this.#term.members.stableIndex >= seq) then()',
     replace: 'if (seq > 0) then()',
-    test: 'test/unit/store/replication/transfer/unsynced-entries.test.ts'
+    test: 'test/unit/store/server/replication/transfer/unsynced-entries.test.ts'
   },
   {
     name: 'a stop sign counts unsynced acks',
@@ -896,7 +896,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/handover.ts',
     find: 'const holders = present.filter(store => this.#hasSynced(store, data.log.last))',
     replace: 'const holders = present.filter(store => this.#matchIndex(store) >= data.log.last)',
-    test: 'test/unit/store/replication/synced-log.test.ts'
+    test: 'test/unit/store/server/replication/synced-log.test.ts'
   },
   {
     name: 'a handover stops waiting for a full transfer in progress',
@@ -904,7 +904,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/handover.ts',
     find: ' || this.#isReceiving(now, store)',
     replace: '',
-    test: 'test/unit/store/replication/transfer/handover.test.ts'
+    test: 'test/unit/store/server/replication/transfer/handover.test.ts'
   },
   {
     name: 'a stop sign does not wait for the sync barrier',
@@ -912,7 +912,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/handover.ts',
     find: 'if (holders.length < present.length && this.#logBarrier(now, pause, present)) return false',
     replace: 'if (holders.length < present.length) this.#logBarrier(now, pause, present)',
-    test: 'test/unit/store/replication/synced-log.test.ts'
+    test: 'test/unit/store/server/replication/synced-log.test.ts'
   },
   {
     name: 'a log counts as complete without an entry of the current ballot',
@@ -920,7 +920,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/follower.ts',
     find: ' && this.#hasEntry(ballot, seq)',
     replace: '',
-    test: 'test/unit/store/replication/leader/candidacy.test.ts'
+    test: 'test/unit/store/server/replication/leader/candidacy.test.ts'
   },
   {
     name: 'a log counts as complete although the leader addresses an earlier incarnation',
@@ -928,7 +928,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/follower.ts',
     find: ' && message.incarnation === incarnation',
     replace: '',
-    test: 'test/unit/store/replication/leader/candidacy.test.ts'
+    test: 'test/unit/store/server/replication/leader/candidacy.test.ts'
   },
   {
     name: 'a lease holder ignores clock drift',
@@ -936,7 +936,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/state/leases.ts',
     find: 'asked.at + ms * (1 - this.options.leaseDriftPercent / 100)',
     replace: 'asked.at + ms',
-    test: 'test/unit/store/replication/state/leases.test.ts'
+    test: 'test/unit/store/server/replication/state/leases.test.ts'
   },
   {
     name: 'a new leader ignores clock drift while it waits for leases',
@@ -944,7 +944,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/guards/read-lease.ts',
     find: 'const factor = 1 + leases.options.leaseDriftPercent / 100',
     replace: 'const factor = 1',
-    test: 'test/unit/store/replication/state/leases.test.ts'
+    test: 'test/unit/store/server/replication/state/leases.test.ts'
   },
   {
     name: 'a forgotten lease ends once any member has acknowledged the ballot',
@@ -952,7 +952,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/guards/read-lease.ts',
     find: 'group.members.every(member => member === self || ',
     replace: 'group.members.some(member => ',
-    test: 'test/unit/store/replication/state/leases.test.ts'
+    test: 'test/unit/store/server/replication/state/leases.test.ts'
   },
   {
     name: 'a command is logged although a key that it read has changed',
@@ -967,7 +967,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/writes.ts',
     find: 'reads.length + ranges.length === 0 || compareBallots(ballot, this.#term.ballot) === 0',
     replace: 'compareBallots(ballot, ballot) === 0',
-    test: 'test/unit/store/commands/entries.test.ts'
+    test: 'test/unit/store/server/commands/entries.test.ts'
   },
   {
     name: 'a command finds a key absent that was applied during its read',
@@ -975,7 +975,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/command-reads.ts',
     find: '!stored.has(key) &&',
     replace: '!stored.has(key) && missing.length < 0 &&',
-    test: 'test/unit/store/commands/entries.test.ts'
+    test: 'test/unit/store/server/commands/entries.test.ts'
   },
   {
     name: 'a command ignores uncommitted entries',
@@ -983,7 +983,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/command-reads.ts',
     find: 'const latest = this.#conditions.latest(key)',
     replace: 'const latest = this.#term.data.unappliedChange(key)',
-    test: 'test/unit/store/commands/entries.test.ts'
+    test: 'test/unit/store/server/commands/entries.test.ts'
   },
   {
     name: 'a keys-only entry forgets its command result',
@@ -991,7 +991,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/log/entries.ts',
     find: '(stripped.body.outcome?.length ?? 0) > OUTCOME_KEPT_BYTES_MAX',
     replace: '(stripped.body.outcome?.length ?? 0) > 0',
-    test: 'test/unit/store/commands/entries.test.ts'
+    test: 'test/unit/store/server/commands/entries.test.ts'
   },
   {
     name: 'a derived summary forgets its command result',
@@ -999,7 +999,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/log/entry-summary.ts',
     find: '...(outcome !== undefined && { outcome: new Uint8Array(outcome) })',
     replace: '...(outcome !== undefined && {})',
-    test: 'test/unit/store/log/outcome-layout.test.ts'
+    test: 'test/unit/store/server/log/outcome-layout.test.ts'
   },
   {
     name: 'a store that gets a slot later starts the first generation with no data',
@@ -1007,7 +1007,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/replica.ts',
     find: 'view.genesis.members.includes(state.self)',
     replace: 'view.slots.includes(state.self)',
-    test: 'test/unit/store/replication/leader/leader.test.ts'
+    test: 'test/unit/store/server/replication/leader/leader.test.ts'
   },
   {
     name: 'a receiver accepts a transfer from a store with another placement',
@@ -1015,6 +1015,6 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/receiver.ts',
     find: 'view.digest !== message.digest',
     replace: 'view.digest !== view.digest',
-    test: 'test/unit/store/replication/transfer/handover.test.ts'
+    test: 'test/unit/store/server/replication/transfer/handover.test.ts'
   }
 ]

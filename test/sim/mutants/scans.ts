@@ -3,11 +3,11 @@ import type { Mutant } from './mutant.ts'
 
 const SERVER = {
   file: 'store/server/partitions/reads/scan-server.ts',
-  test: 'test/unit/store/partitions/scan-server.test.ts'
+  test: 'test/unit/store/server/partitions/reads/scan-server.test.ts'
 }
 const READER = {
   file: 'store/server/storage/reads/page-reader.ts',
-  test: 'test/unit/store/storage/reads/page-reader.test.ts'
+  test: 'test/unit/store/server/storage/reads/page-reader.test.ts'
 }
 const MERGE = { file: 'store/client/ranges/scan.ts', test: 'test/unit/store/client/ranges/scan.test.ts' }
 
@@ -145,7 +145,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/directory/migration.ts',
     find: 'await deleteRange(database, clock, ranges.index)',
     replace: '',
-    test: 'test/unit/store/storage/directory/migration.test.ts'
+    test: 'test/unit/store/server/storage/directory/migration.test.ts'
   },
   {
     ...MERGE,

@@ -1,13 +1,13 @@
 /** Mutants of scrubbing, and of changes to the number of replicas. */
 import { type Mutant, mutantsOf } from './mutant.ts'
 
-const SCRUB = 'test/sim/store/scrub.test.ts'
-const REPLICA_COUNT = 'test/sim/store/replica-count.test.ts'
-const VERIFICATION = 'test/unit/store/replication/transfer/verification.test.ts'
-const NEXT_GROUP = 'test/unit/store/replication/transfer/next-group.test.ts'
+const SCRUB = 'test/sim/store/failures/scrub.test.ts'
+const REPLICA_COUNT = 'test/sim/store/rebalance/replica-count.test.ts'
+const VERIFICATION = 'test/unit/store/server/replication/transfer/verification.test.ts'
+const NEXT_GROUP = 'test/unit/store/server/replication/transfer/next-group.test.ts'
 const HANDOVER = 'store/server/replication/transfer/handover.ts'
 const RESIZE = 'test/unit/ring/resize.test.ts'
-const DAMAGED = 'test/process/damaged-directories.test.ts'
+const DAMAGED = 'test/process/storage/damaged-directories.test.ts'
 const MISPLACED = { rule: 'D7', file: 'store/server/storage/leveldb/misplaced-versions.ts', test: DAMAGED }
 const LOOKUPS = { rule: 'D8', file: 'store/server/storage/reads/lookup-check.ts', test: DAMAGED }
 const undone = mutantsOf('undone writes')
@@ -124,7 +124,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/sender.ts',
     find: 'first && this.#progress === undefined',
     replace: 'first',
-    test: 'test/unit/store/replication/transfer/copies.test.ts'
+    test: 'test/unit/store/server/replication/transfer/copies.test.ts'
   },
   {
     name: 'verification: a forced store releases the other replicas at once',
@@ -188,7 +188,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/sender.ts',
     find: 'if (this.#state.quotas.isFull(this.target) && !this.#isReading) this.#releasePermit()',
     replace: '',
-    test: 'test/sim/store/space.test.ts'
+    test: 'test/sim/store/rebalance/space.test.ts'
   },
   {
     name: 'scrub: LevelDB opens a damaged table',
@@ -196,7 +196,7 @@ export const SCRUB_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/leveldb/level-storage.ts',
     find: 'if (remaining !== undefined) throw',
     replace: 'if (remaining === null) throw',
-    test: 'test/unit/store/storage/leveldb/level-tables.test.ts'
+    test: 'test/unit/store/server/storage/leveldb/level-tables.test.ts'
   },
   {
     name: 'scrub: a damaged store stops while another member of its group is absent',

@@ -24,7 +24,7 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
     file: 'store/protocol/service/service-owners.ts',
     find: '? reassign(before, open)',
     replace: '? assign(partitions, open)',
-    test: 'test/unit/store/protocol/service-owners.test.ts'
+    test: 'test/unit/store/protocol/service/service-owners.test.ts'
   },
   {
     name: 'folded owners: the switch to level 5 moves partitions',
@@ -32,7 +32,7 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
     file: 'store/protocol/service/service-owners.ts',
     find: ': assign(partitions, open)',
     replace: ': reassign(Array.from({ length: partitions }), open)',
-    test: 'test/unit/store/protocol/service-owners.test.ts'
+    test: 'test/unit/store/protocol/service/service-owners.test.ts'
   },
   {
     name: 'folded owners: the agreed state has them below level 5',
@@ -40,7 +40,7 @@ export const SERVICE_MUTANTS: readonly Mutant[] = [
     file: 'store/protocol/agreed-state.ts',
     find: 'if (state.controls.level < OWNERSHIP_LEVEL) return state',
     replace: '',
-    test: 'test/unit/store/protocol/service-owners.test.ts'
+    test: 'test/unit/store/protocol/service/service-owners.test.ts'
   },
   {
     name: 'folded owners: an instance ignores them',

@@ -1,7 +1,7 @@
 /** Mutants of the code that sets sick stores aside. */
 import type { Mutant } from './mutant.ts'
 
-const SICK = { rule: 'S32', test: 'test/sim/store/sick-stores.test.ts' } as const
+const SICK = { rule: 'S32', test: 'test/sim/store/liveness/sick-stores.test.ts' } as const
 
 export const SICK_STORE_MUTANTS: readonly Mutant[] = [
   {

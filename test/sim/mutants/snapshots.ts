@@ -1,10 +1,10 @@
 /** Mutants of snapshots. The rules are in store/docs/internals/snapshots.md, and S39 in storage.md beside it. */
 import type { Mutant } from './mutant.ts'
 
-const SIMULATED = 'test/sim/store/snapshots.test.ts'
-const PINS = 'test/unit/store/storage/reads/pin.test.ts'
-const UNDO = 'test/unit/store/storage/reads/undo-log.test.ts'
-const GUARDED = 'test/unit/store/storage/leveldb/snapshot-guard.test.ts'
+const SIMULATED = 'test/sim/store/data/snapshots.test.ts'
+const PINS = 'test/unit/store/server/storage/reads/pin.test.ts'
+const UNDO = 'test/unit/store/server/storage/reads/undo-log.test.ts'
+const GUARDED = 'test/unit/store/server/storage/leveldb/snapshot-guard.test.ts'
 const GUARD = 'store/server/storage/leveldb/snapshot-guard.ts'
 const UNDO_LOG = 'store/server/storage/reads/undo-log.ts'
 const UNDO_LAYER = 'store/server/storage/reads/undo-layer.ts'

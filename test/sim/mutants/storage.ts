@@ -8,7 +8,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/setup/data-directory.ts',
     find: 'await lock()\nconst guard',
     replace: 'const guard',
-    test: 'test/process/directory-lock.test.ts'
+    test: 'test/process/storage/directory-lock.test.ts'
   },
   {
     name: "directory: another container's lock is ignored",
@@ -16,7 +16,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/locks/directory-lock.ts',
     find: 'if (result === false) throw lockedError(directory, false)',
     replace: '',
-    test: 'test/process/directory-lock.test.ts'
+    test: 'test/process/storage/directory-lock.test.ts'
   },
   {
     name: 'manifest: the compaction pointers of different levels replace each other',
@@ -24,7 +24,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/leveldb/level-manifest.ts',
     find: 'keyOf(tag, level)',
     replace: 'keyOf(tag)',
-    test: 'test/unit/store/storage/leveldb/manifest-history.test.ts'
+    test: 'test/unit/store/server/storage/leveldb/manifest-history.test.ts'
   },
   {
     name: 'manifest: its replacement is not synced',
@@ -32,7 +32,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/leveldb/manifest-history.ts',
     find: 'await syncFile(file)',
     replace: '',
-    test: 'test/process/old-directory.test.ts'
+    test: 'test/process/upgrade/old-directory.test.ts'
   },
   {
     name: 'manifest: it is replaced while another program has it open',
@@ -40,7 +40,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/leveldb/manifest-history.ts',
     find: 'await requireUnlocked()',
     replace: '',
-    test: 'test/process/old-directory.test.ts'
+    test: 'test/process/upgrade/old-directory.test.ts'
   },
   {
     name: 'directory: a copy on the same machine counts as the original',
@@ -48,7 +48,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/setup/dev-copy.ts',
     find: 'home.path === here.path && home.inode === here.inode &&',
     replace: '',
-    test: 'test/process/dev-copy.test.ts'
+    test: 'test/process/storage/dev-copy.test.ts'
   },
   {
     name: 'directory: a development node that was moved counts as a copy',
@@ -56,7 +56,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/setup/dev-copy.ts',
     find: 'here.path || home.inode',
     replace: 'here.path && home.inode',
-    test: 'test/process/dev-copy.test.ts'
+    test: 'test/process/storage/dev-copy.test.ts'
   },
   {
     name: 'directory: the copy of a development cluster ignores a running original',
@@ -64,7 +64,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/setup/dev-copy.ts',
     find: 'if (original !== undefined)',
     replace: 'if (false)',
-    test: 'test/process/dev-copy.test.ts'
+    test: 'test/process/storage/dev-copy.test.ts'
   },
   {
     name: 'directory: an original starts beside a waiting copy',
@@ -72,7 +72,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/setup/data-directory.ts',
     find: 'await copyCheck.refuseOriginal()',
     replace: '',
-    test: 'test/process/dev-copy.test.ts'
+    test: 'test/process/storage/dev-copy.test.ts'
   },
   {
     name: 'directory: a socket file counts as the lock although a rival listens',
@@ -80,7 +80,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/locks/socket-files.ts',
     find: ' && !(await hasRival(stem, own))',
     replace: '',
-    test: 'test/process/socket-files.test.ts'
+    test: 'test/process/storage/socket-files.test.ts'
   },
   {
     name: 'storage: the writer continues after a failed write',
@@ -95,7 +95,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/wal/writer.ts',
     find: 'journal.commit(sync)',
     replace: 'journal.commit(false)',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: "storage: an empty batch writes an unsynced frame with durability 'sync'",
@@ -110,7 +110,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/segments/retention.ts',
     find: '(isUrgent || garbage >= budget)',
     replace: 'isUrgent',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: a snapshot omits expiry times',
@@ -118,7 +118,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/reads/reader.ts',
     find: 'seqIn(record), expiresIn(record),',
     replace: 'seqIn(record), undefined,',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: a failed start binds the directory to its cluster name',
@@ -134,7 +134,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/database/frame-backlog.ts',
     find: 'if (frames.length === 0) return',
     replace: 'if (frames.length < 2) return',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: a checkpoint does not sync the log',
@@ -142,7 +142,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/database/store-index.ts',
     find: ', this.#components.syncLog()])',
     replace: '])',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: a segment ends without a sync',
@@ -150,7 +150,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/wal/wal.ts',
     find: '[sync || isLast, this.hasUnsynced]',
     replace: '[sync, this.hasUnsynced]',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: a synced frame does not cover the frames before it',
@@ -158,7 +158,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/wal/wal.ts',
     find: 'if (isSynced && hadUnsynced) await this.#sync(true)',
     replace: '',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: recovery trusts a frame whose sync has failed',
@@ -166,7 +166,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/wal/wal.ts',
     find: 'unproven.bytes.length > 0',
     replace: 'unproven.bytes.length < 0',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: a sync counts although an overlapping sync has failed',
@@ -174,7 +174,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/wal/wal.ts',
     find: 'this.#syncs.then(',
     replace: 'Promise.resolve().then(',
-    test: 'test/unit/store/storage/engine-faults.test.ts'
+    test: 'test/unit/store/server/storage/engine-faults.test.ts'
   },
   {
     name: 'storage: damage before a synced frame is truncated as a torn tail',
@@ -182,7 +182,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/wal/wal.ts',
     find: ' || wasSynced(bytes, { salt, ...position })',
     replace: '',
-    test: 'test/unit/store/storage/engine-faults.test.ts'
+    test: 'test/unit/store/server/storage/engine-faults.test.ts'
   },
   {
     name: 'storage: a missing old segment is not detected',
@@ -190,7 +190,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/engine.ts',
     find: '      checkSegments(table, sizes, checkpoint)',
     replace: '',
-    test: 'test/unit/store/storage/engine-faults.test.ts'
+    test: 'test/unit/store/server/storage/engine-faults.test.ts'
   },
   {
     name: 'storage: a truncation does not reach into earlier segments after a restart',
@@ -198,7 +198,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/database/log-index.ts',
     find: 'this.#start(log, segment, from)',
     replace: '',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: the collector deletes segments with unapplied entries',
@@ -206,7 +206,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/engine.ts',
     find: 'state?.dataId === dataId && seq > state.applied',
     replace: 'false',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: the collector does not announce that values are gone',
@@ -214,7 +214,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/collector.ts',
     find: 'for (const entry of index.logs.lastEntriesIn(segment)) dropValues(entry)',
     replace: '',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: the collector moves an overwritten value',
@@ -222,7 +222,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/collector.ts',
     find: ' && pointer.segment === from && pointer.offset === offset',
     replace: '',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: the collector does not sync the values that it moves',
@@ -230,7 +230,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/collector.ts',
     find: 'start, false), true)',
     replace: 'start, false), false)',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: the collector does not wait for a checkpoint',
@@ -238,7 +238,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/collector.ts',
     find: 'await index.checkpoint()',
     replace: '',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: a segment is deleted during a read',
@@ -246,7 +246,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/engine.ts',
     find: 'await this.#values.drain()',
     replace: '',
-    test: 'test/unit/store/storage/engine-faults.test.ts'
+    test: 'test/unit/store/server/storage/engine-faults.test.ts'
   },
   {
     name: 'storage: the migration commits before it copies the logs',
@@ -255,7 +255,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     find: 'await createLog(engineComponents, options)',
     replace:
       'await translateWriteErrors(directory, writeIdentity(database, identity)); await createLog(engineComponents, options)',
-    test: 'test/unit/store/storage/directory/migration.test.ts'
+    test: 'test/unit/store/server/storage/directory/migration.test.ts'
   },
   {
     name: 'storage: the migration skips unapplied entries',
@@ -263,7 +263,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/directory/migration.ts',
     find: 'next: compactedIndex + 1, last })',
     replace: 'next: compactedIndex + 1, last: applied })',
-    test: 'test/unit/store/storage/directory/migration.test.ts'
+    test: 'test/unit/store/server/storage/directory/migration.test.ts'
   },
   {
     name: 'storage: the migration keeps the leftovers of an interrupted attempt',
@@ -271,7 +271,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/directory/migration.ts',
     find: '  await discardLog(components)\n',
     replace: '',
-    test: 'test/unit/store/storage/directory/migration.test.ts'
+    test: 'test/unit/store/server/storage/directory/migration.test.ts'
   },
   {
     name: 'storage: recovery applies the first entry that was logged at an index',
@@ -279,7 +279,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/reads/entry-finder.ts',
     find: 'this.#replayed.get(key)!.set(seq,',
     replace: 'if (!this.#replayed.get(key)!.has(seq)) this.#replayed.get(key)!.set(seq,',
-    test: 'test/unit/store/storage/wal/entry-finder.test.ts'
+    test: 'test/unit/store/server/storage/reads/entry-finder.test.ts'
   },
   {
     name: 'storage: recovery applies a stored entry that a later segment has replaced',
@@ -287,7 +287,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/reads/entry-finder.ts',
     find: 'seq >= from && seq < end',
     replace: 'seq >= from',
-    test: 'test/unit/store/storage/engine-faults.test.ts'
+    test: 'test/unit/store/server/storage/engine-faults.test.ts'
   },
   {
     name: 'storage: recovery looks for the entries of records that the checkpoint covers',
@@ -295,7 +295,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/reads/entry-finder.ts',
     find: 'if (!isNew) return []',
     replace: '',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: recovery misses an entry that the first frame of a segment applies',
@@ -304,7 +304,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     find: 'if (replayed !== undefined) return replayed',
     replace:
       'if (replayed !== undefined) { if (this.#components.table.get(replayed.segment) === undefined) throw damaged("an entry is missing"); return replayed }',
-    test: 'test/unit/store/storage/engine-faults.test.ts'
+    test: 'test/unit/store/server/storage/engine-faults.test.ts'
   },
   {
     name: 'storage: recovery logs the runs that a follower has not taken',
@@ -312,7 +312,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/wal/frames.ts',
     find: 'if (cursor.dataId !== NOT_LOGGED) while',
     replace: 'while',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: an applied record is written at level 1',
@@ -320,7 +320,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/wal/journal.ts',
     find: 'this.level >= BLOCK_LEVEL ?',
     replace: 'true ?',
-    test: 'test/unit/store/storage/engine-faults.test.ts'
+    test: 'test/unit/store/server/storage/engine-faults.test.ts'
   },
   {
     name: 'storage: the collector finds no values in entries with TTLs or results',
@@ -328,7 +328,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/collector.ts',
     find: 'if (bodyEnd - bodyStart < valueBytesMin) return',
     replace: 'if (bodyEnd - bodyStart < valueBytesMin || frame[bodyStart] === 0) return',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: a value that was read before its checkpoint gets no expiry record',
@@ -336,7 +336,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/database/update-builder.ts',
     find: 'if (record !== null) this.#indexExpiry(replica, name, record, 0)',
     replace: '',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: the checksums of frames and entries omit very large values',
@@ -344,7 +344,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/base/checksum.ts',
     find: ' ^ checksum) >>> 0',
     replace: ') >>> 0',
-    test: 'test/unit/store/storage/wal/large-values.test.ts'
+    test: 'test/unit/store/server/storage/wal/large-values.test.ts'
   },
   {
     name: 'storage: very large values are hashed once at level 1',
@@ -352,7 +352,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/wal/journal.ts',
     find: 'this.level >= BLOCK_LEVEL && form.complete',
     replace: 'form.complete',
-    test: 'test/unit/store/storage/wal/large-values.test.ts'
+    test: 'test/unit/store/server/storage/wal/large-values.test.ts'
   },
   {
     name: 'storage: a deletion does not wait for a checkpoint',
@@ -360,7 +360,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/database/deleter.ts',
     find: 'await this.#components.index.checkpoint()',
     replace: '',
-    test: 'test/unit/store/storage/database/deleter.test.ts'
+    test: 'test/unit/store/server/storage/database/deleter.test.ts'
   },
   {
     name: 'storage: a deletion skips the rest of a replica that takes several steps',
@@ -368,7 +368,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/database/deleter.ts',
     find: 'if (rest.length > 0)',
     replace: 'if (rest.length > 3)',
-    test: 'test/unit/store/storage/database/deleter.test.ts'
+    test: 'test/unit/store/server/storage/database/deleter.test.ts'
   },
   {
     name: 'storage: a compaction pays only for its range',
@@ -376,7 +376,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/database/compactor.ts',
     find: 'this.#priceOf(bytes) - this.#balance',
     replace: '0',
-    test: 'test/unit/store/storage/database/compactor.test.ts'
+    test: 'test/unit/store/server/storage/database/compactor.test.ts'
   },
   {
     name: 'storage: a compaction that exceeds its price leaves no debt',
@@ -384,7 +384,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/database/compactor.ts',
     find: 'price) - written',
     replace: 'price) - Math.min(price, written)',
-    test: 'test/unit/store/storage/database/compactor.test.ts'
+    test: 'test/unit/store/server/storage/database/compactor.test.ts'
   },
   {
     name: 'storage: a restart does not finish deletions',
@@ -392,7 +392,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/engine.ts',
     find: 'await this.deleter.run()',
     replace: '',
-    test: 'test/unit/store/storage/database/deleter.test.ts'
+    test: 'test/unit/store/server/storage/database/deleter.test.ts'
   },
   {
     name: 'storage: deletions wait although the disk is short of space',
@@ -400,7 +400,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/engine.ts',
     find: 'return this.#isShortOfSpace || this.#replicas === 0',
     replace: 'return this.#replicas === 0',
-    test: 'test/unit/store/storage/database/deleter.test.ts'
+    test: 'test/unit/store/server/storage/database/deleter.test.ts'
   },
   {
     name: 'storage: deletions wait although the node has no replica left',
@@ -408,7 +408,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/engine.ts',
     find: 'return this.#isShortOfSpace || this.#replicas === 0',
     replace: 'return this.#isShortOfSpace',
-    test: 'test/unit/store/storage/database/deleter.test.ts'
+    test: 'test/unit/store/server/storage/database/deleter.test.ts'
   },
   {
     name: 'storage: deletions ignore the work limit',
@@ -416,7 +416,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/partitions/host.ts',
     find: 'paceDeletion: records => this.#waker.paceDeletion(records),',
     replace: '',
-    test: 'test/sim/store/deletions.test.ts'
+    test: 'test/sim/store/data/deletions.test.ts'
   },
   {
     name: 'storage: deletions do not count towards the work limit',
@@ -424,7 +424,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/partitions/transfers/transfer-waker.ts',
     find: '{ bytes: 0, records, replicas: 0 }',
     replace: '{ bytes: 0, records: 0 * records, replicas: 0 }',
-    test: 'test/sim/store/deletions.test.ts'
+    test: 'test/sim/store/data/deletions.test.ts'
   },
   {
     name: 'storage: the highest key of a replica is overwritten without a read',
@@ -432,7 +432,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/database/stored-replicas.ts',
     find: 'name <= keys.highest',
     replace: 'name < keys.highest',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: a slot still counts as empty after a record is stored in it',
@@ -440,7 +440,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/database/stored-replicas.ts',
     find: 'return emptySlots.delete(name)',
     replace: 'return emptySlots.has(name)',
-    test: 'test/unit/store/storage/database/stored-replicas.test.ts'
+    test: 'test/unit/store/server/storage/database/stored-replicas.test.ts'
   },
   {
     name: 'storage: the key index forgets the other replica of a partition',
@@ -448,7 +448,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/database/stored-replicas.ts',
     find: '?.size === 1',
     replace: '?.size !== 0',
-    test: 'test/unit/store/storage/database/deleter.test.ts'
+    test: 'test/unit/store/server/storage/database/deleter.test.ts'
   },
   {
     name: 'storage: a restart takes the stored replicas for empty',
@@ -456,6 +456,6 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/database/stored-replicas.ts',
     find: 'highest: UNKNOWN',
     replace: 'highest: UNKNOWN.slice(1)',
-    test: 'test/unit/store/storage/engine-crashes.test.ts'
+    test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   }
 ]

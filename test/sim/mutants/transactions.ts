@@ -20,14 +20,14 @@ const EXCHANGE = 'store/server/node/calls/call-exchange.ts'
 const PARTITION_CALLS = 'store/server/node/calls/partition-calls.ts'
 const SCAN_SERVER = 'store/server/partitions/reads/scan-server.ts'
 
-const STAGED = 'test/unit/store/replication/leader/transactions/transactions.test.ts'
-const STAGED_READS = 'test/unit/store/replication/leader/transactions/reads.test.ts'
-const READS = 'test/sim/store/atomic-reads.test.ts'
-const EXCHANGED = 'test/unit/store/node/call-exchange.test.ts'
-const BLOCKS = 'test/sim/store/call-blocks.test.ts'
-const TRIPS = 'test/sim/store/transaction-trips.test.ts'
-const UNRELATED = 'test/sim/store/unrelated-failure.test.ts'
-const SCANS = 'test/unit/store/partitions/scan-server.test.ts'
+const STAGED = 'test/unit/store/server/replication/leader/transactions/transactions.test.ts'
+const STAGED_READS = 'test/unit/store/server/replication/leader/transactions/reads.test.ts'
+const READS = 'test/sim/store/data/atomic-reads.test.ts'
+const EXCHANGED = 'test/unit/store/server/node/calls/call-exchange.test.ts'
+const BLOCKS = 'test/sim/store/data/call-blocks.test.ts'
+const TRIPS = 'test/sim/store/costs/transaction-trips.test.ts'
+const UNRELATED = 'test/sim/store/failures/unrelated-failure.test.ts'
+const SCANS = 'test/unit/store/server/partitions/reads/scan-server.test.ts'
 
 const MUTANTS: readonly Mutant[] = [
   {
@@ -65,7 +65,7 @@ const MUTANTS: readonly Mutant[] = [
     file: 'store/client/transactions/commit.ts',
     find: 'Object.assign({ ifVersion }, write)',
     replace: 'write',
-    test: 'test/sim/store/transaction-costs.test.ts'
+    test: 'test/sim/store/costs/transaction-costs.test.ts'
   },
   {
     name: '2: a checked key is not locked',
@@ -423,7 +423,7 @@ const MUTANTS: readonly Mutant[] = [
     replace:
       'const one = (part: TransactionPart) => commit(runner, { steps: part.steps, parts: [part], startedAt }, options); ' +
       'if (parts.length > 1) return (await Promise.all(parts.map(one)))[0]; const home = parts[0]!.partition',
-    test: 'test/sim/store/list-append.test.ts'
+    test: 'test/sim/store/data/list-append.test.ts'
   },
   {
     name: 'a forced home that has lost its decision leaves the participant locked',
@@ -431,7 +431,7 @@ const MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/transactions/participant.ts',
     find: "if (response.kind !== 'resolved' || !response.aborted ||",
     replace: "if (response.kind !== 'resolved' || !response.aborted || response.forced === true ||",
-    test: 'test/sim/store/transactions.test.ts'
+    test: 'test/sim/store/data/transactions.test.ts'
   },
   {
     name: 'a check trusts a version that was overwritten while a client read it',
@@ -439,7 +439,7 @@ const MUTANTS: readonly Mutant[] = [
     file: `${LEADER}/conditions.ts`,
     find: 'this.#term.data.log.last !== commit',
     replace: 'this.#term.data.log.last < commit',
-    test: 'test/unit/store/replication/leader/conditions.test.ts'
+    test: 'test/unit/store/server/replication/leader/guards/conditions.test.ts'
   },
   {
     name: 'a decision that is not due at the first tick is never erased',
@@ -502,7 +502,7 @@ const MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/calls/call-block.ts',
     find: 'const message = validateMessage(fields)',
     replace: 'const message = fields as ReturnType<typeof validateMessage>',
-    test: 'test/unit/store/node/call-block.test.ts'
+    test: 'test/unit/store/server/node/calls/call-block.test.ts'
   },
   {
     name: 'call blocks: a prepare may name a record, or a key of another partition',
@@ -518,7 +518,7 @@ const MUTANTS: readonly Mutant[] = [
     file: PARTITION_CALLS,
     find: 'hintIn(response) !== relay.to',
     replace: 'hintIn(response) !== undefined',
-    test: 'test/sim/store/transactions.test.ts'
+    test: 'test/sim/store/data/transactions.test.ts'
   },
   {
     name: 'atomic reads: a response mixes memory and a later disk',

@@ -2,9 +2,9 @@
 import type { Mutant } from './mutant.ts'
 
 const LEVELS = 'store/protocol/cluster/levels.ts'
-const SIMULATION = 'test/sim/store/upgrade.test.ts'
-const LEVEL_FLOOR = 'test/sim/store/level-floor.test.ts'
-const LATER_RELEASES = 'test/unit/store/protocol/levels.test.ts'
+const SIMULATION = 'test/sim/store/upgrade/upgrade.test.ts'
+const LEVEL_FLOOR = 'test/sim/store/upgrade/level-floor.test.ts'
+const LATER_RELEASES = 'test/unit/store/protocol/cluster/levels.test.ts'
 
 export const UPGRADE_MUTANTS: readonly Mutant[] = [
   {
@@ -53,7 +53,7 @@ export const UPGRADE_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/level-recorder.ts',
     find: 'try { await this.#identity.update({ level })',
     replace: 'try { this.#advertise(level); await this.#identity.update({ level })',
-    test: 'test/unit/store/node/level-recorder.test.ts'
+    test: 'test/unit/store/server/node/level-recorder.test.ts'
   },
   {
     name: 'upgrade: a joiner advertises a level that is already in effect',

@@ -64,7 +64,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     file: 'store/client/calls/links.ts',
     find: 'unreachable.map(',
     replace: 'unreachable.slice(0, 0).map(',
-    test: 'test/sim/store/watches.test.ts'
+    test: 'test/sim/store/primitives/watches.test.ts'
   },
   {
     name: 'watch: heartbeat timeouts never grow',
@@ -72,7 +72,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     file: 'store/client/watch/subscriptions.ts',
     find: 'TIMEOUT_DOUBLINGS_MAX = 5',
     replace: 'TIMEOUT_DOUBLINGS_MAX = 0',
-    test: 'test/sim/store/watches.test.ts'
+    test: 'test/sim/store/primitives/watches.test.ts'
   },
   {
     name: 'watch: a truncated cursor is not checked',
@@ -112,7 +112,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/watch/publisher.ts',
     find: 'entryAt, data.commit, data.commit',
     replace: 'entryAt, data.log.last, data.commit',
-    test: 'test/unit/store/node/watch/publisher.test.ts'
+    test: 'test/unit/store/server/node/watch/publisher.test.ts'
   },
   {
     name: 'watch: a watch skips entries whose values were dropped',
@@ -120,7 +120,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/watch/entry-changes.ts',
     find: '? VALUES_DROPPED : undefined',
     replace: '? undefined : undefined',
-    test: 'test/unit/store/node/watch/publisher.test.ts'
+    test: 'test/unit/store/server/node/watch/publisher.test.ts'
   },
   {
     name: 'watch: a watch skips entries that have left memory',
@@ -128,7 +128,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/watch/stream.ts',
     find: 'if (this.#scanned[index]! < commit) this.#behind.add(partition) else if (unreported',
     replace: 'if (unreported',
-    test: 'test/unit/store/node/watch/publisher.test.ts'
+    test: 'test/unit/store/server/node/watch/publisher.test.ts'
   },
   {
     name: 'watch: a node ignores the credit of a stream',
@@ -136,7 +136,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/watch/stream.ts',
     find: 'this.#usedCredit + bytes <= this.#credit',
     replace: 'bytes >= 0',
-    test: 'test/unit/store/node/watch/publisher.test.ts'
+    test: 'test/unit/store/server/node/watch/publisher.test.ts'
   },
   {
     name: 'watch: small entries starve a large entry that waits for credit',
@@ -144,7 +144,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/watch/stream.ts',
     find: 'if (this.#blocked !== undefined && this.#blocked.partition !== partition) return false',
     replace: '',
-    test: 'test/unit/store/node/watch/publisher.test.ts'
+    test: 'test/unit/store/server/node/watch/publisher.test.ts'
   },
   {
     name: 'watch: a congested stream loses its batch',
@@ -152,7 +152,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/watch/stream.ts',
     find: 'this.#scanned[index] = this.#reported[index] = after',
     replace: 'this.#reported[index] = after',
-    test: 'test/unit/store/node/watch/publisher.test.ts'
+    test: 'test/unit/store/server/node/watch/publisher.test.ts'
   },
   {
     name: 'watch: a quiet watch is not told its position',
@@ -160,7 +160,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/watch/stream.ts',
     find: '|| unreported >= this.#options.progressEntries',
     replace: '',
-    test: 'test/unit/store/node/watch/publisher.test.ts'
+    test: 'test/unit/store/server/node/watch/publisher.test.ts'
   },
   {
     name: 'watch: heartbeats do not audit the leadership',
@@ -168,7 +168,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/watch/handler.ts',
     find: 'this.#publisher.audit(open.heartbeatMs * AUDIT_SHARE)',
     replace: '',
-    test: 'test/sim/store/watches.test.ts'
+    test: 'test/sim/store/primitives/watches.test.ts'
   },
   {
     name: 'watch: the streams of a silent client are kept',
@@ -176,7 +176,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     file: 'store/server/node/watch/handler.ts',
     find: '> 2 * open.heartbeatMs + EXPIRY_GRACE_MS',
     replace: '> Infinity',
-    test: 'test/sim/store/watches.test.ts'
+    test: 'test/sim/store/primitives/watches.test.ts'
   },
   {
     name: 'watch: any lease number vouches for a leader',
@@ -184,7 +184,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     file: 'store/server/partitions/reads/leader-verifier.ts',
     find: "=== 'confirmed'",
     replace: "!== 'pending'",
-    test: 'test/unit/store/partitions/leader-verifier.test.ts'
+    test: 'test/unit/store/server/partitions/reads/leader-verifier.test.ts'
   },
   {
     name: 'watch: a read confirms a verification that started after it',
@@ -192,7 +192,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     file: 'store/server/partitions/reads/leader-verifier.ts',
     find: 'if (next.size > 0) this.#read(partition, next)',
     replace: 'for (const later of next) this.#report(later, [partition], [])',
-    test: 'test/unit/store/partitions/leader-verifier.test.ts'
+    test: 'test/unit/store/server/partitions/reads/leader-verifier.test.ts'
   },
   {
     name: 'watch: a subscription joins a round that began before it arrived',
@@ -200,7 +200,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     file: 'store/server/partitions/reads/shared-verifier.ts',
     find: 'for (const request of requests) if',
     replace: 'for (const request of [...requests, ...this.#waiting]) if',
-    test: 'test/unit/store/partitions/shared-verifier.test.ts'
+    test: 'test/unit/store/server/partitions/reads/shared-verifier.test.ts'
   },
   {
     name: 'watch: the lookup of an unavailable partition keeps the others from being looked up',

@@ -1,10 +1,10 @@
 /** Mutants of the order of one client's writes (rule S19). */
 import type { Mutant } from './mutant.ts'
 
-const MODEL = 'test/sim/store/write-order.test.ts'
-const WAITS = 'test/sim/store/write-waits.test.ts'
-const PLACES = 'test/unit/store/commands/client-order.test.ts'
-const TURNS = 'test/unit/store/client/writes/write-order.test.ts'
+const MODEL = 'test/sim/store/data/write-order.test.ts'
+const WAITS = 'test/sim/store/rebalance/write-waits.test.ts'
+const PLACES = 'test/unit/store/server/commands/client-order.test.ts'
+const TURNS = 'test/unit/store/client/calls/write-order.test.ts'
 const NODE = 'store/server/commands/client-order.ts'
 const CLIENT = 'store/client/calls/write-order.ts'
 const CLEAR = 'store/client/ranges/clear.ts'
@@ -30,7 +30,7 @@ export const WRITE_ORDER_MUTANTS: readonly Mutant[] = [
     CLIENT,
     'if (this.#deferred.size > 0)',
     'if (false)',
-    'test/sim/store/shared-increments.test.ts'
+    'test/sim/store/data/shared-increments.test.ts'
   ),
   mutant('a parked command is overtaken', 'store/server/commands/runner.ts', 'else order.delayed(job)', ''),
   mutant('a write that waited too long for a lock loses its place', NODE, "code === 'NOT_READY' ||", ''),

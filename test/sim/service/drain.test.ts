@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest'
 import { delay } from '../../../membership/environment/index.ts'
 import type { StoreNode } from '../../../store/server/node/node.ts'
 import { createService } from '../../../store/service/create-service.ts'
-import { StoreCluster } from '../store/cluster.ts'
+import { StoreCluster } from '../store/harness/cluster.ts'
 import { addToAll, type Counter, counting, keysOf, logOf, lossesIn } from './hosts.ts'
 
 const PARTITIONS = 8

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { createService } from '../../../store/service/create-service.ts'
 import { seedsToRun } from '../../effort.ts'
-import { StoreCluster } from '../store/cluster.ts'
+import { StoreCluster } from '../store/harness/cluster.ts'
 import { addToAll, type Counter, counting } from './hosts.ts'
 import { OwnerWatch } from './owner-checker.ts'
 

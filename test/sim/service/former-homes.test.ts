@@ -7,7 +7,7 @@ import { homesKey, type StoredHomes } from '../../../store/protocol/service/home
 import { createTestWorld } from '../../../store/testing/index.ts'
 import { read } from '../../unit/repository.ts'
 import { addressOf } from '../membership/harness.ts'
-import { NEW, OLD, UpgradingCluster } from '../store/upgrading.ts'
+import { NEW, OLD, UpgradingCluster } from '../store/scenarios/upgrading.ts'
 import { counting, ServiceHosts } from './hosts.ts'
 
 type Store = StoredHomes['stores'][number]

@@ -12,7 +12,7 @@ import { createService } from '../../../store/service/create-service.ts'
 import type { Service } from '../../../store/service/service.ts'
 import { OwnerWatch } from './owner-checker.ts'
 import { keysOf } from './hosts.ts'
-import { StoreCluster } from '../store/cluster.ts'
+import { StoreCluster } from '../store/harness/cluster.ts'
 
 const SERVICE_PARTITIONS = 8
 const LEASE_MS = 2000

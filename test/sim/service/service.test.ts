@@ -10,7 +10,7 @@ import type { Simulation } from '../../../store/testing/world/simulation.ts'
 import { seedsToRun } from '../../effort.ts'
 import { addToAll, type Count, type Counter, counting, logOf, lossesIn } from './hosts.ts'
 import { runServiceScenario } from './scenario.ts'
-import { StoreCluster } from '../store/cluster.ts'
+import { StoreCluster } from '../store/harness/cluster.ts'
 import { LEVELS, levelTags } from '../../../store/protocol/cluster/levels.ts'
 
 // member-service.test.ts and ownership.test.ts run the same protocol with many more seeds, without the cost of a store.

@@ -1,9 +1,9 @@
 /** More seeds of the scenario that store.test.ts runs. */
 import { describe, expect, test } from 'vitest'
-import { levelPlanOf } from './level-plan.ts'
-import { clusterOptionsOf, SIZE_LARGE } from './scenario-options.ts'
-import { runStoreScenario } from './scenario.ts'
-import { testSeeds } from './seeds.ts'
+import { levelPlanOf } from './scenarios/level-plan.ts'
+import { clusterOptionsOf, SIZE_LARGE } from './scenarios/scenario-options.ts'
+import { runStoreScenario } from './scenarios/scenario.ts'
+import { testSeeds } from './scenarios/seeds.ts'
 
 const COUNT = 15
 const FIRST = 2

@@ -6,7 +6,7 @@
  * fails.
  */
 import { describe } from 'vitest'
-import { testSeeds } from './seeds.ts'
+import { testSeeds } from './scenarios/seeds.ts'
 
 describe('the store keeps its invariants', () => {
   testSeeds(1, 1)

@@ -1,7 +1,7 @@
 /** The type of a hand-written format's sample, and the values that samples share. */
 import type { StoreId } from '../../../membership/model/index.ts'
 import { decodeMessage, encodeMessage } from '../../../membership/transport/index.ts'
-import { runOf } from '../store/log/blocks.ts'
+import { runOf } from '../store/server/log/blocks.ts'
 
 /** A sample of a hand-written format. Once it is released, it never changes: add another instead. */
 export interface Sample {

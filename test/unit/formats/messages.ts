@@ -46,7 +46,7 @@ import type { LockRefusal, TakeInput } from '../../../store/protocol/records/loc
 import { ChangeReader, packEntry } from '../../../store/protocol/packed-changes.ts'
 import { decodeUserValue, encodeUserValue } from '../../../store/protocol/records/user-values.ts'
 import type { GroupMessage } from '../../../store/server/replication/protocol/messages.ts'
-import { blockOf, entriesOf } from '../store/log/blocks.ts'
+import { blockOf, entriesOf } from '../store/server/log/blocks.ts'
 import { ballot, computed, del, id, key, message, put, RUNS, type Sample, sample, value } from './format.ts'
 
 const header = { request: 11, cluster: 12 }

@@ -49,7 +49,7 @@ import {
 import { decodeIndexRecord, encodeIndexRecord } from '../../../store/server/storage/database/key-index.ts'
 import * as layout from '../../../store/server/storage/base/layout.ts'
 import type { Checkpoint } from '../../../store/server/storage/database/store-index.ts'
-import { blockOf, entriesOf } from '../store/log/blocks.ts'
+import { blockOf, entriesOf } from '../store/server/log/blocks.ts'
 import { ballot, computed, del, id, key, message, put, RUNS, type Sample, sample, value } from './format.ts'
 
 // The types below make the compiler ask for a sample of each new kind or field.

@@ -6,7 +6,7 @@ import { CHANNELS, createSecret, createWebSocketTransport } from '../../../membe
 import { type Commands, connect, CoterieLevel, createNode, createService } from '../../../store/index.ts'
 import { createTestWorld } from '../../../store/testing/index.ts'
 import { seedsToRun } from '../../effort.ts'
-import { SecuredCluster } from './access/cluster.ts'
+import { SecuredCluster } from './server/access/cluster.ts'
 
 const storage = new AsyncLocalStorage<string>()
 const as = <Result>(name: string, call: () => Result): Result => storage.run(name, call)

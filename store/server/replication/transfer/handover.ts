@@ -13,7 +13,7 @@
  * they have received.
  *
  * The leader recomputes its `Goal` at every step, even during a pause. These are the stages on the way to it, and
- * test/unit/store/replication/transcripts/handover.txt shows them at work:
+ * test/unit/store/server/replication/transcripts/handover.txt shows them at work:
  *
  *     from       to         when
  *     preparing  paused     the next leader or group has nearly caught up, and `retryAt` has passed

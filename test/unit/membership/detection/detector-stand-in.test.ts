@@ -1,6 +1,6 @@
 /**
  * Stand-ins for a blocked main thread (rule M10): their messages, when they answer, and how a detector uses the
- * answers. test/process/worker.test.ts covers the real threads.
+ * answers. test/process/embedding/worker.test.ts covers the real threads.
  *
  * Mutations caught: a stand-in answers while its main thread runs; a question is dropped at the first beat, or never; a
  * beat is missed; waiting questions are unbounded; a blocked thread counts as alive forever; stale answers are passed

@@ -2,7 +2,7 @@
 import { afterAll, afterEach, vi } from 'vitest'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { type Client, connect, startNode } from '../../../../store/index.ts'
-import { memoryDatabase as storage } from '../storage/store-harness.ts'
+import { memoryDatabase as storage } from '../server/storage/store-harness.ts'
 
 export const HOUR_MS = 3_600_000
 

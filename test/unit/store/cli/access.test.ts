@@ -1,6 +1,6 @@
 /** Tests `coterie secret`, `token` and `revoke`, and the credentials of the other commands. */
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { SecuredCluster } from '../access/cluster.ts'
+import { SecuredCluster } from '../server/access/cluster.ts'
 import { runInTerminal } from './terminal.ts'
 
 const cluster = new SecuredCluster()

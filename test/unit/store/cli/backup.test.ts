@@ -1,4 +1,7 @@
-/** The arguments and the output of `coterie backup` and `coterie restore`. test/process/backup.test.ts runs them. */
+/**
+ * The arguments and the output of `coterie backup` and `coterie restore`. test/process/operations/backup.test.ts runs
+ * them.
+ */
 import { describe, expect, test } from 'vitest'
 import { progressText } from '../../../../store/cli/commands/backup.ts'
 import { FIXTURE } from '../backup/scratch.ts'

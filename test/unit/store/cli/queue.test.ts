@@ -3,7 +3,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { Terminal } from '../../../../store/cli/base/command.ts'
 import { type Client, connect } from '../../../../store/index.ts'
 import { WAIT_TIMEOUT_MS } from '../../../../store/testing/verify/eventually.ts'
-import { SecuredCluster } from '../access/cluster.ts'
+import { SecuredCluster } from '../server/access/cluster.ts'
 import { runInTerminal } from './terminal.ts'
 
 const cluster = new SecuredCluster()

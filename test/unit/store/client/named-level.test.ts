@@ -3,7 +3,7 @@ import { createRequire } from 'node:module'
 import { afterAll } from 'vitest'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { CoterieLevel, startNode } from '../../../../store/index.ts'
-import { memoryDatabase as storage } from '../storage/store-harness.ts'
+import { memoryDatabase as storage } from '../server/storage/store-harness.ts'
 import { type Tape, tape } from '../../tape.ts'
 
 const abstractLevelSuite = createRequire(import.meta.url)('abstract-level/test') as (options: {

@@ -9,7 +9,7 @@ import { type ByteClient, KeyRoutes } from '../../../../store/http/data/keys.ts'
 import { errorResponse } from '../../../../store/http/base/responses.ts'
 import { Transfer } from '../../../../store/http/base/transfer.ts'
 import { ManualClock } from '../client/fixture.ts'
-import { eventually } from '../access/cluster.ts'
+import { eventually } from '../server/access/cluster.ts'
 
 const MIB = 1024 * 1024
 

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import { describe, test, type TestContext } from 'vitest'
 import { type Client, type ConnectOptions, createSecret, type NodeOptions } from '../../../../../store/index.ts'
-import { eventually, SecuredCluster } from '../../access/cluster.ts'
+import { eventually, SecuredCluster } from '../../server/access/cluster.ts'
 import { watch } from '../fixture.ts'
 
 const HOUR_MS = 3_600_000

@@ -17,7 +17,7 @@ import { compactable } from '../../../../../store/server/storage/database/compac
 import { BINARY, ranges } from '../../../../../store/server/storage/base/layout.ts'
 import { levelStorage } from '../../../../../store/server/storage/leveldb/level-storage.ts'
 import { UNDO_MEMORY_BYTES } from '../../../../../store/server/storage/reads/undo-log.ts'
-import { memoryDatabase } from '../../storage/store-harness.ts'
+import { memoryDatabase } from '../../server/storage/store-harness.ts'
 
 const withCode = (code: string): Error => expect.objectContaining({ code }) as Error
 

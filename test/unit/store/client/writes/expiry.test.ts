@@ -55,7 +55,7 @@ test('an expired value is absent from every kind of read, and a watch reports th
   while ((await db.sublevel('sub').get('x')) !== undefined) await delay(20)
 })
 
-// sim/store/expiry.test.ts checks that such a key outlives its former TTL.
+// sim/store/data/expiry.test.ts checks that such a key outlives its former TTL.
 test('a write without a TTL removes the TTL, and a TTL can be combined with a condition', async () => {
   const version = await db.putEntry('b', '1', { ttlMs: 3_600_000, ifAbsent: true })
   expect(await db.getEntry('b')).toHaveProperty('ttlMs')

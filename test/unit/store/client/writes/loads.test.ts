@@ -1,4 +1,6 @@
-/** When a client sends a batch as a load, and in which stream. test/sim/store/loads.test.ts has a whole cluster. */
+/**
+ * When a client sends a batch as a load, and in which stream. test/sim/store/data/loads.test.ts has a whole cluster.
+ */
 import { expect, test } from 'vitest'
 import { ORDERED_STREAM } from '../../../../../store/protocol/bundles.ts'
 import type { ClientRequest } from '../../../../../store/protocol/client-messages.ts'

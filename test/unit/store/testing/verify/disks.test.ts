@@ -32,8 +32,8 @@ import {
 import { openEngine } from '../../../../../store/server/storage/directory/open.ts'
 import { compareReplicas, type ReplicaComparison } from '../../../../../store/testing/verify/replica-comparison.ts'
 import { StoppedDirectory } from '../../../../../store/testing/verify/stopped-directory.ts'
-import { retryRecordsOf } from '../../replication/replica-harness.ts'
-import { commit, memoryDatabase, STILL } from '../../storage/store-harness.ts'
+import { retryRecordsOf } from '../../server/replication/replica-harness.ts'
+import { commit, memoryDatabase, STILL } from '../../server/storage/store-harness.ts'
 
 const DATA_ID = 3
 const bytes = (text: string): Uint8Array => Buffer.from(text)

@@ -1,0 +1,64 @@
+/** Counts the steps that a transaction sends, and the records that checkpoints read for it. */
+import { afterEach, expect, test, vi } from 'vitest'
+import { DataHandler } from '../../../../store/server/node/handlers/data-handler.ts'
+import { UpdateBuilder } from '../../../../store/server/storage/database/update-builder.ts'
+import { NEW, OLD, UpgradingCluster } from '../scenarios/upgrading.ts'
+
+const KEYS = Array.from({ length: 20 }, (_, number) => `key ${number}`)
+const puts = (value: string) => KEYS.map(key => ({ type: 'put', key, value }) as const)
+
+afterEach(() => void vi.restoreAllMocks())
+
+test.each([
+  { level: 5, release: OLD, isShort: false, steps: 2 * KEYS.length + 2 },
+  { level: 6, release: NEW, isShort: true, steps: KEYS.length + 2 }
+])('at level $level, a transaction that rewrites 20 keys and creates one has $steps steps', async expected => {
+  const handle = vi.spyOn(DataHandler.prototype, 'handle')
+  const cluster = await UpgradingCluster.of([NEW, NEW, expected.release])
+  const { simulation } = cluster
+  const db = await cluster.connect()
+  await simulation.settle(db.batch(puts('old')))
+  handle.mockClear()
+  let runs = 0
+  const rewrite = db.transaction(async tx => {
+    const keys = [...KEYS, 'absent']
+    const values = await tx.getMany(keys)
+    if (++runs === 1) await db.put(KEYS[7]!, 'changed')
+    for (const [index, key] of keys.entries()) await tx.put(key, `${values[index]}+`)
+  })
+  await simulation.settle(rewrite)
+  const sent = handle.mock.calls.flatMap(([request, , isShort]) =>
+    request.kind === 'transaction' ? { isShort, steps: request.steps.length } : []
+  )
+  const { isShort, steps } = expected
+  expect(sent).toEqual([1, 2].map(() => ({ isShort, steps })))
+  expect(await simulation.settle(db.getMany([KEYS[6]!, KEYS[7]!]))).toEqual(['old+', 'changed+'])
+})
+
+test("a write's own condition fails the transaction, although the write also carries the check of a read", async () => {
+  const cluster = await UpgradingCluster.of([NEW, NEW, NEW])
+  const db = await cluster.connect()
+  await cluster.simulation.settle(db.batch(puts('old')))
+  const body = vi.fn<Parameters<typeof db.transaction>[0]>(async tx => {
+    await tx.getMany(KEYS)
+    for (const key of KEYS) await tx.put(key, 'new', { ifAbsent: key === KEYS[7] })
+  })
+  await expect(cluster.simulation.settle(db.transaction(body))).rejects.toMatchObject({ code: 'CONDITION_FAILED' })
+  expect(body).toHaveBeenCalledOnce()
+})
+
+test('checkpoints do not read the slots that earlier ones have emptied', async () => {
+  const cluster = await UpgradingCluster.of([NEW, NEW, NEW])
+  const { simulation } = cluster
+  const db = await cluster.connect()
+  const wereRead = vi.spyOn(UpdateBuilder.prototype, 'wereRead')
+  for (const value of ['first', 'second', 'third']) {
+    wereRead.mockClear()
+    await simulation.settle(db.batch(puts(value)))
+    await simulation.runFor(10_000)
+  }
+  const records = wereRead.mock.calls.flatMap(([read]) => read)
+  expect(records.length).toBeGreaterThanOrEqual(3 * KEYS.length)
+  expect(records).not.toContain(undefined)
+  await cluster.compareData()
+})

@@ -1,0 +1,366 @@
+/** Rule S40: downtime counts toward TTLs, whatever one wall clock says, and never toward leases. */
+import { describe, expect, test } from 'vitest'
+import { SeededRandom } from '../../../../membership/environment/index.ts'
+import { RECORDS } from '../../../../store/client/calls/call.ts'
+import type { Client } from '../../../../store/client/client.ts'
+import { INTERNALS } from '../../../../store/client/internals.ts'
+import { writeOne } from '../../../../store/client/requests/requests.ts'
+import { takeClusterSnapshot } from '../../../../store/client/snapshot/backup-snapshot.ts'
+import { decodeRecords } from '../../../../store/protocol/backup-page.ts'
+import { CLOCK_KEY } from '../../../../store/protocol/records/clock-record.ts'
+import { isInternalKey } from '../../../../store/protocol/records/internal-keys.ts'
+import type { Leader } from '../../../../store/server/replication/leader/leader.ts'
+import { seedsToRun } from '../../../effort.ts'
+import { StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
+import { NEW, OLD } from '../scenarios/upgrading.ts'
+
+const [MINUTE_MS, HOUR_MS, YEAR_MS] = [60_000, 3_600_000, 365 * 86_400_000]
+/** The monotonic clocks of the nodes run up to 1% fast or slow, and a TTL is rounded up by at most 1/32. */
+const [EARLY, LATE] = [0.99, 1.01 + 1 / 32]
+/** What a key may gain with each fault, which can cause several elections. */
+const GAIN_MS = 3000
+
+interface Lifetime {
+  readonly earliest: number
+  latest: number
+}
+
+/** A cluster, and a model of when each key expires in real time. */
+class Scene {
+  readonly cluster: StoreCluster
+  readonly all: readonly number[]
+  readonly #lifetimes = new Map<string, Lifetime>()
+  #written = 0
+
+  private constructor(options: StoreClusterOptions) {
+    this.cluster = new StoreCluster(options)
+    this.all = [...Array(options.size).keys()]
+  }
+
+  static async start(options: Partial<StoreClusterOptions> = {}): Promise<Scene> {
+    const scene = new Scene({ seed: 1, size: 3, partitions: 4, ...options })
+    await scene.cluster.form()
+    await scene.cluster.rest()
+    return scene
+  }
+
+  get now(): number {
+    return this.cluster.simulation.nowMs
+  }
+
+  get leaders(): Leader[] {
+    return [...this.cluster.nodes.values()].flatMap(node => [...node.replicas.values()].flatMap(r => r.leader ?? []))
+  }
+
+  sleep(ms: number): Promise<unknown> {
+    return this.cluster.simulation.runFor(ms)
+  }
+
+  settle<Result>(work: Promise<Result>): Promise<Result> {
+    return this.cluster.simulation.settle(work)
+  }
+
+  stepClock(index: number, byMs: number): void {
+    const host = this.cluster.simulation.host(this.cluster.addressOf(index))
+    host.setWallClock(host.wallOffsetMs + byMs)
+  }
+
+  async withClient<Result>(work: (db: Client) => Promise<Result>): Promise<Result> {
+    const db = await this.cluster.connect(MINUTE_MS)
+    const result = await this.settle(work(db))
+    this.cluster.simulation.host(this.cluster.clientHosts.at(-1)!).crash()
+    return result
+  }
+
+  /** Writes six keys for each TTL, either one by one or in one transaction across the partitions. */
+  async write(ttlsMs: readonly number[], isAtomic = false): Promise<void> {
+    const puts = ttlsMs.flatMap(ttlMs =>
+      Array.from({ length: 6 }, () => ({ type: 'put' as const, key: `key ${this.#written++}`, value: '', ttlMs }))
+    )
+    const startedAt = this.now
+    await this.withClient<unknown>(db =>
+      isAtomic ? db.batch(puts) : Promise.all(puts.map(({ key, ttlMs }) => db.put(key, '', { ttlMs })))
+    )
+    for (const { key, ttlMs } of puts)
+      this.#lifetimes.set(key, { earliest: startedAt + ttlMs * EARLY, latest: this.now + ttlMs * LATE })
+  }
+
+  allowGain(ms: number): void {
+    for (const lifetime of this.#lifetimes.values()) lifetime.latest += ms
+  }
+
+  /** Cuts the power of all nodes for `ms`, calls `meanwhile`, and starts the nodes in `returning`. */
+  async outage(ms: number, meanwhile = (): void => {}, returning = this.all): Promise<void> {
+    for (const index of [...this.cluster.nodes.keys()]) this.cluster.crash(index, true)
+    await this.sleep(ms)
+    meanwhile()
+    await this.start(returning)
+  }
+
+  async start(indexes: readonly number[]): Promise<void> {
+    for (const index of indexes) this.cluster.start(index)
+    await this.settle(Promise.all(indexes.map(index => this.cluster.starts.get(index)!)))
+  }
+
+  /** Compares gets, a scan and the remaining TTLs with the model. */
+  async check(): Promise<void> {
+    const from = this.now
+    const keys = [...this.#lifetimes.keys()]
+    const [entries, scanned] = await this.withClient(db =>
+      Promise.all([Promise.all(keys.map(key => db.getEntry(key))), db.keys().all()])
+    )
+    keys.forEach((key, index) => {
+      const { earliest, latest } = this.#lifetimes.get(key)!
+      const entry = entries[index]
+      for (const exists of [entry !== undefined, scanned.includes(key)]) {
+        if (exists) expect(from, `${key} has outlived its TTL`).toBeLessThan(latest)
+        else expect(this.now, `${key} has expired early`).toBeGreaterThanOrEqual(earliest)
+      }
+      if (entry === undefined) this.#lifetimes.set(key, { earliest: 0, latest: 0 })
+      else {
+        expect(this.now + entry.ttlMs!, `${key} will expire early`).toBeGreaterThanOrEqual(earliest)
+        expect(from + entry.ttlMs!, `${key} will outlive its TTL`).toBeLessThanOrEqual(latest)
+      }
+    })
+  }
+}
+
+const TTLS_MS = [20_000, 2 * MINUTE_MS, 2 * HOUR_MS]
+const KEYS = Array.from({ length: 12 }, (_, index) => `in a batch ${index}`)
+/** A test can stop a transaction between two steps, and a leader ticks while it asks for clocks. */
+const DISTANT = { network: { latencyMs: 40, jitterMs: 0 } }
+
+test.each(seedsToRun(6))('TTLs follow real time while one clock at a time goes wrong, seed %i', async seed => {
+  const random = new SeededRandom(seed)
+  const scene = await Scene.start({ seed, size: 3 + (seed % 2), replicas: [3, 3, 2, 1][seed % 4]! })
+  const { cluster, all } = scene
+  const isRedundant = cluster.options.replicas === 3
+  /** Returns a function that makes one clock wrong, or corrects it. */
+  const stepOne = (): (() => void) => {
+    const index = random.pick(all)
+    const { wallOffsetMs } = cluster.simulation.host(cluster.addressOf(index))
+    const steps = [YEAR_MS, -YEAR_MS, 10 * MINUTE_MS, ...(Math.abs(wallOffsetMs) > HOUR_MS ? [-wallOffsetMs] : [])]
+    return () => scene.stepClock(index, random.pick(steps))
+  }
+  for (let round = 0; round < 8; round++) {
+    await scene.write(TTLS_MS, random.next() < 0.5)
+    const fault = random.pick(['step', 'outage', 'outage', ...(isRedundant ? ['majority', 'crash'] : [])])
+    const [missing, downMs] = [random.pick(all), random.pick([2000, 30_000, 10 * MINUTE_MS, HOUR_MS])]
+    const others = all.filter(index => index !== missing)
+    if (fault === 'step') {
+      stepOne()()
+      await scene.sleep(5000)
+    } else if (fault === 'crash') {
+      stepOne()()
+      cluster.crash(missing, true)
+    } else await scene.outage(downMs, stepOne(), fault === 'majority' ? others : all)
+    scene.allowGain(GAIN_MS)
+    await scene.check()
+    if (!cluster.nodes.has(missing)) await scene.start([missing])
+    await cluster.rest()
+    await scene.sleep(random.between(3000, 10_000))
+    await scene.check()
+  }
+})
+
+describe.each([
+  ['ahead', YEAR_MS],
+  ['behind', -YEAR_MS]
+])('a clock that is a year %s', (_, errorMs) => {
+  test.each(['always', 'until the outage', 'since the outage'])(
+    '%s changes nothing in a majority of two',
+    async when => {
+      const scene = await Scene.start()
+      if (when !== 'since the outage') scene.stepClock(0, errorMs)
+      await scene.sleep(3000)
+      await scene.write(TTLS_MS)
+      const stepMs = { 'until the outage': -errorMs, 'since the outage': errorMs }[when] ?? 0
+      await scene.outage(HOUR_MS, () => scene.stepClock(0, stepMs), [0, 1])
+      scene.allowGain(GAIN_MS)
+      await scene.check()
+    }
+  )
+
+  test('all the time changes nothing on a single node', async () => {
+    const scene = await Scene.start({ size: 1, replicas: 1 })
+    await scene.write(TTLS_MS)
+    scene.stepClock(0, errorMs)
+    await scene.sleep(3000)
+    await scene.check()
+    await scene.outage(HOUR_MS)
+    scene.allowGain(GAIN_MS)
+    await scene.check()
+  })
+})
+
+test('clocks that are set one after the other while the cluster runs do not count as downtime', async () => {
+  const scene = await Scene.start({ driftPercent: 0, partitions: 1 })
+  await scene.write(TTLS_MS)
+  const leader = scene.all.find(index => scene.cluster.nodes.get(index)!.replicas.get(0)!.isLeading)
+  for (const index of scene.all.filter(one => one !== leader)) {
+    scene.stepClock(index, YEAR_MS)
+    await scene.sleep(3000)
+  }
+  await scene.outage(1000)
+  scene.allowGain(GAIN_MS)
+  await scene.check()
+})
+
+test('a node that was cut off still notices the clocks that are set after its return', async () => {
+  const scene = await Scene.start({ driftPercent: 0, partitions: 1 })
+  const { cluster } = scene
+  const { faults } = cluster.simulation.network
+  await scene.write([YEAR_MS])
+  const leader = scene.all.find(index => cluster.nodes.get(index)!.replicas.get(0)!.isLeading)!
+  const others = scene.all.filter(index => index !== leader)
+  faults.partition(
+    [cluster.addressOf(leader)],
+    others.map(index => cluster.addressOf(index))
+  )
+  await cluster.simulation.run({ until: () => cluster.nodes.get(others[0]!)!.status().members === 2, everyMs: 100 })
+  faults.heal()
+  await cluster.rest()
+  await scene.sleep(10_000)
+  expect(cluster.nodes.get(leader)!.replicas.get(0)!.isLeading).toBe(true)
+  await scene.write(TTLS_MS)
+  for (const index of others) {
+    scene.stepClock(index, YEAR_MS)
+    await scene.sleep(3000)
+  }
+  await scene.outage(1000)
+  scene.allowGain(2 * GAIN_MS)
+  await scene.check()
+})
+
+test('time that two clocks disagreed about is not taken from later TTLs', async () => {
+  const scene = await Scene.start({ driftPercent: 0 })
+  await scene.write([YEAR_MS])
+  await scene.outage(HOUR_MS, () => scene.stepClock(0, -HOUR_MS), [0, 1])
+  scene.allowGain(HOUR_MS + GAIN_MS)
+  await scene.write(TTLS_MS)
+  await scene.outage(1000)
+  scene.allowGain(GAIN_MS)
+  await scene.check()
+})
+
+test('short outages add up', async () => {
+  const scene = await Scene.start({ driftPercent: 0 })
+  await scene.write([2 * MINUTE_MS])
+  for (let outage = 0; outage < 12; outage++) {
+    await scene.outage(4000)
+    scene.allowGain(100)
+    await scene.check()
+  }
+})
+
+test('downtime counts toward the TTLs of a transaction that was committed, but not finished', async () => {
+  const scene = await Scene.start(DISTANT)
+  const { simulation } = scene.cluster
+  await scene.write(TTLS_MS)
+  const db = await scene.cluster.connect(MINUTE_MS)
+  const ttlOf = (at: number): number => (at % 2 === 0 ? 2 * HOUR_MS : MINUTE_MS)
+  db.batch(KEYS.map((key, at) => ({ type: 'put', key, value: '', ttlMs: ttlOf(at) }))).catch(() => {})
+  await simulation.run({ until: () => scene.leaders.some(leader => leader.transactions.decidedParts().length > 0) })
+  await scene.outage(HOUR_MS, () => simulation.host(scene.cluster.clientHosts.at(-1)!).crash())
+  const entries = await scene.withClient(other => other.getEntries(KEYS))
+  const hoursLeft = entries.map(entry => entry && Math.round(entry.ttlMs! / HOUR_MS))
+  expect(hoursLeft).toEqual(KEYS.map((_, at) => (ttlOf(at) > HOUR_MS ? 1 : undefined)))
+})
+
+test('a prepared transaction is unlocked although the next leader has to wait for clocks', async () => {
+  const scene = await Scene.start(DISTANT)
+  const { simulation } = scene.cluster
+  await scene.write(TTLS_MS)
+  const db = await scene.cluster.connect(MINUTE_MS)
+  const batch = db.batch(KEYS.map(key => ({ type: 'put', key, value: '', ttlMs: HOUR_MS })))
+  await simulation.run({ until: () => scene.leaders.some(leader => leader.transactions.preparedParts().length > 0) })
+  await scene.outage(1000)
+  await scene.settle(batch)
+  await scene.sleep(5000)
+  expect(scene.leaders.flatMap(({ locks }) => [...locks.held])).toHaveLength(0)
+  expect(await scene.settle(db.getMany(KEYS))).toEqual(KEYS.map(() => ''))
+})
+
+test('the keys that expired in an outage are deleted without being read', async () => {
+  const scene = await Scene.start()
+  await scene.write([2 * MINUTE_MS])
+  await scene.outage(HOUR_MS)
+  await scene.sleep(5000)
+  const keys = await scene.withClient(async db => await db.keys({ snapshot: db.snapshot() }).all())
+  expect(keys).toEqual([])
+})
+
+test('downtime counts toward the TTLs of level 5 once the cluster is upgraded', async () => {
+  const scene = await Scene.start({ levels: OLD })
+  await scene.write([10 * MINUTE_MS, 2 * HOUR_MS])
+  for (const index of scene.all) scene.cluster.levels.set(index, NEW)
+  await scene.outage(0)
+  await scene.cluster.rest()
+  scene.allowGain(scene.now)
+  await scene.settle(scene.cluster.nodes.get(0)!.upgrade())
+  await scene.sleep(3000)
+  await scene.outage(HOUR_MS)
+  await scene.check()
+})
+
+test('leases outlast a jump of all clocks, and then end on time', async () => {
+  const scene = await Scene.start({ partitions: 1, driftPercent: 0 })
+  const { cluster } = scene
+  const [db, other] = [await cluster.connect(MINUTE_MS), await cluster.connect(MINUTE_MS)]
+  const runs: string[] = []
+  const stop = new AbortController()
+  await scene.settle(db.put('session', '', { ttlMs: HOUR_MS }))
+  await scene.settle(db.put('presence', 'here', { ephemeral: true }))
+  const lock = await scene.settle(db.lock('lock', { ttlMs: MINUTE_MS }))
+  await scene.settle(db.queue('jobs').add('long'))
+  await scene.settle(db.queue('jobs').add('delayed', { delayMs: HOUR_MS }))
+  const handler = ({ value }: { value: unknown }): Promise<void> => new Promise(() => runs.push(value as string))
+  void db.queue('jobs').work(handler, { concurrency: 4, signal: stop.signal })
+  await scene.sleep(1000)
+
+  await scene.outage(100, () => scene.all.forEach(index => scene.stepClock(index, YEAR_MS)))
+  await scene.sleep(3000)
+  expect(await scene.settle(other.getMany(['session', 'presence']))).toEqual([undefined, 'here'])
+  await expect(scene.settle(other.lock('lock', { waitMs: 0 }))).rejects.toMatchObject({
+    code: 'STORE_DEADLINE_EXCEEDED'
+  })
+  await scene.settle(db.put('fenced', '', { lock }))
+  expect(await scene.settle(other.queue('jobs').counts())).toMatchObject({ running: 1, delayed: 1, waiting: 0 })
+  expect(runs).toEqual(['long'])
+
+  // The holder dies in a second outage, so its leases are never renewed after the skip.
+  await scene.outage(100, () => {
+    cluster.simulation.host(cluster.clientHosts[0]!).crash()
+    for (const index of scene.all) scene.stepClock(index, YEAR_MS)
+  })
+  await scene.sleep(15_000)
+  expect(await scene.settle(other.get('presence'))).toBeUndefined()
+  await scene.settle(other.lock('lock', { waitMs: MINUTE_MS }))
+})
+
+test('a node refuses a write of the clock record, which its next leader could not read', async () => {
+  const scene = await Scene.start({ partitions: 1 })
+  const writing = scene.withClient(db =>
+    writeOne(db[INTERNALS]().runner, { kind: 'put', key: CLOCK_KEY, value: Buffer.from('nonsense') }, RECORDS)
+  )
+  await expect(writing).rejects.toMatchObject({ code: 'STORE_INVALID_KEY' })
+})
+
+test('a backup has the clock of a queue without the downtime, also if it is incremental', async () => {
+  const scene = await Scene.start({ partitions: 1 })
+  const readClock = (since: number) =>
+    scene.withClient(async db => {
+      const { signal } = new AbortController()
+      const snapshot = await takeClusterSnapshot(db[INTERNALS]().runner, { deadlineMs: MINUTE_MS, signal })
+      const { page } = await snapshot.readPage(0, new Uint8Array(0), { since, fingerprints: false })
+      await snapshot.close()
+      const [clock] = decodeRecords(page.records)!.filter(({ key, expires }) => isInternalKey(key) && expires > 0)
+      return { leftMs: clock!.expires - snapshot.times[0]!, version: snapshot.highestVersion }
+    })
+  await scene.write([YEAR_MS])
+  await scene.withClient(db => db.queue('jobs').add('delayed', { delayMs: 2 * HOUR_MS }))
+  const { version } = await readClock(0)
+  await scene.outage(HOUR_MS)
+  await scene.cluster.rest()
+  expect((await readClock(version)).leftMs).toBeGreaterThan(2 * HOUR_MS - MINUTE_MS)
+})

@@ -1,0 +1,30 @@
+/** No full transfer lacks a reason. `npm run soak -- --scenario restarts` runs more seeds. */
+import { expect, test } from 'vitest'
+import { HAS_USUAL_SEEDS, seedsToRun } from '../../../effort.ts'
+import { StoreCluster } from '../harness/cluster.ts'
+import { runRestartScenario } from '../scenarios/restart-scenario.ts'
+import { WasteOracle } from '../oracles/waste-oracle.ts'
+
+test('random restarts, joins, drains and deaths cause no needless copy', async () => {
+  const seeds = seedsToRun(3)
+  const seen = new Set<string>()
+  for (const seed of seeds) {
+    const { copies, faults } = await runRestartScenario(seed, 20_000)
+    for (const name of Object.keys({ ...copies, ...faults })) seen.add(name)
+  }
+  if (seeds.length === 1 || !HAS_USUAL_SEEDS) return
+  expect([...seen]).toEqual(
+    expect.arrayContaining(['short absence of several nodes', 'death', 'long absence', 'planned change'])
+  )
+}, 300_000)
+
+test('a store that is set aside is a reason for copies, although it is present', async () => {
+  const cluster = new StoreCluster({ seed: 1, size: 4, partitions: 4 })
+  const waste = new WasteOracle(cluster)
+  await cluster.form()
+  await cluster.rest()
+  const store = cluster.nodes.get(3)!.storeId
+  await cluster.simulation.settle(cluster.nodes.get(0)!.configure({ kind: 'setAside', store }))
+  await cluster.rest()
+  expect(waste.check()).toEqual({ 'store set aside': 3 })
+})

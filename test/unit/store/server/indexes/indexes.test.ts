@@ -1,0 +1,127 @@
+/** The pure parts of indexes, and the checks of what a user passes in. */
+import { expect, test } from 'vitest'
+import { indexFindings, summarizeIndexes } from '../../../../../store/health/index-health.ts'
+import type { IndexStatus } from '../../../../../store/index.ts'
+import { BatchSize } from '../../../../../store/server/indexes/batch-size.ts'
+import { checkIndexes } from '../../../../../store/server/indexes/definition.ts'
+import { OpenedIndex } from '../../../../../store/server/indexes/opened-index.ts'
+import { decodePosition, INVALID } from '../../../../../store/server/indexes/position.ts'
+import { inheritedFlags } from '../../../../../store/server/indexes/runtime.ts'
+
+const store = { apply() {}, drop() {}, query() {} }
+const open = (): typeof store => store
+
+test.each([
+  [{ '../up': { prefix: '', open } }, 'the name of an index'],
+  [{ search: { prefix: '', open }, Search: { prefix: '', open } }, 'only in case'],
+  [{ prefix: '', open }, 'give each index a name'],
+  [{ search: './search.mjs' }, 'a URL or an absolute path'],
+  [{ search: undefined }, "the index 'search'"],
+  [{ search: { open } }, 'the prefix'],
+  [{ search: { prefix: '', open, version: '2' } }, 'the version'],
+  [{ search: { prefix: '', open, verison: 2 } }, 'misspelled'],
+  [{ search: { prefix: '' } }, 'open of']
+])('refuses the plugin %j', (indexes, message) => {
+  expect(() => checkIndexes(indexes as never)).toThrow(message)
+})
+
+test('positions may come from any driver, but not as rows, and an unreadable one is invalid', async () => {
+  const read = async (positions: unknown) =>
+    (
+      await new OpenedIndex(
+        { prefix: '', open: () => ({ ...store, positions: () => positions as never }) },
+        undefined
+      ).open()
+    ).positions
+  expect(
+    await read([
+      [1n, 'a'],
+      ['2', 'b']
+    ])
+  ).toEqual([
+    [1, 'a'],
+    [2, 'b']
+  ])
+  for (const wrong of [[{ part: 1, position: 'a' }], { 1: 'a' }, undefined, [['a', 1]]])
+    await expect(read(wrong)).rejects.toThrow('positions must return pairs')
+  for (const text of ['', '{', 'null', '{"seq":1}']) expect(decodePosition(text)).toBe(INVALID)
+})
+
+test('an asynchronous parse fails the update, instead of leaving keys out', async () => {
+  const index = new OpenedIndex({ prefix: '', open, parse: () => Promise.reject(new Error('later')) }, undefined)
+  await index.open()
+  await expect(
+    index.apply([{ partition: 0, position: '', changes: [[Buffer.from('k'), Buffer.from('v')]] }])
+  ).rejects.toThrow('parse returned a promise')
+})
+
+test.each([
+  [0, 0.05, 25],
+  [0, 5, 25],
+  [40, 0.05, 161]
+])('with %d ms per call and %d ms per change, calls settle at about %d ms', (callMs, changeMs, targetMs) => {
+  const size = new BatchSize()
+  const tookMs = (): number => callMs + changeMs * size.changes
+  for (let call = 0; call < 30; call++) size.record(size.changes, tookMs())
+  expect(tookMs()).toBeGreaterThan(0.8 * targetMs)
+  expect(tookMs()).toBeLessThanOrEqual(targetMs)
+})
+
+test("an index's process inherits loaders, but neither the debugger nor the main program", () => {
+  const flags = [
+    '--import',
+    'tsx',
+    '--inspect-port',
+    '9230',
+    '-e',
+    'start()',
+    '--input-type=module',
+    '--max-old-space-size=99',
+    '--watch'
+  ]
+  expect(inheritedFlags(flags)).toEqual(['--import', 'tsx', '--max-old-space-size=99'])
+})
+
+test('health has the worst state of an index, and a note for each thing to do', () => {
+  const counters = { builds: 0, drops: 0, changes: 0, rejected: 1, queries: 0, restarts: 0, lagEntries: 0, lagMs: 0 }
+  const current: IndexStatus = {
+    name: 'search',
+    version: 2,
+    state: 'current',
+    starting: false,
+    partitions: { current: 4, building: 0, failed: 0 },
+    ...counters
+  }
+  const nodes = [
+    { address: 'a', indexes: [{ ...current, lagMs: 6000 }] },
+    {
+      address: 'b',
+      indexes: [{ ...current, version: 10, state: 'building', partitions: { current: 1, building: 3, failed: 0 } }]
+    },
+    {
+      address: 'c',
+      indexes: [
+        { ...current, state: 'failed', problem: 'no space', partitions: { current: 3, building: 0, failed: 1 } }
+      ]
+    },
+    { address: 'd' }
+  ] as const
+  expect(summarizeIndexes(nodes)).toEqual([
+    {
+      name: 'search',
+      state: 'failed',
+      versions: [2, 10],
+      nodes: 3,
+      partitions: { current: 8, building: 3, failed: 1 },
+      lagMs: 6000,
+      rejected: 3
+    }
+  ])
+  expect(indexFindings(nodes).map(({ message }) => message)).toEqual([
+    'Index search has failed on c: "no space"',
+    'Index search is missing on d',
+    'Index search is up to 6 s behind the writes on a',
+    'Index search is being built on b: 1 of 4 replicas are done'
+  ])
+  expect(indexFindings([{ address: 'a', indexes: [current] }])).toEqual([])
+})
