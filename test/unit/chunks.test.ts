@@ -25,9 +25,13 @@ const OPTIONAL = /^(?:level|prom-client|memory-level|store\/testing\/)/
 test.each([
   { entry: 'store/index', has: 'store/server/node/node.ts', lacks: /^store\/cli\// },
   { entry: 'store/launch/start', has: 'store/server/node/node.ts', lacks: /^store\/(?:backup|bulk)\// },
-  { entry: 'store/client/index', has: 'store/client/client.ts', lacks: /^store\/(?:node|storage|http)\// },
+  { entry: 'store/client/index', has: 'store/client/client.ts', lacks: /^store\/(?:server|http)\// },
   { entry: 'membership/index', has: 'membership/model/configuration.ts', lacks: /^store\// },
-  { entry: 'store/cli/run', has: 'store/cli/base/help.ts', lacks: /^store\/(?:node\/node|cli\/signals)\./ },
+  {
+    entry: 'store/cli/run',
+    has: 'store/cli/base/help.ts',
+    lacks: /^store\/(?:server\/node\/node|cli\/base\/signals)\./
+  },
   { entry: 'store/cli/program', has: 'store/cli/base/signals.ts', lacks: /^#ws|^store\/cli\/commands\// }
 ])('$entry loads few files, and nothing that it does not need', ({ entry, has, lacks }) => {
   const { files, contents } = loadedBy(entry)

@@ -33,8 +33,9 @@ function counter(name: string): (kind?: string, amount?: number) => void {
   return (kind, amount = 1) => parts.set(kind, (parts.get(kind) ?? 0) + amount)
 }
 
-/** The prototype of a class, from the first of the modules that exports it. */
-async function prototypeOf(name: string, ...modules: string[]): Promise<Prototype | undefined> {
+/** The prototype of a class. Release 0.7.0 has the server's folders directly in `store/`. */
+async function prototypeOf(name: string, path: string): Promise<Prototype | undefined> {
+  const modules = [path, path.replace('/server/', '/')]
   for (const url of modules.map(module => new URL(`${module}.js`, dist)).filter(url => existsSync(url))) {
     const exported = ((await import(url.href)) as Record<string, { prototype: Prototype } | undefined>)[name]
     if (exported !== undefined) return exported.prototype
@@ -103,20 +104,15 @@ function countWalRecords(builder: Prototype | undefined): void {
 }
 
 async function installCounters(): Promise<void> {
-  const effects = await prototypeOf('EffectQueue', 'store/server/replication/protocol/effects', 'store/log/effects')
-  const connection = ['membership/transport/websocket/connection', 'membership/transport/connection']
+  const effects = await prototypeOf('EffectQueue', 'store/server/replication/protocol/effects')
   const { WebSocket } = createRequire(dist)('ws') as { WebSocket: { prototype: Prototype } }
   countCalls('replicaInputs', await prototypeOf('Replica', 'store/server/replication/replica'), 'apply', 1)
   countCalls('replicaEffects', effects, 'push', 0)
   countPeerMessages(await prototypeOf('PeerChannel', 'store/server/peers/channel'))
-  countCalls('transportMessages', await prototypeOf('Connection', ...connection), 'send')
+  countCalls('transportMessages', await prototypeOf('Connection', 'membership/transport/websocket/connection'), 'send')
   countCalls('socketFrames', WebSocket.prototype, 'send')
-  countWalRecords(await prototypeOf('FrameBuilder', 'store/server/storage/wal/frames', 'store/storage/frames'))
-  countCalls(
-    'walFrames',
-    await prototypeOf('Wal', 'store/server/storage/wal/wal', 'store/server/storage/wal'),
-    'append'
-  )
+  countWalRecords(await prototypeOf('FrameBuilder', 'store/server/storage/wal/frames'))
+  countCalls('walFrames', await prototypeOf('Wal', 'store/server/storage/wal/wal'), 'append')
 }
 
 /** Returns a function that returns the bytes allocated since: the heap's growth, plus what was collected meanwhile. */

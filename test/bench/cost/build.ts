@@ -3,6 +3,7 @@
  *
  * The meter's process must not import a node's code in another way, because that code creates a clock as it loads.
  */
+import { existsSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import timers from 'node:timers'
@@ -27,8 +28,11 @@ export interface Build {
 }
 
 export async function loadBuild(root: string, { now, after, immediate }: Lockstep): Promise<Build> {
-  const load = <Module>(path: string): Promise<Module> =>
-    import(pathToFileURL(join(root, 'dist', `${path}.js`)).href) as Promise<Module>
+  /** @param formerPath where release 0.7.0 has the module */
+  const load = <Module>(path: string, formerPath = path): Promise<Module> => {
+    const [file, former] = [join(root, 'dist', `${path}.js`), join(root, 'dist', `${formerPath}.js`)]
+    return import(pathToFileURL(existsSync(file) ? file : former).href) as Promise<Module>
+  }
   // Every clock rests on these timers, also those that no environment provides, such as the thread pool's.
   const { realTimers } = await load<typeof RealTimers>('membership/environment/real-timers')
   Object.assign(realTimers, { now, after, immediate })
@@ -41,7 +45,7 @@ export async function loadBuild(root: string, { now, after, immediate }: Lockste
     environment: await load('membership/environment/index'),
     transport: await load('membership/transport/index'),
     store: await load('store/index'),
-    segments: await load('store/server/storage/leveldb/segment-files'),
-    threadPool: await load('store/server/storage/base/thread-pool')
+    segments: await load('store/server/storage/leveldb/segment-files', 'store/storage/segments/segment-files'),
+    threadPool: await load('store/server/storage/base/thread-pool', 'store/storage/thread-pool')
   }
 }

@@ -50,7 +50,7 @@ const skip = process.versions.pnp !== undefined
 test('source maps lead stack traces to the source files, without a copy of the sources', { skip }, () => {
   const program = "import('coterie').then(({ startNode }) => startNode({}))"
   const { stderr } = spawnSync(process.execPath, ['--enable-source-maps', '--eval', program], { encoding: 'utf8' })
-  assert.match(stderr, /at startNode \(.*store\/start\.ts:\d+/)
+  assert.match(stderr, /at startNode \(.*store\/launch\/start\.ts:\d+/)
   for (const file of readdirSync(PACKAGE, { recursive: true }).filter(name => name.endsWith('.map')))
     assert.equal(JSON.parse(readFileSync(`${PACKAGE}/${file}`, 'utf8')).sourcesContent, undefined, file)
 })

@@ -17,7 +17,7 @@ import { scaled } from '../../effort.ts'
 import { tearTail } from '../harness/torn-tail.ts'
 
 const programOf = (name: string): string =>
-  fileURLToPath(new URL(`../../../dist/test/process/${name}-program.js`, import.meta.url))
+  fileURLToPath(new URL(`../../../dist/test/process/programs/${name}-program.js`, import.meta.url))
 /** Set KILLS=1000 for a longer run. */
 const KILLS = Number(process.env.KILLS ?? scaled(8))
 const LIFE_MS_MAX = 1000

@@ -3,9 +3,9 @@ import { type Mutant, mutantsOf } from './mutant.ts'
 
 const LEADER = 'store/server/replication/leader'
 const DOWNTIME = { rule: 'S40', test: 'test/sim/store/failures/downtime.test.ts' }
-const CLOCK = { ...DOWNTIME, file: `${LEADER}/partition-clock.ts` }
-const VOTE = { ...DOWNTIME, file: `${LEADER}/clock-vote.ts` }
-const EXPIRY = { ...DOWNTIME, file: `${LEADER}/expiry.ts` }
+const CLOCK = { ...DOWNTIME, file: `${LEADER}/guards/partition-clock.ts` }
+const VOTE = { ...DOWNTIME, file: `${LEADER}/guards/clock-vote.ts` }
+const EXPIRY = { ...DOWNTIME, file: `${LEADER}/guards/expiry.ts` }
 
 const mutant = mutantsOf('downtime')
 

@@ -7,26 +7,36 @@ const where = (test: string) => (file: string) => ({
   file: `store/${file}.ts`,
   test: `test/${test}.test.ts`
 })
-const syncs = where('sim/store/idle-syncs')
-const cursors = where('sim/store/idle-cursors')
-const keyless = where('unit/store/log/keyless')
-const [ROUNDS, LOG] = [syncs('partitions/stamp-rounds'), keyless('log/log')]
+const syncs = where('sim/store/costs/idle-syncs')
+const cursors = where('sim/store/primitives/idle-cursors')
+const keyless = where('unit/store/server/log/keyless')
+const [ROUNDS, LOG] = [syncs('server/partitions/stamp-rounds'), keyless('server/log/log')]
 
 export const IDLE_MUTANTS: readonly Mutant[] = [
   mutant('a stamp begins no round', ROUNDS, 'inMicrotask(() => this.#spread())', ''),
   mutant('a follower invites no leader', ROUNDS, 'this.#stampedAt.delete(store) invite(store)', ''),
-  mutant('each stamp has its own sync', syncs('partitions/host'), '#writer.persistLater(', '#writer.persist('),
-  mutant('applying a stamp takes a batch', syncs('replication/state/disk'), 'data.applying + 1', 'data.applying'),
+  mutant('each stamp has its own sync', syncs('server/partitions/host'), '#writer.persistLater(', '#writer.persist('),
+  mutant(
+    'applying a stamp takes a batch',
+    syncs('server/replication/state/disk'),
+    'data.applying + 1',
+    'data.applying'
+  ),
   mutant(
     'stamps are rare',
-    syncs('replication/leader/expiry'),
+    syncs('server/replication/leader/guards/expiry'),
     'options.expiryStampMs - this.#stampTimes.gatherMs',
     '2 * options.expiryStampMs'
   ),
-  mutant('a request waits for a round', syncs('replication/leader/leader'), 'this.members.hurry(this.#state.now)', ''),
+  mutant(
+    'a request waits for a round',
+    syncs('server/replication/leader/leader'),
+    'this.members.hurry(this.#state.now)',
+    ''
+  ),
   mutant(
     'the last stamp is never recorded as applied',
-    where('unit/store/replication/leader/expiry')('replication/replica'),
+    where('unit/store/server/replication/leader/guards/expiry')('server/replication/replica'),
     'this.disk.tick(now)',
     ''
   ),
@@ -35,10 +45,10 @@ export const IDLE_MUTANTS: readonly Mutant[] = [
   mutant('a range is extended across a change', LOG, 'if (from === compactedIndex) from =', 'from ='),
   mutant(
     'a stream skips compacted changes',
-    cursors('node/watch/publisher'),
+    cursors('server/node/watch/publisher'),
     'data.log.hasCompactedChangesAfter(position)',
     'false'
   ),
-  mutant('a restart drops the range', cursors('replication/state/replica-state'), 'state.keyless', 'undefined'),
-  mutant('a transfer drops the range', cursors('replication/transfer/receiver'), 'message.keyless', 'undefined')
+  mutant('a restart drops the range', cursors('server/replication/state/replica-state'), 'state.keyless', 'undefined'),
+  mutant('a transfer drops the range', cursors('server/replication/transfer/receiver'), 'message.keyless', 'undefined')
 ]

@@ -30,7 +30,7 @@ export const OVERDUE_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'a value is removed under a shared lock',
-    staged('expiry.ts'),
+    staged('guards/expiry.ts'),
     'if (!this.#locks.isFree && this.#locks.blocksClaim(removalClaim(Access.of(deletions)))) return false',
     ''
   ),

@@ -8,7 +8,7 @@ const store = (file: string) => ({
   file: `store/${file}.ts`,
   test: 'test/sim/store/failures/restarts.test.ts'
 })
-const grace = store('replication/transfer/grace-period')
+const grace = store('server/replication/transfer/grace-period')
 const waste = (file: string) => ({ rule: 'S34', file: `${file}.ts`, test: 'test/sim/store/rebalance/waste.test.ts' })
 const wasteInGrace = waste('store/server/replication/transfer/grace-period')
 

@@ -25,16 +25,21 @@ export const PAST_WRITER_MUTANTS: readonly Mutant[] = [
   mutant('an evicted entry loses its client', unit('entry-list'), 'this.writerAt(seq),', '0,'),
   mutant(
     'a loaded entry loses its client',
-    simulated('log/entry-summary'),
+    simulated('server/log/entry-summary'),
     'encodedClientHash(body, 3, clientEnd)',
     '0'
   ),
-  mutant('the table on disk is stale', simulated('storage/wal/journal'), 'a.writers === b.writers &&', ''),
+  mutant('the table on disk is stale', simulated('server/storage/wal/journal'), 'a.writers === b.writers &&', ''),
   mutant(
     'a base outlives a write with an unknown outcome',
     simulated('client/calls/session'),
     'call.hasOperationId && !error.definite',
     'false'
   ),
-  mutant('a transfer drops the table', simulated('replication/transfer/receiver'), 'message.writers', 'undefined')
+  mutant(
+    'a transfer drops the table',
+    simulated('server/replication/transfer/receiver'),
+    'message.writers',
+    'undefined'
+  )
 ]

@@ -269,7 +269,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   ephemeral(
     'E1',
     'an item does not name its session',
-    `${LEADER}/expiry.ts`,
+    `${LEADER}/guards/expiry.ts`,
     ', expires: ephemeralExpiry(session)',
     '',
     EPHEMERAL
@@ -277,7 +277,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   ephemeral(
     'E1',
     'keepTtl drops the session',
-    `${LEADER}/expiry.ts`,
+    `${LEADER}/guards/expiry.ts`,
     'value, expires: kept!.expires!',
     'value',
     EPHEMERAL
@@ -381,7 +381,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   range(
     'S10',
     'it lacks uncommitted writes',
-    `${LEADER}/conditions.ts`,
+    `${LEADER}/guards/conditions.ts`,
     'seq > data.commit && isWithin',
     'false && isWithin',
     RANGES

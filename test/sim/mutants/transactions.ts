@@ -9,12 +9,12 @@ const COMMITS = `${LEADER}/transactions/commits.ts`
 const COORDINATOR = `${LEADER}/transactions/coordinator.ts`
 const DECISIONS = `${LEADER}/transactions/decisions.ts`
 const GATE = `${LEADER}/transactions/gate.ts`
-const LOCKS = `${LEADER}/transactions/locks.ts`
+const LOCKS = `${LEADER}/guards/locks.ts`
 const PARTICIPANT = `${LEADER}/transactions/participant.ts`
 const READ_LOCKS = `${LEADER}/transactions/read-locks.ts`
 const ATOMIC_READ = 'store/client/transactions/atomic-read.ts'
 const RESERVATIONS = `${LEADER}/transactions/reservations.ts`
-const STALE_READS = `${LEADER}/stale-reads.ts`
+const STALE_READS = `${LEADER}/guards/stale-reads.ts`
 const TRANSACTIONS = `${LEADER}/transactions/transactions.ts`
 const EXCHANGE = 'store/server/node/calls/call-exchange.ts'
 const PARTITION_CALLS = 'store/server/node/calls/partition-calls.ts'
@@ -77,21 +77,21 @@ const MUTANTS: readonly Mutant[] = [
   {
     name: '2: expiry ignores locks',
     rule: 'X3',
-    file: `${LEADER}/expiry.ts`,
+    file: `${LEADER}/guards/expiry.ts`,
     find: 'this.#locks.isFree || !this.#locks.blocks(Access.of([deletion]))',
     replace: 'true'
   },
   {
     name: '2: a locked value never expires',
     rule: 'X3',
-    file: `${LEADER}/expiry.ts`,
+    file: `${LEADER}/guards/expiry.ts`,
     find: "else this.#locked.set(record, 'due') } const setAside",
     replace: '} const setAside'
   },
   {
     name: '2: a finish keeps an expiry time that the search has passed',
     rule: 'X12',
-    file: `${LEADER}/expiry.ts`,
+    file: `${LEADER}/guards/expiry.ts`,
     find: 'Math.max(wanted, time + 1)',
     replace: 'wanted'
   },
@@ -436,7 +436,7 @@ const MUTANTS: readonly Mutant[] = [
   {
     name: 'a check trusts a version that was overwritten while a client read it',
     rule: 'S10',
-    file: `${LEADER}/conditions.ts`,
+    file: `${LEADER}/guards/conditions.ts`,
     find: 'this.#term.data.log.last !== commit',
     replace: 'this.#term.data.log.last < commit',
     test: 'test/unit/store/server/replication/leader/guards/conditions.test.ts'
