@@ -216,16 +216,11 @@ describe('the manual', () => {
     }
   })
 
-  test('names the tests that guard every source folder', () => {
-    const rows = [...read('CONTRIBUTING.md').matchAll(/^\| `([\w/-]+)\/` \|(.*\|.*)\|$/gm)]
-    const guarded = rows.filter(([, , tests]) => tests!.includes('`test/')).map(([, folder]) => folder!)
-    const sources = paths.filter(path => path.endsWith('.ts') && LAYERS.some(layer => within(layer)(path)))
-    const folders = new Set(sources.map(path => dirname(path).split('/').slice(0, 2).join('/')))
-    expect(guarded.sort()).toEqual([...folders, 'examples'].sort())
-
-    const named = rows.flatMap(([, , tests]) => [...tests!.matchAll(/`([^`]+)`/g)].map(([, name]) => name!))
-    const tests = paths.filter(path => /\.test\.\w+$/.test(path))
-    expect(named.filter(name => !tests.some(path => path.startsWith(name)))).toEqual([])
+  test('describes every folder of the client and of the server', () => {
+    const page = read('store/docs/internals/overview.md')
+    const folders = new Set(paths.flatMap(path => /^store\/((?:client|server)\/[\w-]+\/)/.exec(path)?.[1] ?? []))
+    expect(folders.size).toBeGreaterThan(20)
+    expect([...folders].filter(folder => !page.includes(`\`${folder}\``))).toEqual([])
   })
 
   test('lists the commit of every release', () => {

@@ -68,9 +68,23 @@ function importsOf(path: string): Import[] {
 
 const imports = sources.flatMap(importsOf)
 
-/** Tarjan's algorithm: the sets of files that import each other, directly or not. */
-function cycles(edges: readonly Import[]): string[][] {
-  const next = new Map<string, string[]>(sources.map(path => [path, []]))
+type Edge = Pick<Import, 'from' | 'to'>
+
+/**
+ * Turns an import into an edge between two parts of the innermost folder that has both files. A part is a subfolder, or
+ * all the files at the top of that folder.
+ */
+function betweenFolders({ from, to }: Edge): Edge {
+  const [source, target] = [dirname(from).split('/'), dirname(to).split('/')]
+  let depth = 0
+  while (depth < source.length && source[depth] === target[depth]) depth++
+  const partOf = (folders: string[]): string => [...folders.slice(0, depth), folders[depth] ?? '*.ts'].join('/')
+  return { from: partOf(source), to: partOf(target) }
+}
+
+/** Tarjan's algorithm: the sets of files, or of folders, that import each other, directly or not. */
+function cycles(edges: readonly Edge[]): string[][] {
+  const next = new Map<string, string[]>(edges.map(({ from }) => [from, []]))
   for (const { from, to } of edges) if (next.has(to)) next.get(from)!.push(to)
   const index = new Map<string, number>()
   const low = new Map<string, number>()
@@ -90,7 +104,7 @@ function cycles(edges: readonly Import[]): string[][] {
     const cycle = stack.splice(stack.indexOf(path))
     if (cycle.length > 1) found.push(cycle.sort())
   }
-  for (const path of sources) if (!index.has(path)) visit(path)
+  for (const path of next.keys()) if (!index.has(path)) visit(path)
   return found
 }
 
@@ -105,41 +119,11 @@ const MEMBERSHIP_ENTRIES = [
   'transport/client'
 ].map(name => `membership/${name}.ts`)
 
-/** The files that assess a cluster from the status of its nodes. The client needs them for `waitFor`. */
-const HEALTH_CHECKS = [
-  'absent-stores',
-  'broken-links',
-  'burst',
-  'certificate-findings',
-  'cluster-health',
-  'cluster-report',
-  'fault-tolerance',
-  'findings',
-  'index-health',
-  'member-states',
-  'movement',
-  'partition-states',
-  'quorum-loss',
-  'reach',
-  'repair-hold',
-  'replica-summary',
-  'scrub-status',
-  'service-drain',
-  'service-findings',
-  'service-health',
-  'status',
-  'survey',
-  'upgrade',
-  'partition-advice',
-  'upgrade-findings',
-  'wait'
-].map(name => `store/server/admin/${name}.ts`)
-
 /** What every folder of a layer may import. */
 const FOR_ALL: Readonly<Record<string, readonly string[]>> = {
   membership: ['membership/base', 'membership/environment'],
   ring: ['membership/'],
-  store: ['membership/', 'ring', 'store/base']
+  store: ['membership/', 'ring', 'store/base', 'store/protocol']
 }
 
 /**
@@ -181,115 +165,52 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   ],
   'store/base': [],
   'store/protocol': [],
-  'store/server/access': ['store/protocol'],
-  'store/server/log': ['store/protocol'],
-  'store/server/replication': [
-    'store/protocol',
+  'store/engines': [],
+  'store/health': [],
+  'store/client': ['store/health'],
+  'store/server/access': [],
+  'store/server/log': [],
+  'store/server/liveness': ['store/server/log'],
+  'store/server/replication': ['store/server/log', 'store/server/liveness'],
+  'store/server/storage': ['store/server/log', 'store/server/replication/protocol/'],
+  'store/server/peers': ['store/server/log', 'store/server/liveness', 'store/server/replication/protocol/'],
+  'store/server/commands': [
     'store/server/log',
-    'store/server/liveness',
-    'store/server/replication/protocol',
-    'store/server/replication/state',
-    'store/server/replication/transfer',
-    'store/server/replication/leader'
+    'store/server/replication/protocol/',
+    'store/server/replication/state/'
   ],
-  'store/server/replication/leader': [
-    'store/protocol',
-    'store/server/log',
-    'store/server/liveness',
-    'store/server/replication/protocol',
-    'store/server/replication/state',
-    'store/server/replication/transfer'
-  ],
-  'store/server/replication/transfer': [
-    'store/protocol',
-    'store/server/log',
-    'store/server/liveness',
-    'store/server/replication/protocol',
-    'store/server/replication/state'
-  ],
-  'store/server/replication/state': [
-    'store/protocol',
-    'store/server/log',
-    'store/server/liveness',
-    'store/server/replication/protocol'
-  ],
-  'store/server/storage': ['store/protocol', 'store/server/log', 'store/server/replication/protocol'],
-  'store/server/peers': ['store/protocol', 'store/server/log', 'store/server/replication/protocol'],
-  'store/server/liveness': ['store/protocol', 'store/server/peers', 'store/server/replication/state'],
   'store/server/partitions': [
-    'store/protocol',
     'store/server/log',
-    'store/server/peers',
     'store/server/liveness',
+    'store/server/replication',
     'store/server/storage',
-    'store/server/replication/'
+    'store/server/peers'
   ],
-  'store/server/admin': [
-    'store/server/access',
-    'store/protocol',
+  'store/server/admin': ['store/health', 'store/server/log', 'store/server/replication', 'store/server/partitions'],
+  'store/server/scrub': [
+    'store/health',
     'store/server/log',
-    'store/server/liveness',
-    'store/server/peers',
+    'store/server/replication',
     'store/server/storage',
-    'store/server/replication/',
     'store/server/partitions'
   ],
-  'store/server/scrub': [
-    'store/protocol',
-    'store/server/log',
-    'store/server/storage',
-    'store/server/replication/',
-    'store/server/partitions',
-    'store/server/admin'
-  ],
-  'store/server/commands': [
-    'store/protocol',
-    'store/server/log',
-    'store/server/replication/protocol',
-    'store/server/replication/state'
-  ],
   'store/server/indexes': [
-    'store/protocol',
+    'store/health',
     'store/server/log',
     'store/server/storage',
     'store/server/partitions',
     'store/server/admin'
   ],
-  'store/server/node': [
-    'store/server/scrub',
-    'store/server/indexes',
-    'store/server/access',
-    'store/server/commands',
-    'store/protocol',
-    'store/server/log',
-    'store/server/liveness',
-    'store/server/peers',
-    'store/server/storage',
-    'store/server/replication/',
-    'store/server/partitions',
-    'store/server/admin'
-  ],
-  'store/client': ['store/protocol', ...HEALTH_CHECKS],
-  'store/adapters': ['store/protocol', 'store/client'],
-  'store/backup': ['store/protocol', 'store/client'],
-  'store/bulk': ['store/protocol', 'store/client'],
-  'store/service': ['store/protocol', 'store/client', 'store/server/node'],
-  'store/http': ['store/server/access', 'store/protocol', 'store/client', 'store/server/node', 'store/server/admin'],
-  'store/http/page': ['store/server/admin', 'store/http', 'store/server/node'],
-  'store/engines': [],
-  'store/server/replication/protocol': ['store/protocol', 'store/server/log'],
-  'store/thread': [
-    'store',
-    'store/server/access',
-    'store/protocol',
-    'store/client',
-    'store/server/node',
-    'store/server/admin',
-    'store/http/reports/health.ts',
-    'store/server/storage/base/thread-pool.ts'
-  ],
-  'store/cli': ['store/'],
-  'store/testing': ['store/']
+  'store/server/node': ['store/health', 'store/server/'],
+  'store/adapters': ['store/client'],
+  'store/backup': ['store/client'],
+  'store/bulk': ['store/client'],
+  'store/service': ['store/client', 'store/server/node'],
+  'store/http': ['store/health', 'store/client', 'store/server/access', 'store/server/admin', 'store/server/node'],
+  'store/launch': ['store/health', 'store/client', 'store/server/', 'store/http'],
+  'store/thread': ['store/health', 'store/client', 'store/server/', 'store/http', 'store/launch'],
+  'store/testing': ['store/health', 'store/client', 'store/server/', 'store/http', 'store/launch'],
+  'store/cli': ['store/']
 }
 
 /** The listed folder that a file belongs to, or its layer. */
@@ -341,6 +262,26 @@ describe('imports', () => {
 
   test('have no cycles, not even of types', () => {
     expect(cycles(imports)).toEqual([])
+  })
+
+  test('have no cycles between folders, at any depth', () => {
+    const ofProduct = imports.filter(({ from, to }) => !within('test')(from) && parsed.has(to) && from.includes('/'))
+    expect(cycles(ofProduct.map(betweenFolders))).toEqual([])
+  })
+
+  test('would show a cycle between folders, also where the files have none', () => {
+    const found = (...pairs: [string, string][]): string[][] =>
+      cycles(pairs.map(([from, to]) => betweenFolders({ from, to })))
+    expect(found(['a/b/1.ts', 'a/c/d/2.ts'], ['a/c/3.ts', 'a/b/4.ts'])).toEqual([['a/b', 'a/c']])
+    expect(found(['a/1.ts', 'a/b/2.ts'], ['a/b/3.ts', 'a/4.ts'])).toEqual([['a/*.ts', 'a/b']])
+    expect(found(['a/1.ts', 'a/b/2.ts'], ['a/b/2.ts', 'a/b/3.ts'], ['a/b/3.ts', 'a/c/4.ts'])).toEqual([])
+  })
+
+  test('never lead from the client to the server, or back', () => {
+    const leads = (from: string, to: string): Import[] =>
+      imports.filter(edge => within(from)(edge.from) && within(to)(edge.to))
+    expect([...leads('store/client', 'store/server'), ...leads('store/server', 'store/client')]).toEqual([])
+    for (const side of ['store/client', 'store/server']) expect(leads(side, 'store/health')).not.toEqual([])
   })
 
   test('stay within each folder and what the table allows', () => {
@@ -432,14 +373,13 @@ describe('coterie/client', () => {
    * test/build-scripts/prebundle.js.
    */
   const PACKAGES = ['#abstract-level', '#exodus-bytes', '#ws', 'msgpackr/pack', 'xxhash-wasm']
-  const FOLDERS = /^(?:ring|membership\/(?:base|environment|model|transport)|store\/(?:base|client|protocol))\//
+  const FOLDERS = /^(?:ring|membership\/(?:base|environment|model|transport)|store\/(?:base|client|health|protocol))\//
   const SERVER =
-    /^node:(?:https?|cluster|worker_threads|child_process|module|vm)$|\/listener\.ts$|^store\/(?:start|index)\.ts$/
+    /^node:(?:https?|cluster|worker_threads|child_process|module|vm)$|\/listener\.ts$|^store\/(?:launch\/|index\.ts$)/
 
   test('loads no server and no native code', () => {
     const wrong = loadedBy(ENTRY).filter(
-      ({ to }) =>
-        SERVER.test(to) || !(to.startsWith('node:') || FOLDERS.test(to) || [...HEALTH_CHECKS, ...PACKAGES].includes(to))
+      ({ to }) => SERVER.test(to) || !(to.startsWith('node:') || FOLDERS.test(to) || PACKAGES.includes(to))
     )
     // `waitFor` makes an HTTP request, with modules that `ws` loads anyway.
     const requester = 'store/client/node-report.ts'
