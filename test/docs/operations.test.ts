@@ -1,5 +1,6 @@
 /** Checks the defaults, limits, codes, routes and names in the operations and reference pages against the code. */
 import { runInNewContext } from 'node:vm'
+import { TIMING } from '../../store/server/liveness/base/timing.ts'
 import ts from 'typescript'
 import { describe, expect, test } from 'vitest'
 import { parse as parseYaml } from 'yaml'
@@ -159,21 +160,21 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
   ],
   'internals/health': () => [
     `for ${hours(store('server/admin/former-members', 'DEAD_MS'))} hours`,
-    `at least ${store('server/liveness/fitness/delay-meter', 'LATE_MS')} ms`,
+    `at least ${TIMING.history.lateMs} ms`,
     `over ${count(store('server/liveness/fitness/verdict', 'THRESHOLDS.busyPerSecond'))} requests`,
     `over ${store('server/liveness/fitness/verdict', 'THRESHOLDS.busyMsPerSecond')} ms of CPU time`,
-    `of ${seconds(store('server/liveness/fitness/probation', 'PROBATION_MS'))} seconds at normal speed`
+    `of ${seconds(TIMING.fitness.probationMs)} seconds at normal speed`
   ],
   'internals/liveness': () => [
     `${seconds(REPLICATION_DEFAULTS.takeoverMs)} s (\`takeoverMs\`)`,
-    `Until ${seconds(store('server/liveness/evidence/contacts', 'CALM_MS'))} s after`,
-    `${seconds(store('server/liveness/evidence/contacts', 'DOUBT.limitMs'))} s of lease probes`,
-    `${seconds(store('server/liveness/fitness/probation', 'PROBATION_MS'))} s to 1 h`
+    `Until ${seconds(TIMING.check.calmMs)} s after`,
+    `${seconds(TIMING.path.limitMs)} s of lease probes`,
+    `${seconds(TIMING.fitness.probationMs)} s to 1 h`
   ],
   'internals/backup': () => [`more than ${store('backup/manifest', 'FILES_MAX')},`],
   'operations/monitor': () => [
     `After ${seconds(store('health/findings', 'LOCK_STUCK_MS'))} seconds it counts as stuck`,
-    `of ${seconds(store('server/liveness/fitness/probation', 'PROBATION_MS'))} seconds at normal speed`,
+    `of ${seconds(TIMING.fitness.probationMs)} seconds at normal speed`,
     `${100 * store('protocol/cluster/disk-reserve', 'RESERVE_SHARE')}% of its file system`,
     `at least ${size(store('protocol/cluster/disk-reserve', 'RESERVE_BYTES_MIN'))}`,
     `at most ${size(store('protocol/cluster/disk-reserve', 'RESERVE_BYTES_MAX'))}`,

@@ -21,7 +21,7 @@ const SEQUENCE_MS = 1000
 export const CLOSE_ADVICE =
   'restart the stopped nodes on their directories. If directories end with their processes, use coterie start --leave-on-stop, or node.leaveOrClose() instead of close()'
 
-type Host = Pick<PartitionHost, 'self' | 'replicas' | 'roster'>
+type Host = Pick<PartitionHost, 'self' | 'replicas' | 'liveness'>
 
 export class CloseCheck {
   readonly #host: Host
@@ -34,7 +34,7 @@ export class CloseCheck {
   constructor(now: number, host: Host) {
     const replicas = [...host.replicas.values()]
     this.#host = host
-    this.#followsAnother = now - host.roster.latestCloseAt < SEQUENCE_MS
+    this.#followsAnother = now - host.liveness.roster.latestCloseAt < SEQUENCE_MS
     this.#led = replicas.filter(({ isLeading }) => isLeading)
     this.#available = replicas.filter(({ state }) => state.crashedMajority() === undefined)
   }
@@ -44,7 +44,8 @@ export class CloseCheck {
    * @param hasMissing true if the cluster has recently removed a node that was not drained
    */
   warning(configuration: Configuration, hasMissing: boolean): string | undefined {
-    const { self, roster } = this.#host
+    const { self } = this.#host
+    const { roster } = this.#host.liveness
     const running = new Set(configuration.members.map(({ storeId }) => storeId))
     for (const store of [self, ...roster.announced]) running.delete(store)
     const stopping = stoppingStores(configuration)

@@ -32,7 +32,7 @@ export interface LeaveOrCloseResult {
 export interface LeaveOnStopComponents {
   readonly membership: Membership<AgreedState>
   readonly clock: Clock
-  readonly host: Pick<PartitionHost, 'self' | 'replicas' | 'deletions' | 'roster'>
+  readonly host: Pick<PartitionHost, 'self' | 'replicas' | 'deletions' | 'liveness'>
   readonly drain: Pick<Drain, 'status'>
   readonly services: () => readonly ServiceStatus[]
   readonly leaving: LeaveController
@@ -82,7 +82,7 @@ export class LeaveOnStop {
       configuration: membership.configuration,
       state: membership.state,
       hasQuorum: membership.status === 'member',
-      closing: host.roster.announced,
+      closing: host.liveness.roster.announced,
       replicas: drain.status().copies,
       services: services(),
       refusal: this.#refusal

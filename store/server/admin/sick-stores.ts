@@ -23,7 +23,7 @@ const SYMPTOMS: Readonly<Record<Sickness, string>> = Object.freeze({
 
 export interface SickStoresComponents {
   readonly environment: Pick<Environment, 'clock' | 'log'>
-  readonly host: Pick<PartitionHost, 'self' | 'slow' | 'replicas' | 'partners' | 'roster' | 'hungDisk' | 'checkDisk'>
+  readonly host: Pick<PartitionHost, 'self' | 'replicas' | 'hungDisk' | 'checkDisk' | 'liveness'>
   readonly areRepairsHeld: () => boolean
   readonly configure: (change: ClusterChange) => Promise<void>
 }
@@ -53,7 +53,7 @@ export class SickStores {
     this.#view = view
     if (ownership === undefined) return
     for (const { storeId } of view.removed) {
-      if (host.roster.mayHaveClosed(storeId)) debts.keep(store => store !== storeId)
+      if (host.liveness.roster.mayHaveClosed(storeId)) debts.keep(store => store !== storeId)
       else debts.crashed(now, storeId)
     }
     for (const { storeId } of view.joined) debts.returned(now, storeId)
@@ -97,14 +97,15 @@ export class SickStores {
 
   /** The slow peers that are not aside yet. */
   #suspects(): StoreId[] {
-    const { self, slow } = this.#components.host
+    const { self } = this.#components.host
+    const { slow } = this.#components.host.liveness
     const aside = storesAside(this.#view!.state.controls)
     return [...slow.acute].filter(store => store !== self && !aside.includes(store))
   }
 
   #examineSelf(): void {
     const { environment, host } = this.#components
-    const isWell = !host.slow.acute.has(host.self) && host.hungDisk === undefined
+    const isWell = !host.liveness.slow.acute.has(host.self) && host.hungDisk === undefined
     this.#wellMs = isWell ? this.#wellMs + SAMPLE_MS : 0
     // Without replicas, nothing else uses the disk.
     host.checkDisk()
@@ -122,7 +123,7 @@ export class SickStores {
     const isStuck = (store: StoreId): boolean =>
       leaders.some(({ members, handover }) => members.health(store) === 'stalled' || handover.isSilent(now, store))
     const turn = configuration.members.findIndex(({ storeId }) => storeId === host.self)
-    const sick = this.#debts.sample(now, new Set(this.#suspects().filter(isStuck)), host.partners(), turn)
+    const sick = this.#debts.sample(now, new Set(this.#suspects().filter(isStuck)), host.liveness.partners(), turn)
     this.#refused = new Set([...this.#refused].filter(store => sick.has(store)))
     for (const [store, sickness] of sick) {
       const change = { kind: 'setAside', store } as const

@@ -11,8 +11,8 @@
  */
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { Contacts } from './evidence/contacts.ts'
+import { TIMING } from './base/timing.ts'
 
-const PROBE_MS = 1000
 const RESPONSES_MIN = 10
 
 export class Detours {
@@ -46,13 +46,13 @@ export class Detours {
 
   /** True if calls should avoid the direct path to a store. Probes that path if a probe is due. */
   avoids(now: number, store: StoreId): boolean {
-    if (!this.#detours.has(store) && this.#contacts.isUnresponsive(store)) this.start(now - PROBE_MS, store)
+    if (!this.#detours.has(store) && this.#contacts.isUnresponsive(store)) this.start(now - TIMING.path.detourMs, store)
     const detour = this.#detours.get(store)
     if (detour === undefined) return false
-    if (now - detour.probedAt < PROBE_MS) return true
+    if (now - detour.probedAt < TIMING.path.detourMs) return true
     detour.probedAt = now
     this.#contacts.probe(store, delayMs => {
-      detour.responses = delayMs < PROBE_MS ? detour.responses + 1 : 0
+      detour.responses = delayMs < TIMING.path.detourMs ? detour.responses + 1 : 0
       if (detour.responses >= RESPONSES_MIN && this.#detours.get(store) === detour) this.end(store)
     })
     return true

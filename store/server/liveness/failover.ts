@@ -50,10 +50,7 @@ export class Failover {
     this.#unsubscribe()
   }
 
-  /**
-   * Called when a client or another node gets no response at an address.
-   * @param reporter undefined for a report that another follower has passed on
-   */
+  /** Checks the store at an address, and takes over from it if it is silent. */
   reportSilence(address: Address, reporter: Reporter | undefined): void {
     const { mode, contacts, storeAt } = this.#components
     const store = storeAt(address)

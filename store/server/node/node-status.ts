@@ -45,7 +45,7 @@ export function nodeStatus(sources: StatusSources, rebalancesSince: number): Nod
   const burst = running?.placement.bursts.status(stats)
   const repairHold = running?.placement.hold.status(clock.now())
   const hungDisk = host?.hungDisk
-  const hotPartition = host?.slow.hotPartition
+  const hotPartition = host?.liveness.slow.hotPartition
   const indexes = running?.indexes.status() ?? []
   const announced = view === undefined ? [] : announcedServices(view.configuration, storeId)
   return {
@@ -83,7 +83,7 @@ export function nodeStatus(sources: StatusSources, rebalancesSince: number): Nod
     ...(view === undefined || drain === undefined ? {} : { drain: drain.status() }),
     ...(self?.metadata.weight === 0 && drain?.isWeightless === true ? { weightless: true } : {}),
     ...(leaving?.status === undefined ? {} : { leaving: leaving.status }),
-    ...(host?.slow.status === undefined ? {} : { slow: host.slow.status }),
+    ...(host?.liveness.slow.status === undefined ? {} : { slow: host.liveness.slow.status }),
     ...(hotPartition === undefined ? {} : { hotPartition }),
     ...(hungDisk === undefined ? {} : { hungDisk }),
     ...(sources.access === undefined ? {} : { access: sources.access }),

@@ -38,7 +38,10 @@ export interface PlacementTrackerComponents {
   readonly clock: Clock
   readonly transport: Pick<Transport, 'connect' | 'expect'>
   readonly self: StoreId
-  readonly host: Pick<PartitionHost, 'changeLevel' | 'changeView' | 'receiveOrder' | 'replicas' | 'schedule' | 'slow'>
+  readonly host: Pick<
+    PartitionHost,
+    'changeLevel' | 'changeView' | 'receiveOrder' | 'replicas' | 'schedule' | 'liveness'
+  >
 }
 
 export class PlacementTracker {
@@ -183,7 +186,7 @@ export class PlacementTracker {
     const concerned = partitionsConcerning(self, state, placement)
     host.changeLevel(state.controls.level)
     host.schedule.changeView(placement, state.controls)
-    host.slow.reportOnlyPeers = new Set(members.filter(isReportOnly).map(({ storeId }) => storeId))
+    host.liveness.slow.reportOnlyPeers = new Set(members.filter(isReportOnly).map(({ storeId }) => storeId))
     host.changeView(clusterId, addresses, live, placement.partitions, concerned, viewOf)
     host.receiveOrder.changeView(keepOrder(placement, self))
     const { dial, expect } = connectionPlan(self, previous, placement, state.genesisEpoch)

@@ -231,7 +231,7 @@ export class RunningNode {
     // A node that waits for its quorum accepts `force`, so it must refuse revoked tokens before it has a view.
     membership.onLoaded = state => accessOf(environment.transport)?.authenticator.setRevoked(state.controls.revoked)
     membership.useMarks(directory.marks)
-    membership.onHeard = address => host.heardFrom(address)
+    membership.onHeard = address => host.liveness.heardFrom(address)
     this.#weight = new OwnWeight(membership)
     this.drain = new Drain({
       membership,

@@ -4,13 +4,12 @@
  * All inputs of a turn are handled first. Then each changed replica flushes, the reads go to the disk in a few requests
  * (key-reader.ts), and the writes go in one batch. The transport batches messages in the same way.
  *
- * Owns the replicas, the disk writer and the channel to other stores.
+ * Owns the replicas, their liveness, the disk writer and the channel to other stores.
  */
 import { ADVICE } from '../../../membership/base/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
 import {
   type Address,
-  type Environment,
   inMicrotask,
   LinkProgress,
   TimerSet,
@@ -23,14 +22,7 @@ import { BlockSender } from './block-sender.ts'
 import { CatchUpWindows } from './transfers/catch-up-windows.ts'
 import { DiskTasks } from './disk/disk-tasks.ts'
 import { StoreError } from '../../base/errors.ts'
-import type {
-  CommandReadResult,
-  Durability,
-  Effect,
-  HandoverCheck,
-  ReplicaResponse,
-  Ticket
-} from '../replication/protocol/effects.ts'
+import type { Effect, ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
 import type { BlockTotals } from '../log/entry-block.ts'
 import type { StoreWrite } from '../log/store-writes.ts'
 import { defaultLogEntries, LOG_ENTRIES } from '../log/log.ts'
@@ -39,20 +31,13 @@ import type { GroupMessage } from '../replication/protocol/messages.ts'
 import type { ReplicaInput } from '../replication/state/host.ts'
 import type { PartitionView, Peers, ReplicaOptions } from '../replication/state/replica-state.ts'
 import { Replica } from '../replication/replica.ts'
-import { type LeaseOptions, Leases } from '../replication/state/leases.ts'
+import { Leases } from '../replication/state/leases.ts'
 import { WallClocks } from '../replication/state/wall-clocks.ts'
 import { DOWNTIME_LEVEL, FIRST_LEVEL } from '../../protocol/cluster/levels.ts'
 import { type LeaseMessage, STAMP_INVITATION } from '../replication/protocol/lease-messages.ts'
-import type { RebalanceStats } from './transfers/rebalance-stats.ts'
-import { SlowdownMeter } from '../liveness/evidence/slowdown.ts'
 import { PeerChannel } from '../peers/channel.ts'
-import { Contacts, type ContactsComponents } from '../liveness/evidence/contacts.ts'
-import { Failover } from '../liveness/failover.ts'
-import { Roster } from '../liveness/evidence/roster.ts'
-import type { WriteMarks } from '../peers/write-marks.ts'
 import { isCorruption } from '../storage/base/checksum.ts'
 import { fatalDiskMessage } from '../storage/base/disk-errors.ts'
-import type { EngineOptions, StorageEngine } from '../storage/engine.ts'
 import { marksKey, rebalanceStatsKey } from '../storage/base/layout.ts'
 import type { StoredPartition } from '../storage/partition-loader.ts'
 import type { DiskTimes } from '../../protocol/cluster/status-parts.ts'
@@ -62,91 +47,17 @@ import { PartitionSet } from './partition-set.ts'
 import { PrepareProgress } from './prepare-progress.ts'
 import { ReadServers } from './reads/read-servers.ts'
 import { ReceiveOrder } from './transfers/receive-order.ts'
-import { type ProbeCounts, SlowNodeDetector } from '../liveness/fitness/slow-node-detector.ts'
-import type { DiskGauge } from './disk/disk-monitor.ts'
 import { SpaceManager } from './disk/space-manager.ts'
 import { StampRounds } from './stamp-rounds.ts'
 import { TickSchedule } from './tick-schedule.ts'
 import { Ticker } from './ticker.ts'
-import { TransferSchedule, type TransferScheduleOptions } from './transfers/transfer-schedule.ts'
+import { TransferSchedule } from './transfers/transfer-schedule.ts'
 import { TransferWaker } from './transfers/transfer-waker.ts'
-import type { TwoPhaseMessage } from '../../protocol/client-messages.ts'
 import type { ScrubMessage } from '../../protocol/scrub-messages.ts'
 import type { HungDisk } from '../../protocol/cluster/slow-status.ts'
-import type { DiskTests } from '../storage/directory/disk-tests.ts'
+import type { PartitionHostComponents, ResolvedHostOptions, ScrubListener } from './host-options.ts'
+import { Liveness, type LivenessComponents } from '../liveness/liveness.ts'
 import { DiskTester } from './disk/disk-tester.ts'
-
-export interface PartitionHostComponents {
-  readonly environment: Pick<Environment, 'clock' | 'transport' | 'log' | 'random'>
-  readonly engine: StorageEngine
-  readonly self: StoreId
-  readonly partitions: ReadonlyMap<number, StoredPartition>
-  /**
-   * The monotonic time since which no earlier process of this store has been running. Any lease that such a process
-   * granted started before then.
-   */
-  readonly aloneSince: number
-  readonly durability: Durability
-  /**
-   * While more bytes than this are waiting for the disk, or more records than `unwrittenRecordsMax` allows for it,
-   * incoming entries and transfers are dropped. Their senders retry.
-   */
-  readonly unwrittenBytesMax: number
-  /** Undefined if the disk cannot be measured. */
-  readonly gauge: DiskGauge | undefined
-  readonly diskTests: DiskTests
-  readonly stats: RebalanceStats
-  readonly marks: WriteMarks
-  /** Sends a response to the client that made the request. */
-  readonly respond: (ticket: Ticket, partition: number, response: ReplicaResponse) => void
-  /** Delivers the values that a command has read. */
-  readonly commandReadResult: (ticket: Ticket, commandReadResult: CommandReadResult) => void
-  /** Sends a message to the leader of a partition, and calls `then` once, in a later turn. */
-  readonly call: (partition: number, message: TwoPhaseMessage, then: (response: ReplicaResponse) => void) => void
-  /** True while an index of the partition is being built, and makes progress. */
-  readonly isWarming: (partition: number) => boolean
-  /** Called after every input to a replica. It must not call `apply`. */
-  readonly replicaChanged: (partition: number) => void
-  /** Asks for a view change, unless the epoch is already above `after`. */
-  readonly needsEpoch: (after: number) => void
-  readonly probes: () => ProbeCounts
-  /** True if this store leads even while it is slow. */
-  readonly isReportOnly: boolean
-  /** The members that membership's failure detectors have not reached for seconds. */
-  readonly unreachable: () => readonly Address[]
-  /** Called when the set of slow stores may have changed. */
-  readonly slowStoresChanged: (stores: ReadonlySet<StoreId>) => void
-  /** Called once, after a fatal error has stopped the host. */
-  readonly failed: (error: Error) => void
-}
-
-export interface PartitionHostOptions
-  extends Omit<ReplicaOptions, 'logMemory'>,
-    LeaseOptions,
-    TransferScheduleOptions,
-    EngineOptions {
-  /** Milliseconds between ticks, at which replicas check their timeouts. */
-  readonly tickMs: number
-  /**
-   * How often background scrubbing verifies all data, in milliseconds. 0 turns it off. Use the same value on all nodes.
-   * @default 82800000 (23 hours, so that each partition's turn falls at another time every day)
-   */
-  readonly scrubIntervalMs: number
-  /**
-   * The memory budget for the logs of all partitions on this node, in bytes. Evicted entries are read from disk when a
-   * returning replica, a resuming watch or a late retry needs them. A larger budget saves these reads, but the process
-   * grows by several times the increase, because V8 collects garbage only after its heap has grown considerably.
-   * @default 16777216, or an eighth of V8's heap limit or of the machine's memory, if that is less
-   */
-  readonly logMemoryBytesMax: number
-}
-
-/** The default of `logEntriesMax` depends on the cluster, so only the host can fill it in. */
-export interface ResolvedHostOptions extends Omit<PartitionHostOptions, 'logEntriesMax'> {
-  readonly logEntriesMax: number | undefined
-  /** With `timed`, a silent leader that is still a member is replaced only after `takeoverMs`. @default 'early' */
-  readonly failover?: 'early' | 'timed'
-}
 
 /**
  * True if an input has left its replica nothing to do at a tick: a read that waits only for the disk, or a commit that
@@ -167,18 +78,6 @@ const isEntry = ({ kind }: StoreWrite): boolean => kind === 'entry'
 const delaysClose = ({ isTransferringLeadership, leader }: Replica): boolean =>
   isTransferringLeadership || leader?.expiry.isLoggingTime === true
 
-/** The calls from the host to the node's scrubber. They must not call `apply` for the partition that caused them. */
-export interface ScrubListener {
-  onMessage(from: StoreId, message: ScrubMessage): void
-  onDamageReported(partition: number): void
-  /** Must respond with a `verified` input, unless the term of `ballot` ends first. */
-  onHandover(partition: number, check: HandoverCheck): void
-  onRebuilt(partition: number): void
-  onSegmentSalvaged(what: string): void
-  /** Returns the error with which the node stops. It says whether a damaged directory may be replaced. */
-  classifyFailure(error: StoreError): Error
-}
-
 export class PartitionHost {
   /** Set before `start`. */
   scrubListener: ScrubListener | undefined
@@ -190,12 +89,7 @@ export class PartitionHost {
   readonly receiveOrder: ReceiveOrder
   /** Keeps this store and its peers from running out of disk space. */
   readonly space: SpaceManager
-  /** Keeps slow stores from leading. */
-  readonly slow: SlowNodeDetector
-  readonly slowdown: SlowdownMeter
-  readonly roster: Roster
-  readonly contacts: Contacts
-  readonly failover: Failover
+  readonly liveness: Liveness
   readonly links: LinkProgress
   /** Serves scans and snapshots, and verifies the leadership of many partitions at once. */
   readonly reads: ReadServers
@@ -283,15 +177,12 @@ export class PartitionHost {
       },
       options
     )
-    this.slowdown = new SlowdownMeter(clock.now(), options.tickMs)
     this.#ticker = new Ticker(clock, options.tickMs, ticks => this.#tick(ticks))
     this.#leases = new Leases(components.aloneSince, Math.floor(random.next() * 2 ** 48), options)
     const { environment, self } = components
     this.#peers = this.#createPeerChannel()
     this.links = new LinkProgress(environment.transport)
-    this.roster = new Roster(self, () => this.partners())
-    this.contacts = this.#createContacts(options)
-    this.slow = this.#createSlowNodeDetector()
+    this.liveness = this.#createLiveness(options)
     this.space = new SpaceManager({
       environment,
       self,
@@ -303,21 +194,6 @@ export class PartitionHost {
       fullStoresChanged: () => {
         this.#resumeLeaders()
       }
-    })
-    this.failover = new Failover({
-      environment,
-      mode: options.failover,
-      roster: this.roster,
-      contacts: this.contacts,
-      replicas: this.#replicas,
-      storeAt: address => this.#peers.storeAt(address),
-      disconnected: () => {
-        if (this.#checkHandOver === undefined) return
-        this.roster.writeOff()
-        this.#onClosingChanged()
-      },
-      crashed: partition => this.apply(partition, { kind: 'crashed' }),
-      recovered: () => this.#reconsiderLeaders()
     })
     this.#writer = this.#createWriter()
     this.#stamps = this.#createStampRounds()
@@ -361,7 +237,7 @@ export class PartitionHost {
       failed: (partition, error) => this.#failPartition(partition, error)
     })
     this.#diskTasks = new DiskTasks(components.engine, clock, {
-      working: partition => this.slow.requests.working(partition),
+      working: partition => this.liveness.slow.requests.working(partition),
       isCancelled: ticket => this.cancelled.has(ticket),
       found: (partition, input) => {
         this.apply(partition, input)
@@ -374,63 +250,53 @@ export class PartitionHost {
     for (const [partition, stored] of components.partitions) this.#create(partition, stored)
   }
 
-  #createContacts(options: ResolvedHostOptions): Contacts {
-    const { clock } = this.#components.environment
-    const components: ContactsComponents = {
-      clock,
-      roster: this.roster,
-      slowdown: this.slowdown,
+  #createLiveness(options: ResolvedHostOptions): Liveness {
+    const components: LivenessComponents = {
+      ...this.#components,
+      replicas: this.#replicas,
+      disk: this.#diskForSamples(),
+      storeAt: address => this.storeAt(address),
+      addressOf: store => this.addressOf(store),
       movedAt: store => this.#traffic.movedAt(store),
       sendProbe: to => {
         const request = this.#leases.nextRequest()
         this.#peers.sendLease(to, { kind: 'probe', request })
         return request
       },
-      pathChanged: store => {
-        for (const [partition, { isMember, group }] of this.#replicas)
-          if (isMember && group!.members.includes(store)) this.#resume(partition)
-      }
-    }
-    return new Contacts(components, options)
-  }
-
-  #createSlowNodeDetector(): SlowNodeDetector {
-    const { environment, engine, durability, slowStoresChanged } = this.#components
-    const { clock } = environment
-    let testWriteSince = Infinity
-    return new SlowNodeDetector({
-      ...this.#components,
-      records: this.roster.peers,
-      contacts: this.contacts,
-      disk: {
-        writingSince: () => Math.min(this.#writer.writingSince, testWriteSince),
-        readingSince: () => this.#diskTasks.busySince,
-        oldestKeyRead: () => engine.reader.oldestKeyRead,
-        isProgressing: () => engine.largeWrites.areProgressing,
-        testRead: done => void this.#diskTester.read().then(() => this.#stopped || done()),
-        testWrite: () => {
-          const since = (testWriteSince = clock.now())
-          void this.#diskTester.write(durability === 'sync').then(() => {
-            testWriteSince = Infinity
-            if (!this.#stopped) this.slow.sampler.written(clock.now(), clock.now() - since)
-          })
-        }
-      },
-      peers: () => {
-        const peers = this.#groupPeers()
-        // A store that still waits for its first replicas should not find out about its fault by leading them.
-        return [...(peers.size > 0 ? peers : this.#slotPeers())].filter(store => this.addressOf(store) !== undefined)
-      },
+      send: (to, message) => this.#peers.sendDelay(to, message),
       answered: () => this.#responseCount,
       isCopying: () =>
         !this.schedule.isPaused &&
         [...this.#replicas.values()].some(({ isSending, receiver }) => isSending || receiver.active),
-      send: (to, message) => this.#peers.sendDelay(to, message),
-      changed: () => {
-        this.#reconsiderLeaders()
-        slowStoresChanged(this.slow.stores)
+      resume: partition => this.#resume(partition),
+      crashed: partition => this.apply(partition, { kind: 'crashed' }),
+      disconnected: () => {
+        if (this.#checkHandOver === undefined) return
+        this.liveness.roster.writeOff()
+        this.#onClosingChanged()
       }
-    })
+    }
+    return new Liveness(components, options)
+  }
+
+  #diskForSamples(): LivenessComponents['disk'] {
+    const { environment, engine, durability } = this.#components
+    const { clock } = environment
+    let testWriteSince = Infinity
+    return {
+      writingSince: () => Math.min(this.#writer.writingSince, testWriteSince),
+      readingSince: () => this.#diskTasks.busySince,
+      oldestKeyRead: () => engine.reader.oldestKeyRead,
+      isProgressing: () => engine.largeWrites.areProgressing,
+      testRead: done => void this.#diskTester.read().then(() => this.#stopped || done()),
+      testWrite: () => {
+        const since = (testWriteSince = clock.now())
+        void this.#diskTester.write(durability === 'sync').then(() => {
+          testWriteSince = Infinity
+          if (!this.#stopped) this.liveness.slow.sampler.written(clock.now(), clock.now() - since)
+        })
+      }
+    }
   }
 
   #createPeerChannel(): PeerChannel {
@@ -443,7 +309,7 @@ export class PartitionHost {
       onRolledBack: error => {
         this.#fail('this node cannot take part in the cluster', error)
       },
-      onHeard: from => this.failover.observe(from, 'heard'),
+      onHeard: from => this.liveness.heard(from),
       onMessage: (partition, from, message) => {
         this.#receive(partition, from, message)
       },
@@ -459,7 +325,7 @@ export class PartitionHost {
         this.#receiveLease(from, message)
       },
       onClosing: (from, incarnation) => {
-        this.roster.noticeReceived(environment.clock.now(), from, incarnation)
+        this.liveness.roster.noticeReceived(environment.clock.now(), from, incarnation)
         this.#onClosingChanged()
       },
       onFreeSpace: (from, headroomBytes, refused) => {
@@ -469,7 +335,7 @@ export class PartitionHost {
         if (!this.#stopped) this.scrubListener?.onMessage(from, message)
       },
       onDelay: (from, message) => {
-        this.slow.receive(from, message)
+        this.liveness.slow.receive(from, message)
       }
     })
   }
@@ -483,11 +349,11 @@ export class PartitionHost {
       bodies: this.#bodies,
       now: () => clock.now(),
       afterTurn: clock.afterTurn?.bind(clock),
-      working: () => this.slow.requests.working(),
+      working: () => this.liveness.slow.requests.working(),
       committed: tookMs => {
         this.schedule.rate.committed(tookMs)
         const now = clock.now()
-        this.slow.sampler.written(now, tookMs)
+        this.liveness.slow.sampler.written(now, tookMs)
         this.#diskTester.written(now)
       },
       // Changed rebalance stats are written in the same batch as the state record that they belong to (rule S11).
@@ -561,7 +427,7 @@ export class PartitionHost {
       runOnDisk: work => this.#diskTasks.run(work),
       respond: (ticket, partition, response) => this.#respond(ticket, partition, response),
       responseCount: () => this.#responseCount,
-      working: partition => this.slow.requests.working(partition)
+      working: partition => this.liveness.slow.requests.working(partition)
     })
   }
 
@@ -579,9 +445,7 @@ export class PartitionHost {
       }
     })
     this.#peers.start()
-    this.failover.start()
-    this.slow.start()
-    this.#components.environment.transport.onWork?.(() => this.slow.requests.working())
+    this.liveness.start()
     this.#ticker.start()
   }
 
@@ -648,11 +512,8 @@ export class PartitionHost {
   }
 
   /**
-   * Applies a new configuration, in this order:
-   * 1. The channel, because the later steps send to the new members.
-   * 2. The roster, which judges how a store has ended by the groups as they were.
-   * 3. Fitness, which probes the new members, and puts some of them on probation.
-   * 4. The replicas, which then hand nothing to such a store.
+   * Applies a new configuration: first to the channel, because the later steps send to the new members, then to
+   * liveness, and last to the replicas.
    * @param live the incarnation of each store
    * @param concerned the partitions in which this store has a slot, or had one in the first placement
    */
@@ -665,8 +526,7 @@ export class PartitionHost {
     viewOf: (partition: number) => PartitionView
   ): void {
     this.#peers.changeView(clusterId, addresses, partitions)
-    const endings = this.roster.changeView(this.#components.environment.clock.now(), live)
-    this.slow.changeView(live, store => endings.get(store)!)
+    this.liveness.changeView(live)
     this.space.changeView(addresses)
     for (const store of this.#transferAckAt.keys()) if (!live.has(store)) this.#transferAckAt.delete(store)
     this.#incarnation = live.get(this.#components.self) ?? this.#incarnation
@@ -677,7 +537,7 @@ export class PartitionHost {
     this.#clocks.changeView(live)
     for (const partition of concerned) if (!this.#replicas.has(partition)) this.#create(partition)
     for (const partition of this.#replicas.keys()) this.apply(partition, { kind: 'view', view: viewOf(partition) })
-    this.#components.slowStoresChanged(this.slow.stores)
+    this.#components.slowStoresChanged(this.liveness.slow.stores)
   }
 
   /** Tests the disk if it is idle, so that a later status shows if it hangs. */
@@ -687,26 +547,16 @@ export class PartitionHost {
 
   /** The operation that has hung for longest, whether it is the node's own or a check. */
   get hungDisk(): HungDisk | undefined {
-    const [own, checked] = [this.slow.sampler.hungDisk, this.#diskTester.hungDisk]
+    const [own, checked] = [this.liveness.slow.sampler.hungDisk, this.#diskTester.hungDisk]
     return (checked?.forMs ?? 0) > (own?.forMs ?? 0) ? checked : own
-  }
-
-  /** Records a message from an address, on a channel that the host does not receive itself. */
-  heardFrom(address: Address): void {
-    const store = this.#peers.storeAt(address)
-    if (store !== undefined) this.failover.observe(store, 'heard')
-  }
-
-  isUnreachable(address: Address): boolean {
-    const store = this.#peers.storeAt(address)
-    return store !== undefined && this.contacts.isUnreachable(store)
   }
 
   /** Passes an input to a partition's replica, if there is one. */
   apply(partition: number, input: ReplicaInput): void {
     const replica = this.replica(partition)
     if (replica === undefined || this.#stopped) return
-    if (input.kind !== 'tick' && input.kind !== 'view' && input.kind !== 'flush') this.slow.requests.working(partition)
+    if (input.kind !== 'tick' && input.kind !== 'view' && input.kind !== 'flush')
+      this.liveness.slow.requests.working(partition)
     const isFirstWrite = input.kind === 'write' && !replica.hasUnsent
     let effects: readonly Effect[]
     try {
@@ -750,9 +600,9 @@ export class PartitionHost {
       const address = this.addressOf(store)
       return address === undefined ? -Infinity : this.links.movedAt(this.#components.environment.clock.now(), address)
     },
-    silentAt: store => this.roster.peers.get(store)?.silentAt ?? -Infinity,
-    doubt: store => this.contacts.doubt(store),
-    isUnreachable: store => this.contacts.isUnreachable(store),
+    silentAt: store => this.liveness.roster.peers.get(store)?.silentAt ?? -Infinity,
+    doubt: store => this.liveness.contacts.doubt(store),
+    isUnreachable: store => this.liveness.contacts.isUnreachable(store),
     resent: bytes => {
       this.bytesResent += bytes
     }
@@ -780,10 +630,10 @@ export class PartitionHost {
       leases: this.#leases,
       clocks: this.#clocks,
       cluster: this.#cluster,
-      slowdown: this.slowdown,
-      crashed: this.roster.crashed,
-      closing: this.roster.closing,
-      slow: this.slow,
+      slowdown: this.liveness.slowdown,
+      crashed: this.liveness.roster.crashed,
+      closing: this.liveness.roster.closing,
+      slow: this.liveness.slow,
       cancelled: this.cancelled,
       quotas,
       durability
@@ -805,36 +655,8 @@ export class PartitionHost {
     this.#schedule()
   }
 
-  /** Wakes the replicas that may have work because it has changed who may lead. */
-  #reconsiderLeaders(): void {
-    for (const [partition, { isLeading, idle }] of this.#replicas) if (isLeading || !idle) this.#resume(partition)
-  }
-
   #resumeLeaders(): void {
     for (const [partition, { isLeading }] of this.#replicas) if (isLeading) this.#resume(partition)
-  }
-
-  /** The stores that tell each other when they close. Any other store cannot tell a close from a failure. */
-  partners(): Set<StoreId> {
-    return new Set([...this.#groupPeers(), ...this.#slotPeers()])
-  }
-
-  /** The other members of this store's groups. */
-  #groupPeers(): Set<StoreId> {
-    const peers = new Set(
-      [...this.#replicas.values()].flatMap(({ isMember, group }) => (isMember ? group!.members : []))
-    )
-    peers.delete(this.#components.self)
-    return peers
-  }
-
-  /** The other stores with a slot in a partition in which this store has one. */
-  #slotPeers(): Set<StoreId> {
-    const { self } = this.#components
-    const shared = [...this.#replicas.values()].flatMap(({ view }) =>
-      view?.slots.includes(self) === true ? view.slots : []
-    )
-    return new Set(shared.filter(store => store !== self))
   }
 
   /** Peers may be faster than this disk. Each partition limits its bytes in flight, but their sum may be too much. */
@@ -859,7 +681,7 @@ export class PartitionHost {
 
   #receiveLease(from: StoreId, message: LeaseMessage): void {
     if (this.#stopped) return
-    if (message.kind === 'probeResponse') this.contacts.responded(from, message.request)
+    if (message.kind === 'probeResponse') this.liveness.contacts.responded(from, message.request)
     else if (message.kind === 'probe' && message.request === STAMP_INVITATION) this.#joinStampRound()
     else {
       const response = this.#leases.receive(this.#now(), from, message)
@@ -1039,16 +861,11 @@ export class PartitionHost {
   #tick(ticks: number): boolean {
     this.#logMemory.evict(true)
     const now = this.#components.environment.clock.now()
-    this.slowdown.tick(now, ticks, this.#ticker.isLate)
     this.schedule.rate.ticked(now, this.#ticker.lateMs)
-    this.slow.sampler.ticked(now, this.#ticker.lateMs)
     this.#components.engine.tick(now, this.#ticker.isLate)
     this.space.tick(now)
     this.#clocks.tick(now)
-    for (const address of this.#components.unreachable()) {
-      const store = this.#peers.storeAt(address)
-      if (store !== undefined) this.contacts.doubt(store)
-    }
+    this.liveness.tick(now, ticks, this.#ticker)
     this.#renewLeases()
     this.#blockSender.tick(ticks)
     this.#catchUp.advance(now)
@@ -1076,8 +893,8 @@ export class PartitionHost {
   async handOver(limitMs: number): Promise<void> {
     const { clock } = this.#components.environment
     if (this.#stopped || this.#partitions === 0) return
-    this.roster.writeOff()
-    for (const peer of this.partners()) this.#peers.sendClosing(peer, this.#incarnation)
+    this.liveness.roster.writeOff()
+    for (const peer of this.liveness.partners()) this.#peers.sendClosing(peer, this.#incarnation)
     this.#onClosingChanged()
     await new Promise<void>(resolve => {
       const end = (): void => {
@@ -1118,9 +935,7 @@ export class PartitionHost {
     this.#stamps.stop()
     this.#waker.stop()
     this.receiveOrder.stop()
-    this.failover.stop()
-    this.slow.stop()
-    this.contacts.stop()
+    this.liveness.stop()
     this.reads.stop()
     this.space.stop()
     this.#checkHandOver?.()

@@ -35,7 +35,7 @@ export type ScrubResponse = Message<'page' | 'marked' | 'declined'>
 
 export interface ReplicaPagesComponents {
   readonly clock: Clock
-  readonly host: Pick<PartitionHost, 'replica' | 'apply' | 'sync' | 'sendScrub' | 'slowdown' | 'schedule'>
+  readonly host: Pick<PartitionHost, 'replica' | 'apply' | 'sync' | 'sendScrub' | 'schedule' | 'liveness'>
   readonly inspector: Inspector
   /** Aborted when the node stops. */
   readonly signal: AbortSignal
@@ -152,7 +152,7 @@ export class ReplicaPages {
     ) {
       wait = new AbortController()
       host.sendScrub(to, { ...(isProbing ? probeFor(message) : message), request })
-      for (let waits = 0; waits < Math.round(host.slowdown.factor) && !wait.signal.aborted; waits++)
+      for (let waits = 0; waits < Math.round(host.liveness.slowdown.factor) && !wait.signal.aborted; waits++)
         await delay(clock, PROBE_MS, wait.signal)
       if (wait.signal.aborted && !isSettled()) {
         if (!isProbing) await delay(clock, NOT_READY_MS, signal)

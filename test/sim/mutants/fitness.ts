@@ -31,7 +31,7 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant(
     'a detour ends without a response',
     at('S26', 'test/unit/store/server/liveness/detours.test.ts')('store/server/liveness/detours'),
-    'delayMs < PROBE_MS',
+    'delayMs < TIMING.path.detourMs',
     'delayMs >= 0'
   ),
   mutant(
@@ -74,7 +74,7 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant(
     'a backlog counts as distance',
     contacts('store/server/liveness/evidence/contacts'),
-    '...roundTrips, DISTANCE_MS_MAX',
+    '...roundTrips, TIMING.link.distanceMsMax',
     '...roundTrips'
   ),
   mutant(
@@ -86,7 +86,7 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant(
     'moving data explains any delay',
     contacts('store/server/liveness/evidence/contacts'),
-    'delayMs <= QUEUED_MS_MAX && ',
+    'delayMs <= TIMING.link.queuedMsMax && ',
     ''
   ),
   mutant(
@@ -110,7 +110,7 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant(
     'a link that stays behind is one stall',
     detector('store/server/liveness/fitness/delay-meter'),
-    ' && knownAt(slot) - knownAt(first) < ONE_STALL_MS',
+    ' && knownAt(slot) - knownAt(first) < TIMING.history.oneStallMs',
     ''
   ),
   mutant(
@@ -177,7 +177,7 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant(
     'replicas see no crashed store',
     failover('store/server/partitions/host'),
-    'crashed: this.roster.crashed,',
+    'crashed: this.liveness.roster.crashed,',
     ''
   ),
   mutant(
@@ -196,7 +196,7 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
     'observers: a check counts against fitness',
     observers('store/server/partitions/host'),
     'this.#diskTester.check()',
-    'this.#diskTester.check(); this.slow.sampler.testIdleDisk(Infinity)'
+    'this.#diskTester.check(); this.liveness.slow.sampler.testIdleDisk(Infinity)'
   ),
   mutant(
     'observers: a failed scan of queues stops the node',

@@ -36,16 +36,16 @@ export const GROUP_CUT_MUTANTS: readonly Mutant[] = [
     rule: 'S38',
     name: 'group cuts: a node in an outage blames its peers',
     file: 'store/server/liveness/evidence/contacts.ts',
-    find: ': -DOUBT.stepMs',
-    replace: ': DOUBT.stepMs',
+    find: ': -TIMING.path.stepMs',
+    replace: ': TIMING.path.stepMs',
     test: 'test/unit/store/server/liveness/broken-paths.test.ts'
   },
   {
     rule: 'S38',
     name: 'group cuts: only calls find the paths that no member observes',
-    file: 'store/server/liveness/evidence/contacts.ts',
-    find: 'SURVEY_AFTER_MS = 5000',
-    replace: 'SURVEY_AFTER_MS = 500_000',
+    file: 'store/server/liveness/base/timing.ts',
+    find: 'surveyAfterMs: 5000',
+    replace: 'surveyAfterMs: 500_000',
     test: 'test/sim/store/failures/group-cuts.test.ts'
   },
   {

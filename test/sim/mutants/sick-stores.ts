@@ -15,7 +15,7 @@ export const SICK_STORE_MUTANTS: readonly Mutant[] = [
     ...SICK,
     name: 'sick stores: an orderly stop counts as a crash',
     file: 'store/server/admin/sick-stores.ts',
-    find: 'host.roster.mayHaveClosed(storeId)',
+    find: 'host.liveness.roster.mayHaveClosed(storeId)',
     replace: 'false'
   },
   {

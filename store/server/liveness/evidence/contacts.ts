@@ -11,36 +11,14 @@ import type { StoreId } from '../../../../membership/model/index.ts'
 import type { Peer, Probe, Reporter } from './peer.ts'
 import type { Roster } from './roster.ts'
 import type { SlowdownMeter } from './slowdown.ts'
+import { TIMING } from '../base/timing.ts'
 
-/** A store is checked only after this much silence. Members that observe each other are never silent for longer. */
-const QUIET_MS = 900
 /** A check sends this many probes, so that the loss of one proves nothing. */
 const CHECK_PROBES = 3
-/** The wait after each of them, in addition to a round trip. */
-const CHECK_STEP_MS = 170
-/** After this process was saturated, it checks nothing for this long. Its peers may share its machine or its load. */
-const CALM_MS = 10_000
-/** Longer than a round trip between any two members. */
-const UNRESPONSIVE_MS = 2500
-/**
- * Data that moves on a link explains at most this much of a probe's delay. Heavy packet loss also leaves TCP with a
- * backlog that barely moves, and clients suffer just as much from a link that is merely too thin.
- */
-const QUEUED_MS_MAX = 2000
-/** Distance explains jitter of up to one round trip, but no more than this. */
-const JITTER_MS_MAX = 100
 /** The distance is the shortest of this many round trips, so that a longer route looks like one short stall at most. */
 const ROUND_TRIPS_MAX = 20
-/** A longer round trip is due to a backlog, not to distance. */
-const DISTANCE_MS_MAX = 1500
 /** A trial sends this many probes per round. It ends with a round without a loss, or once as many have been lost. */
-const TRIAL = Object.freeze({ probes: 8, intervalMs: 200, roundsMax: 25 })
-/** A doubted path is probed this often, and is broken after this long without a response. */
-const DOUBT = Object.freeze({ stepMs: 500, limitMs: 2000 })
-/** Once a path has been broken for this long, all others are tested. A crashed member is usually removed sooner. */
-const SURVEY_AFTER_MS = 5000
-/** After an outage of this node, a path gets as long again to recover, up to this, because TCP backs off. */
-const GRACE_MS_MAX = 30_000
+const TRIAL = Object.freeze({ probes: 8, intervalMs: TIMING.link.trialMs, roundsMax: 25 })
 /** The number of other stores that a check probes, to show that the fault is not this node's own. */
 const WITNESSES = 2
 /** Maximum number of probes per store that await a response. The oldest is forgotten first. */
@@ -65,7 +43,7 @@ export interface ContactsOptions {
 }
 
 const distanceOf = ({ roundTrips }: Peer): number =>
-  roundTrips.length === 0 ? 0 : Math.min(...roundTrips, DISTANCE_MS_MAX)
+  roundTrips.length === 0 ? 0 : Math.min(...roundTrips, TIMING.link.distanceMsMax)
 
 export class Contacts {
   /** Called when a store has missed a probe of a check, if callers have reported it since the last call. */
@@ -90,7 +68,7 @@ export class Contacts {
   }
 
   get #isCalm(): boolean {
-    return this.#components.clock.now() - this.#components.slowdown.saturatedAt >= CALM_MS
+    return this.#components.clock.now() - this.#components.slowdown.saturatedAt >= TIMING.check.calmMs
   }
 
   #peer(store: StoreId): Peer | undefined {
@@ -118,7 +96,7 @@ export class Contacts {
     const peer = this.#peer(store)
     if (peer !== undefined && (peer.path === 'broken' || peer.silentAt > peer.heardAt)) return true
     const sentAt = peer?.probes[CHECK_PROBES]?.sentAt
-    return sentAt !== undefined && clock.now() - Math.max(sentAt, movedAt(store)) >= UNRESPONSIVE_MS
+    return sentAt !== undefined && clock.now() - Math.max(sentAt, movedAt(store)) >= TIMING.link.unresponsiveMs
   }
 
   /** Handles the response to a probe, which may be another module's. */
@@ -134,8 +112,8 @@ export class Contacts {
     if (peer.roundTrips.length === 0) this.probe(store)
     if (peer.roundTrips.push(tookMs) > ROUND_TRIPS_MAX) peer.roundTrips.shift()
     const distanceMs = distanceOf(peer)
-    const delayMs = Math.max(0, tookMs - distanceMs - Math.min(distanceMs, JITTER_MS_MAX))
-    then(delayMs <= QUEUED_MS_MAX && movedAt(store) >= sentAt ? 0 : delayMs)
+    const delayMs = Math.max(0, tookMs - distanceMs - Math.min(distanceMs, TIMING.link.jitterMsMax))
+    then(delayMs <= TIMING.link.queuedMsMax && movedAt(store) >= sentAt ? 0 : delayMs)
   }
 
   /**
@@ -147,7 +125,7 @@ export class Contacts {
     const peer = this.#peer(store)
     if (peer === undefined || !this.#isCalm) return
     const isChecking = peer.check !== undefined
-    const since = this.#components.clock.now() - QUIET_MS
+    const since = this.#components.clock.now() - TIMING.check.quietMs
     if (!isChecking && this.#isHeardSince(store, since)) return
     peer.check ??= { onSilent: new Set(), reporters: new Set() }
     peer.check.onSilent.add(onSilent)
@@ -201,13 +179,17 @@ export class Contacts {
       if (wasBroken) pathChanged(store)
     }
     const onWitness = (delayMs: number): void => {
-      if (state === 'alone' && delayMs < DOUBT.stepMs) state = 'witnessed'
+      if (state === 'alone' && delayMs < TIMING.path.stepMs) state = 'witnessed'
     }
     const judge = (since: number): void => {
       const { takeoverMs, failover } = this.#options
-      silentMs = Math.max(-GRACE_MS_MAX, silentMs + (state === 'witnessed' ? DOUBT.stepMs : -DOUBT.stepMs))
+      silentMs = Math.max(
+        -TIMING.path.graceMsMax,
+        silentMs + (state === 'witnessed' ? TIMING.path.stepMs : -TIMING.path.stepMs)
+      )
       if (movedAt(store) > since) silentMs = Math.min(silentMs, 0)
-      const limitMs = this.#isCalm && failover !== 'timed' ? DOUBT.limitMs : Math.max(DOUBT.limitMs, takeoverMs)
+      const limitMs =
+        this.#isCalm && failover !== 'timed' ? TIMING.path.limitMs : Math.max(TIMING.path.limitMs, takeoverMs)
       if (silentMs < limitMs * slowdown.factor) {
         state = 'alone'
         for (const witness of this.#witnesses(store, ({ path }) => path === 'open')) this.probe(witness, onWitness)
@@ -221,7 +203,7 @@ export class Contacts {
     const step = (): void => {
       const since = clock.now()
       this.probe(store, onResponse)
-      this.#timers.set(DOUBT.stepMs + distanceOf(peer), () => {
+      this.#timers.set(TIMING.path.stepMs + distanceOf(peer), () => {
         if (state === 'over' || this.#peer(store) !== peer) return
         step()
         if (peer.path === 'doubted') judge(since)
@@ -237,7 +219,7 @@ export class Contacts {
   #scheduleSurvey(): void {
     if (this.#isSurveyPending) return
     this.#isSurveyPending = true
-    this.#timers.set(SURVEY_AFTER_MS, () => {
+    this.#timers.set(TIMING.path.surveyAfterMs, () => {
       this.#isSurveyPending = false
       const stores = [...this.#components.roster.peers.keys()]
       if (stores.some(store => this.isUnreachable(store))) for (const store of stores) this.doubt(store)
@@ -247,7 +229,7 @@ export class Contacts {
   /** The other stores that were heard from last. Those with an overdue probe may not hear this node, and come last. */
   #witnesses(store: StoreId, mayServe: (peer: Peer) => boolean = () => true): StoreId[] {
     const { self, peers } = this.#components.roster
-    const dueAt = this.#components.clock.now() - DOUBT.stepMs
+    const dueAt = this.#components.clock.now() - TIMING.path.stepMs
     const isOverdue = ({ probes }: Peer): boolean => (probes[0]?.sentAt ?? Infinity) <= dueAt
     return [...peers]
       .filter(([other, peer]) => other !== store && other !== self && mayServe(peer))
@@ -269,7 +251,7 @@ export class Contacts {
           reporters.clear()
         }
         this.probe(store)
-        this.#timers.set(CHECK_STEP_MS + distanceOf(peer), () => step(probes + 1))
+        this.#timers.set(TIMING.check.stepMs + distanceOf(peer), () => step(probes + 1))
         return
       }
       peer.check = undefined

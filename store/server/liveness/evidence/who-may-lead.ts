@@ -14,12 +14,7 @@
  * Pure.
  */
 import { majorityOf, type StoreId } from '../../../../membership/model/index.ts'
-
-/**
- * A store that was found silent is not handed any leadership for this long. It may freeze again before it is found
- * slow, and moving hundreds of leaderships back and forth costs clients more than the freezes.
- */
-const AFTER_SILENCE_MS = 8000
+import { TIMING } from '../base/timing.ts'
 
 /** The part of a replica's state that decides who may lead. */
 export interface LeaderFacts {
@@ -69,7 +64,7 @@ export function whoMayLead(facts: LeaderFacts, occasion: Occasion): readonly Sto
     case 'damage': // Only the leader knows of damage. A slow but intact store beats a damaged one (rule D3).
       return ranked(occasion.intact)
     case 'transfer': // A silence only delays the transfer. Choosing another store would move the leadership twice.
-      return occasion.sinceSilenceMs < AFTER_SILENCE_MS ? [] : ranked([occasion.to])
+      return occasion.sinceSilenceMs < TIMING.check.afterSilenceMs ? [] : ranked([occasion.to])
   }
 }
 

@@ -6,7 +6,7 @@
  */
 import type { StoreId } from '../../../../membership/model/index.ts'
 import type { SlowStatus } from '../../../protocol/cluster/slow-status.ts'
-import { type DelayMeter, HISTORY_MS, LONG_HISTORY_MS, type Stalls } from './delay-meter.ts'
+import { type DelayMeter, type Stalls } from './delay-meter.ts'
 import {
   type DelayReport,
   hasSymptom,
@@ -17,20 +17,15 @@ import {
   verdictOn,
   weightOf
 } from './verdict.ts'
+import { TIMING } from '../base/timing.ts'
 
-/** A disk that is less than four times as slow as these is already late, or stalled, under load (sampler.ts). */
-const IDLE_WRITE_MS = Object.freeze({ late: 25, stalled: 125 })
-/** Stalls are also compared within this shorter period, so that the peers' earlier load does not hide a new fault. */
-const SHORT_HISTORY_MS = 15_000
 /** The pause between two comparisons and the most peers asked: normally, and after the peers were about as slow. */
-const PACES = Object.freeze({ usual: { pauseMs: 2000, peers: Infinity }, equal: { pauseMs: 10_000, peers: 2 } })
+const PACES = Object.freeze({
+  usual: { pauseMs: TIMING.comparison.pauseMs, peers: Infinity },
+  equal: { pauseMs: TIMING.comparison.equalPauseMs, peers: 2 }
+})
 /** Up to this ratio of stalls, the peers are about as slow. */
 const EQUAL_RATIO = 1.25
-/** For this long, a node reports how much CPU time it got under load. Peers with the same limit are then not slow. */
-const CAPACITY_MS = 3_600_000
-const RESEND_MS = 1000
-/** A round that has some reports ends after this long. By then, a silent peer has been asked four times. */
-const RESPONSE_MS_MAX = 4000
 
 export type Finding = Omit<SlowStatus, 'state' | 'probationLeftMs' | 'isReportOnly'>
 
@@ -69,18 +64,20 @@ export class Comparison {
     const { meter } = this.#components
     const within = (ms: number): number => {
       const stalls = meter.stalls(now, ms)
-      return idleWriteMs >= IDLE_WRITE_MS.stalled ? ms : weightOf(stalls) + stalls.loadMs
+      return idleWriteMs >= TIMING.comparison.idleWriteMs.stalled ? ms : weightOf(stalls) + stalls.loadMs
     }
     return {
       kind: 'delay',
-      delayMs: Math.max(meter.delayMs, idleWriteMs >= IDLE_WRITE_MS.late ? Math.round(idleWriteMs) : 0),
+      delayMs: Math.max(meter.delayMs, idleWriteMs >= TIMING.comparison.idleWriteMs.late ? Math.round(idleWriteMs) : 0),
       perSecond: meter.perSecond,
-      stalledMs: within(HISTORY_MS),
-      recentStalledMs: within(SHORT_HISTORY_MS),
-      usualStalledMs: Math.round((weightOf(meter.stalls(now, LONG_HISTORY_MS)) * HISTORY_MS) / LONG_HISTORY_MS),
+      stalledMs: within(TIMING.history.usualMs),
+      recentStalledMs: within(TIMING.history.shortMs),
+      usualStalledMs: Math.round(
+        (weightOf(meter.stalls(now, TIMING.history.longMs)) * TIMING.history.usualMs) / TIMING.history.longMs
+      ),
       hiccupMs: meter.hiccupMs(now),
       ...(meter.cpuMsPerSecond > 0 && { cpuMsPerSecond: meter.cpuMsPerSecond }),
-      ...(now - this.#capacity.at < CAPACITY_MS && { capacityMs: this.#capacity.ms })
+      ...(now - this.#capacity.at < TIMING.comparison.capacityMs && { capacityMs: this.#capacity.ms })
     }
   }
 
@@ -104,7 +101,7 @@ export class Comparison {
     if (reports.length === 0) return undefined
     // The peers report their current delay, which may have just dropped on all nodes.
     const delayMs = Math.min(steady?.delayMs ?? Infinity, meter.delayMs)
-    const recentStalls = meter.stalls(now, SHORT_HISTORY_MS)
+    const recentStalls = meter.stalls(now, TIMING.history.shortMs)
     const evidence = { ...own, delayMs, perSecond: meter.perSecond, load: meter.load, recentStalls, reports }
     const cause = verdictOn(evidence)
     this.#endedAt = now
@@ -116,12 +113,12 @@ export class Comparison {
   /** Asks the peers that have not responded. Returns no reports until the round is over. */
   #collect(now: number, round: Round): readonly DelayReport[] {
     // On a sick link, the first response may take much longer.
-    const limitMs = round.reports.length > 0 ? RESPONSE_MS_MAX : HISTORY_MS
+    const limitMs = round.reports.length > 0 ? TIMING.comparison.responseMsMax : TIMING.history.usualMs
     if (round.awaited.size === 0 || now - round.startedAt >= limitMs) {
       this.#round = undefined
       return round.reports
     }
-    if (now - round.sentAt < RESEND_MS) return []
+    if (now - round.sentAt < TIMING.comparison.resendMs) return []
     round.sentAt = now
     for (const peer of round.awaited) this.#components.ask(peer)
     return []

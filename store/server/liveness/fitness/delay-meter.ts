@@ -9,23 +9,9 @@
  * Pure: time is an argument.
  */
 import type { StoreId } from '../../../../membership/model/index.ts'
+import { TIMING } from '../base/timing.ts'
 
-/** A window of samples ends once it has both this duration and this many samples. */
-export const WINDOW_MS = 3000
 const WINDOW_SAMPLES_MIN = 4
-/** A sample with at least this delay is late. A window is late if half of its samples are. */
-const LATE_MS = 10
-/** The delay is steady after this many late windows in a row. */
-const LATE_WINDOWS = 3
-/** Samples are capped at this value. */
-const DELAY_MS_MAX = 250
-export const HISTORY_MS = 60_000
-/** Stalls are kept for this long, to show how many are usual. */
-export const LONG_HISTORY_MS = 5 * HISTORY_MS
-/** The resolution of the history. */
-const SLOT_MS = 100
-/** Everything within this time counts as one stall. */
-export const ONE_STALL_MS = 5000
 
 /** What a leader's work waits for. */
 export type DelayCause = 'cpu' | 'pauses' | 'disk' | 'network'
@@ -78,8 +64,8 @@ type Timeline = Map<number, { readonly cause: Stall['cause']; readonly knownAt: 
 /** The upper median. */
 export const median = (values: readonly number[]): number => values.toSorted((a, b) => a - b)[values.length >> 1]!
 
-const slotOf = (ms: number): number => Math.floor(ms / SLOT_MS)
-const delayOf = ({ loopMs, diskMs }: Sample): number => Math.min(Math.max(0, loopMs, diskMs), DELAY_MS_MAX)
+const slotOf = (ms: number): number => Math.floor(ms / TIMING.history.slotMs)
+const delayOf = ({ loopMs, diskMs }: Sample): number => Math.min(Math.max(0, loopMs, diskMs), TIMING.history.delayMsMax)
 const meanDelayOf = (samples: readonly Sample[]): number =>
   Math.round(samples.reduce((sum, sample) => sum + delayOf(sample), 0) / Math.max(1, samples.length))
 
@@ -96,7 +82,7 @@ export class DelayMeter {
   readonly #recent: Sample[] = []
   /** Starts at a late sample, or at the end of a late window. */
   #window: { readonly startedAt: number; readonly samples: Sample[] } | undefined
-  /** The latest consecutive late windows. Invariant: length <= LATE_WINDOWS. */
+  /** The latest consecutive late windows. Invariant: length <= TIMING.history.lateWindows. */
   #late: SteadyDelay[] = []
   readonly #own: Timeline = new Map()
   #links: ReadonlyMap<StoreId, Timeline> = new Map()
@@ -114,7 +100,9 @@ export class DelayMeter {
 
   /** The least late of the latest windows, if the delay is steady. */
   get steady(): SteadyDelay | undefined {
-    return this.#late.length < LATE_WINDOWS ? undefined : this.#late.toSorted((a, b) => a.delayMs - b.delayMs)[0]
+    return this.#late.length < TIMING.history.lateWindows
+      ? undefined
+      : this.#late.toSorted((a, b) => a.delayMs - b.delayMs)[0]
   }
 
   /** The mean of the latest samples. */
@@ -139,18 +127,20 @@ export class DelayMeter {
   add(sample: Sample): void {
     const recent = this.#recent
     recent.push(sample)
-    while (recent.length > WINDOW_SAMPLES_MIN && sample.at - recent[0]!.at > WINDOW_MS) recent.shift()
+    while (recent.length > WINDOW_SAMPLES_MIN && sample.at - recent[0]!.at > TIMING.history.windowMs) recent.shift()
     if (this.#window === undefined) {
-      if (delayOf(sample) >= LATE_MS) this.#window = { startedAt: sample.at, samples: [] }
+      if (delayOf(sample) >= TIMING.history.lateMs) this.#window = { startedAt: sample.at, samples: [] }
       return
     }
     const { startedAt, samples } = this.#window
-    if (samples.push(sample) < WINDOW_SAMPLES_MIN || sample.at - startedAt < WINDOW_MS) return
-    const isLate = median(samples.map(delayOf)) >= LATE_MS
+    if (samples.push(sample) < WINDOW_SAMPLES_MIN || sample.at - startedAt < TIMING.history.windowMs) return
+    const isLate = median(samples.map(delayOf)) >= TIMING.history.lateMs
     // A late event loop also delays the results of the disk.
-    const cause = median(samples.map(({ loopMs }) => loopMs)) >= LATE_MS ? 'cpu' : 'disk'
+    const cause = median(samples.map(({ loopMs }) => loopMs)) >= TIMING.history.lateMs ? 'cpu' : 'disk'
     const delayMs = meanDelayOf(cause === 'cpu' ? samples.map(one => ({ ...one, diskMs: 0 })) : samples)
-    this.#late = isLate ? [...this.#late.slice(1 - LATE_WINDOWS), { delayMs, cause, load: loadOf(samples) }] : []
+    this.#late = isLate
+      ? [...this.#late.slice(1 - TIMING.history.lateWindows), { delayMs, cause, load: loadOf(samples) }]
+      : []
     this.#window = isLate ? { startedAt: sample.at, samples: [] } : undefined
   }
 
@@ -171,11 +161,11 @@ export class DelayMeter {
 
   /** The total time of the hiccups in the history. */
   hiccupMs(now: number): number {
-    return latest(this.#hiccups, now, HISTORY_MS).size * SLOT_MS
+    return latest(this.#hiccups, now, TIMING.history.usualMs).size * TIMING.history.slotMs
   }
 
   /** Counts this node's own stalls, and those of the worst link that it needs for a majority. */
-  stalls(now: number, withinMs = HISTORY_MS): Stalls {
+  stalls(now: number, withinMs = TIMING.history.usualMs): Stalls {
     const links = [...this.#links.values()].map(timeline => latest(timeline, now, withinMs))
     return summarize(latest(this.#own, now, withinMs, ofMajority(links)))
   }
@@ -187,7 +177,7 @@ export class DelayMeter {
  */
 function ofMajority(links: readonly Timeline[]): Timeline {
   const spare = (links.length - 1) >> 1
-  const periodOf = (slot: number): number => Math.floor((slot * SLOT_MS) / ONE_STALL_MS)
+  const periodOf = (slot: number): number => Math.floor((slot * TIMING.history.slotMs) / TIMING.history.oneStallMs)
   // Links lose different probes, so their stalls need only be in the same period or in adjacent ones.
   const periods = links.map(link => new Set([...link.keys()].map(periodOf)))
   const soundIn = (period: number): number =>
@@ -200,10 +190,10 @@ function ofMajority(links: readonly Timeline[]): Timeline {
 function record(timeline: Timeline, knownAt: number, { from, to, cause }: Stall): void {
   // Slots are added nearly in order, so the few that this misses go with a later call.
   for (const slot of timeline.keys()) {
-    if (slot > slotOf(knownAt - LONG_HISTORY_MS)) break
+    if (slot > slotOf(knownAt - TIMING.history.longMs)) break
     timeline.delete(slot)
   }
-  for (let slot = slotOf(Math.max(from, to - HISTORY_MS)) + 1; slot <= slotOf(to); slot++)
+  for (let slot = slotOf(Math.max(from, to - TIMING.history.usualMs)) + 1; slot <= slotOf(to); slot++)
     if (cause === 'pauses' || (timeline.get(slot)?.cause ?? 'load') === 'load') timeline.set(slot, { cause, knownAt })
 }
 
@@ -222,16 +212,17 @@ function summarize(timeline: Timeline): Stalls {
   // A pause or an outage is one stall however long it was, because all of it becomes known when it is over. A hung disk
   // or a link that stays behind is not over.
   const isSameStall = (first: number, slot: number): boolean =>
-    slot - first < ONE_STALL_MS / SLOT_MS || (timeline.has(slot - 1) && knownAt(slot) - knownAt(first) < ONE_STALL_MS)
+    slot - first < TIMING.history.oneStallMs / TIMING.history.slotMs ||
+    (timeline.has(slot - 1) && knownAt(slot) - knownAt(first) < TIMING.history.oneStallMs)
   let worst = 0
   for (let first = 0, end = 0; first < slots.length; first++) {
     while (end < slots.length && isSameStall(slots[first]!, slots[end]!)) end++
     worst = Math.max(worst, end - first)
   }
   return {
-    worstMs: worst * SLOT_MS,
-    repeatedMs: (slots.length - worst) * SLOT_MS,
-    loadMs: counts.load * SLOT_MS,
+    worstMs: worst * TIMING.history.slotMs,
+    repeatedMs: (slots.length - worst) * TIMING.history.slotMs,
+    loadMs: counts.load * TIMING.history.slotMs,
     cause: (['pauses', 'disk', 'network'] as const).reduce((most, next) => (counts[next] > counts[most] ? next : most)),
     lastAt: Math.max(...slots.map(knownAt))
   }

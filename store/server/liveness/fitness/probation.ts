@@ -6,14 +6,10 @@
  *
  * Pure: time is an argument.
  */
-
-export const PROBATION_MS = 30_000
-export const PROBATION_MS_MAX = 3_600_000
-/** Being found unfit within this time after a probation is a relapse. */
-const RELAPSE_MS = 600_000
+import { TIMING } from '../base/timing.ts'
 
 export class Probation {
-  #lengthMs = PROBATION_MS
+  #lengthMs = TIMING.fitness.probationMs
   #endsAt = -Infinity
 
   get endsAt(): number {
@@ -21,13 +17,16 @@ export class Probation {
   }
 
   leftMs(now: number): number {
-    return Math.min(Math.max(0, Math.round(this.#endsAt - now)), PROBATION_MS_MAX)
+    return Math.min(Math.max(0, Math.round(this.#endsAt - now)), TIMING.fitness.probationMsMax)
   }
 
   /** Starts a probation, or starts the current one over. */
   start(now: number): void {
     if (now >= this.#endsAt)
-      this.#lengthMs = now - this.#endsAt < RELAPSE_MS ? Math.min(4 * this.#lengthMs, PROBATION_MS_MAX) : PROBATION_MS
+      this.#lengthMs =
+        now - this.#endsAt < TIMING.fitness.relapseMs
+          ? Math.min(4 * this.#lengthMs, TIMING.fitness.probationMsMax)
+          : TIMING.fitness.probationMs
     this.extendTo(now + this.#lengthMs)
   }
 

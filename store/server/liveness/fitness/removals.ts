@@ -10,12 +10,11 @@
 import type { StoreId } from '../../../../membership/model/index.ts'
 import { Probation } from './probation.ts'
 import type { Ending } from '../evidence/peer.ts'
+import { TIMING } from '../base/timing.ts'
 
 const STRIKES = Object.freeze({ crashed: 1, vanished: 2 })
 /** A store with this many strikes returns on probation. */
 const STRIKES_MAX = 3
-/** A record is forgotten this long after the store's latest removal, return or probation. */
-const FORGET_MS = 120_000
 
 export class Removals {
   readonly #records = new Map<StoreId, { strikes: number; changedAt: number; readonly probation: Probation }>()
@@ -44,6 +43,6 @@ export class Removals {
 
   #forget(now: number): void {
     for (const [store, { changedAt, probation }] of this.#records)
-      if (now - Math.max(changedAt, probation.endsAt) >= FORGET_MS) this.#records.delete(store)
+      if (now - Math.max(changedAt, probation.endsAt) >= TIMING.fitness.forgetMs) this.#records.delete(store)
   }
 }

@@ -8,9 +8,7 @@
  * Owns the callback that ends the open span.
  */
 import type { Clock } from '../../../../membership/environment/index.ts'
-
-/** The time that a partition has cost counts half after this long. */
-const HALF_LIFE_MS = 5000
+import { TIMING } from '../base/timing.ts'
 
 type Target = number | 'several'
 
@@ -51,7 +49,7 @@ export class RequestTimer {
   advance(now: number, isOn: boolean): void {
     this.#isOn = isOn && this.#clock.afterTask !== undefined
     if (!isOn) this.#recentMs.clear()
-    const factor = 0.5 ** ((now - this.#decayedAt) / HALF_LIFE_MS)
+    const factor = 0.5 ** ((now - this.#decayedAt) / TIMING.sampling.halfLifeMs)
     for (const [partition, ms] of this.#recentMs) this.#recentMs.set(partition, ms * factor)
     this.#decayedAt = now
   }

@@ -11,20 +11,10 @@ import { type CancelTimer, type Clock, latenessBeyondResolution } from '../../..
 import type { StoreId } from '../../../../membership/model/index.ts'
 import type { Contacts } from '../evidence/contacts.ts'
 import { HUNG_MS, type HungDisk } from '../../../protocol/cluster/slow-status.ts'
-import { type DelayCause, type DelayMeter, HISTORY_MS, type Stall, WINDOW_MS } from './delay-meter.ts'
+import { type DelayCause, type DelayMeter, type Stall } from './delay-meter.ts'
 import type { RequestTimer } from './request-timer.ts'
+import { TIMING } from '../base/timing.ts'
 
-/** Mean milliseconds between samples: normally, and after a sign of trouble. */
-const IDLE_SAMPLE_MS = 2000
-const SAMPLE_MS = 200
-/** How long a part is tested after a sign of trouble. */
-const TEST_MS = Object.freeze({ read: 10_000, write: 10_000, network: 30_000 })
-/** Healthy disks differ by this much, so a shorter wait counts as none. */
-const DISK_TOLERANCE_MS = 100
-/** The shortest wait that is a stall. For the network, it is just below TCP's shortest retransmission timeout. */
-const STALL_MS = Object.freeze({ pauses: 500, disk: 500, network: 150 })
-/** Being busy explains no stall of this length. Only the measured time of requests does. */
-const LONG_STALL_MS = 1000
 /** Each of a node's timers reports the same pause, so the last tick before it is among this many. */
 const TICKS_KEPT = 4
 /**
@@ -123,7 +113,7 @@ export class Sampler {
 
   /** How long the latest write took if the disk is idle, and otherwise 0. An idle disk may be slow without a sign. */
   idleWriteMs(now: number): number {
-    return now - this.#writtenAt < WINDOW_MS ? 0 : this.#writeMs
+    return now - this.#writtenAt < TIMING.history.windowMs ? 0 : this.#writeMs
   }
 
   start(): void {
@@ -138,13 +128,14 @@ export class Sampler {
   /** Called when any regular timer of this node has fired. */
   ticked(now: number, lateMs: number): void {
     const { disk } = this.#components
-    if (lateMs >= STALL_MS.pauses) this.#awakeSince = now
+    if (lateMs >= TIMING.sampling.stallMs.pauses) this.#awakeSince = now
     // Rare samples would miss most hiccups, although the probes of a peer do not.
-    else if (lateMs >= STALL_MS.network) this.#watch(now, HISTORY_MS)
+    else if (lateMs >= TIMING.sampling.stallMs.network) this.#watch(now, TIMING.history.usualMs)
     this.#paused(now, lateMs)
-    if (now - disk.writingSince() >= DISK_TOLERANCE_MS) this.#watch(now, WINDOW_MS)
+    if (now - disk.writingSince() >= TIMING.sampling.diskToleranceMs) this.#watch(now, TIMING.history.windowMs)
     // A read may only be large, or queued behind many others.
-    if (now - disk.readingSince() >= DISK_TOLERANCE_MS && this.#testReadSince === Infinity) this.test(now, 'read')
+    if (now - disk.readingSince() >= TIMING.sampling.diskToleranceMs && this.#testReadSince === Infinity)
+      this.test(now, 'read')
   }
 
   /** A pause is load if requests took half of its time. A node's first one is not timed, and counts as its worst. */
@@ -153,7 +144,7 @@ export class Sampler {
     const [from, requestMs] = [now - lateMs, requests.totalMs]
     const before = this.#ticks.find(({ at }) => at <= from)
     if (this.#ticks.unshift({ at: now, requestMs }) > TICKS_KEPT) this.#ticks.pop()
-    if (lateMs < STALL_MS.pauses) return
+    if (lateMs < TIMING.sampling.stallMs.pauses) return
     requests.advance(now, true)
     if (requestMs - (before?.requestMs ?? requestMs) < lateMs / 2)
       return this.#waited({ cause: 'pauses', from, to: now })
@@ -168,14 +159,14 @@ export class Sampler {
     this.#diskWaited(now, now - tookMs)
   }
 
-  test(now: number, part: keyof typeof TEST_MS, forMs: number = TEST_MS[part]): void {
+  test(now: number, part: keyof typeof TIMING.sampling.testMs, forMs: number = TIMING.sampling.testMs[part]): void {
     this.#until[part] = Math.max(this.#until[part], now + forMs)
     this.#watch(now, forMs)
   }
 
   /** Writes unless the disk has done so in the last minute, so that `idleWriteMs` is current. */
   testIdleDisk(now: number): void {
-    if (now - this.#writtenAt >= HISTORY_MS) this.#testWrite()
+    if (now - this.#writtenAt >= TIMING.history.usualMs) this.#testWrite()
   }
 
   /** Called when a member has been removed, which explains the probes that it has missed. */
@@ -185,12 +176,12 @@ export class Sampler {
 
   #watch(now: number, forMs: number): void {
     this.#until.frequent = Math.max(this.#until.frequent, now + forMs)
-    if (this.#dueAt > now + 2 * SAMPLE_MS) this.#schedule(now)
+    if (this.#dueAt > now + 2 * TIMING.sampling.troubledMs) this.#schedule(now)
   }
 
   #schedule(now: number): void {
     const { clock, meter } = this.#components
-    const meanMs = meter.isInWindow || now < this.#until.frequent ? SAMPLE_MS : IDLE_SAMPLE_MS
+    const meanMs = meter.isInWindow || now < this.#until.frequent ? TIMING.sampling.troubledMs : TIMING.sampling.idleMs
     const waitMs = meanMs * (0.5 + ((++this.#samples * GOLDEN_RATIO) % 1))
     this.#dueAt = now + waitMs
     this.#cancel()
@@ -201,13 +192,14 @@ export class Sampler {
     const { clock, meter, requests, disk, answered, sampled } = this.#components
     const loopMs = latenessBeyondResolution(clock, now - this.#dueAt)
     this.ticked(now, loopMs)
-    if (loopMs >= STALL_MS.network && loopMs < STALL_MS.pauses) meter.hiccuped(now, now - loopMs - waitMs)
+    if (loopMs >= TIMING.sampling.stallMs.network && loopMs < TIMING.sampling.stallMs.pauses)
+      meter.hiccuped(now, now - loopMs - waitMs)
     this.#diskWaited(now, Math.min(disk.writingSince(), this.#testReadSince))
     // The cache may serve the test read, although the reads of clients stall.
     this.#waited({ cause: 'disk', from: now - this.#observePending(waitMs).read, to: now })
     const totals = { answered: answered(), requestMs: requests.totalMs, cpuMs: clock.cpuMs?.() ?? 0 }
     meter.add({ at: now, loopMs, diskMs: this.#diskMs, ...totals })
-    requests.advance(now, meter.late?.cause === 'cpu' || now - this.#awakeSince < HISTORY_MS)
+    requests.advance(now, meter.late?.cause === 'cpu' || now - this.#awakeSince < TIMING.history.usualMs)
     this.#diskMs = 0
     if (now < this.#until.read) this.#testRead(now)
     if (now < this.#until.write) this.#testWrite()
@@ -216,9 +208,9 @@ export class Sampler {
     this.#schedule(now)
     // This comes last, because it may stop the node.
     const cause = sampled(now)
-    if (cause === 'disk') for (const part of ['read', 'write'] as const) this.test(now, part, WINDOW_MS)
-    else if (cause === 'network') this.test(now, cause, WINDOW_MS)
-    else if (cause !== undefined) this.#watch(now, WINDOW_MS)
+    if (cause === 'disk') for (const part of ['read', 'write'] as const) this.test(now, part, TIMING.history.windowMs)
+    else if (cause === 'network') this.test(now, cause, TIMING.history.windowMs)
+    else if (cause !== undefined) this.#watch(now, TIMING.history.windowMs)
   }
 
   #testRead(now: number): void {
@@ -244,7 +236,7 @@ export class Sampler {
     for (const peer of peers) {
       contacts.probe(peer, ms => {
         // The probes behind a very late one are late too. If the backlog grows, their responses would say so too late.
-        const behindMs = ms === Infinity ? 0 : Math.max(0, ms - LONG_STALL_MS)
+        const behindMs = ms === Infinity ? 0 : Math.max(0, ms - TIMING.sampling.longStallMs)
         this.#waited({ cause: 'network', from, to: to + behindMs, peer }, ms)
       })
     }
@@ -252,15 +244,15 @@ export class Sampler {
 
   #diskWaited(now: number, since: number): void {
     const from = Math.max(since, this.#awakeSince)
-    if (now - from < DISK_TOLERANCE_MS) return
+    if (now - from < TIMING.sampling.diskToleranceMs) return
     this.#diskMs = Math.max(this.#diskMs, now - from)
-    this.#watch(now, WINDOW_MS)
+    this.#watch(now, TIMING.history.windowMs)
     this.#waited({ cause: 'disk', from, to: now })
   }
 
-  #waited(stall: Stall & { readonly cause: keyof typeof STALL_MS }, ms = stall.to - stall.from): void {
+  #waited(stall: Stall & { readonly cause: keyof typeof TIMING.sampling.stallMs }, ms = stall.to - stall.from): void {
     const { clock, meter, isBusy } = this.#components
-    if (ms < STALL_MS[stall.cause]) return
-    meter.stalled(clock.now(), ms < LONG_STALL_MS && isBusy() ? { ...stall, cause: 'load' } : stall)
+    if (ms < TIMING.sampling.stallMs[stall.cause]) return
+    meter.stalled(clock.now(), ms < TIMING.sampling.longStallMs && isBusy() ? { ...stall, cause: 'load' } : stall)
   }
 }

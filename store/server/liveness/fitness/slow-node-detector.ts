@@ -27,27 +27,17 @@ import type { Ending, Peer, Unfitness } from '../evidence/peer.ts'
 import type { DelayMessage } from './delay-messages.ts'
 import type { SlowStores } from '../evidence/who-may-lead.ts'
 import { Comparison, type Finding } from './comparison.ts'
-import { type DelayCause, DelayMeter, HISTORY_MS, WINDOW_MS } from './delay-meter.ts'
-import { Probation, PROBATION_MS, PROBATION_MS_MAX } from './probation.ts'
+import { type DelayCause, DelayMeter } from './delay-meter.ts'
+import { Probation } from './probation.ts'
 import { Removals } from './removals.ts'
 import { RequestTimer } from './request-timer.ts'
 import { Sampler, type SamplerComponents } from './sampler.ts'
 import { isLoaded, THRESHOLDS } from './verdict.ts'
 import { HOT_PARTITION_ADVICE, SLOW_CAUSES, type SlowStatus } from '../../../protocol/cluster/slow-status.ts'
+import { TIMING } from '../base/timing.ts'
 
 /** Maximum number of peers that are probed, and asked for their delay. */
 const PEERS_MAX = 4
-/** For this long, a view change explains a delay. */
-const VIEW_CHANGE_MS = 10_000
-/** The interval between announcements. It is shorter for a node that loses messages. */
-const ANNOUNCE_MS = 3000
-const LOSSY_ANNOUNCE_MS = 500
-/** How long an announcement stays valid if it was forwarded, or has no `forMs`. */
-const VALID_MS = 12_000
-/** A node counts as `slow` for this long after it was last found so, because stalls come and go. */
-const SLOW_MS = 10_000
-/** A partition counts as hot for this long after its requests have paused the node. */
-const HOT_MS = 30_000
 
 /** The membership's probes so far that had no response in time, and those that had a late one. */
 export type ProbeCounts = Pick<MembershipCounters, 'probesMissed' | 'probesLate'>
@@ -103,7 +93,7 @@ export class SlowNodeDetector implements SlowStores {
     const { clock } = environment
     const meter = this.#meter
     const peers = (): StoreId[] => this.#referencePeers()
-    const isRebalancing = (): boolean => clock.now() - this.#viewAt < VIEW_CHANGE_MS || isCopying()
+    const isRebalancing = (): boolean => clock.now() - this.#viewAt < TIMING.comparison.viewChangeMs || isCopying()
     const isBusy = (): boolean =>
       meter.perSecond > THRESHOLDS.busyPerSecond || meter.late?.cause === 'cpu' || isRebalancing()
     this.#components = components
@@ -130,7 +120,7 @@ export class SlowNodeDetector implements SlowStores {
     if (this.#own === undefined) return undefined
     const now = this.#components.environment.clock.now()
     const { finding, at } = this.#own
-    const isOver = now - at >= SLOW_MS || (finding.cause === 'cpu' && this.#meter.late === undefined)
+    const isOver = now - at >= TIMING.fitness.slowMs || (finding.cause === 'cpu' && this.#meter.late === undefined)
     const mode = this.#components.isReportOnly && { isReportOnly: true as const }
     return { state: isOver ? 'probation' : 'slow', ...finding, probationLeftMs: this.#probation.leftMs(now), ...mode }
   }
@@ -157,7 +147,7 @@ export class SlowNodeDetector implements SlowStores {
     const wasPresent = live.get(self) === before.get(self)
     const changed = [...before.keys(), ...live.keys()].filter(store => live.get(store) !== before.get(store))
     // A store that keeps coming and going must not excuse every delay of this one.
-    for (const [store, at] of this.#removedAt) if (now - at >= HISTORY_MS) this.#removedAt.delete(store)
+    for (const [store, at] of this.#removedAt) if (now - at >= TIMING.history.usualMs) this.#removedAt.delete(store)
     if (changed.length === 0 || changed.some(store => !this.#removedAt.has(store))) this.#viewAt = now
     for (const [store, incarnation] of before) {
       if (live.get(store) === incarnation) continue
@@ -195,11 +185,20 @@ export class SlowNodeDetector implements SlowStores {
         this.#comparison.receive(from, message)
         break
       case 'slow':
-        if (!this.#isUnaware(from, now + (message.forMs ?? VALID_MS)))
-          this.#addPeer(now, from, message.onProbation === true ? 'probation' : 'slow', message.forMs ?? VALID_MS)
+        if (!this.#isUnaware(from, now + (message.forMs ?? TIMING.fitness.validMs)))
+          this.#addPeer(
+            now,
+            from,
+            message.onProbation === true ? 'probation' : 'slow',
+            message.forMs ?? TIMING.fitness.validMs
+          )
         // A late copy must not keep the store's next process from leading for long.
         if (message.forward === true)
-          this.#sendToAll({ kind: 'ask', store: from, probationMs: Math.min(message.forMs ?? 0, VALID_MS) })
+          this.#sendToAll({
+            kind: 'ask',
+            store: from,
+            probationMs: Math.min(message.forMs ?? 0, TIMING.fitness.validMs)
+          })
         break
       case 'recovered':
         if (!this.#isUnaware(from, now)) this.#components.records.get(from)!.unfit = undefined
@@ -211,7 +210,7 @@ export class SlowNodeDetector implements SlowStores {
   /** A lossy store would be handed its leaderships before its own announcement gets through. */
   #onFailedTrial(store: StoreId): void {
     const now = this.#components.environment.clock.now()
-    if (this.#unfit(store) === undefined) this.#addPeer(now, store, 'unaware', PROBATION_MS)
+    if (this.#unfit(store) === undefined) this.#addPeer(now, store, 'unaware', TIMING.fitness.probationMs)
     this.#announce(now)
     if (this.#updateStores()) this.#components.changed()
   }
@@ -219,19 +218,19 @@ export class SlowNodeDetector implements SlowStores {
   /** True if a store that expects to lead again at `endsAt` has missed that its removals have extended its probation. */
   #isUnaware(store: StoreId, endsAt: number): boolean {
     const known = this.#unfit(store)
-    return known?.state === 'unaware' && endsAt < known.until - ANNOUNCE_MS
+    return known?.state === 'unaware' && endsAt < known.until - TIMING.fitness.announceMs
   }
 
   #respond(now: number, to: StoreId): void {
     this.#components.send(to, this.#comparison.report(now, this.sampler.idleWriteMs(now)))
     // The next response should not make an unused disk look fast.
-    this.sampler.test(now, 'read', WINDOW_MS)
+    this.sampler.test(now, 'read', TIMING.history.windowMs)
     this.sampler.testIdleDisk(now)
   }
 
   #addPeer(now: number, store: StoreId, state: Unfitness['state'], forMs: number): void {
     const peer = store === this.#components.self ? undefined : this.#components.records.get(store)
-    if (peer !== undefined) peer.unfit = { state, until: now + Math.min(forMs, PROBATION_MS_MAX) }
+    if (peer !== undefined) peer.unfit = { state, until: now + Math.min(forMs, TIMING.fitness.probationMsMax) }
   }
 
   #unfit(store: StoreId): Unfitness | undefined {
@@ -264,7 +263,7 @@ export class SlowNodeDetector implements SlowStores {
     const { probesMissed, probesLate } = probes()
     if (probesMissed > this.#probes.probesMissed) this.sampler.test(now, 'network')
     // TCP turns moderate loss into delays that miss no probe. A busy peer causes them too, so this test is short.
-    if (probesLate > this.#probes.probesLate) this.sampler.test(now, 'network', WINDOW_MS)
+    if (probesLate > this.#probes.probesLate) this.sampler.test(now, 'network', TIMING.history.windowMs)
     this.#probes = { probesMissed, probesLate }
     const stalls = this.#meter.stalls(now)
     const verdict = this.#comparison.advance(now, stalls, this.#own === undefined ? 'fit' : 'unfit')
@@ -277,7 +276,8 @@ export class SlowNodeDetector implements SlowStores {
     for (const store of this.#newcomers) this.#introduce(now, store)
     this.#newcomers.clear()
     const cause = this.#own?.finding.cause
-    if (now - this.#announcedAt >= (cause === 'network' ? LOSSY_ANNOUNCE_MS : ANNOUNCE_MS)) this.#announce(now)
+    if (now - this.#announcedAt >= (cause === 'network' ? TIMING.fitness.lossyAnnounceMs : TIMING.fitness.announceMs))
+      this.#announce(now)
     for (const peer of this.#components.records.values())
       if (now >= (peer.unfit?.until ?? Infinity)) peer.unfit = undefined
     if (this.#updateStores()) changed()
@@ -287,7 +287,8 @@ export class SlowNodeDetector implements SlowStores {
   }
 
   #findHotPartition(now: number): void {
-    const isBusy = isLoaded(this.#meter.steady, this.#meter.load) || now - this.sampler.loadPauseAt < HOT_MS
+    const isBusy =
+      isLoaded(this.#meter.steady, this.#meter.load) || now - this.sampler.loadPauseAt < TIMING.fitness.hotMs
     const partition = isBusy && this.status?.state !== 'slow' ? (this.requests.hottest ?? this.#hot) : undefined
     if (partition !== undefined && partition !== this.#hot) {
       const message = `partition ${partition} is hot: its requests keep this node's event loop busy`
@@ -297,7 +298,7 @@ export class SlowNodeDetector implements SlowStores {
   }
 
   #onRemovedOften(now: number, probationMs: number): void {
-    this.#probation.extendTo(now + Math.min(probationMs, PROBATION_MS_MAX))
+    this.#probation.extendTo(now + Math.min(probationMs, TIMING.fitness.probationMsMax))
     if (this.status?.state !== 'slow')
       this.#found(now, { cause: 'removals', delayMs: 0, peersDelayMs: 0, stalledMs: 0 })
   }

@@ -1,6 +1,7 @@
 /** The verdict on a node's fitness: it is slow if it has a symptom that none of its excuses explains. Pure. */
 import type { DelayMessage } from './delay-messages.ts'
-import { type DelayCause, type Load, median, ONE_STALL_MS, type Stalls, type SteadyDelay } from './delay-meter.ts'
+import { type DelayCause, type Load, median, type Stalls, type SteadyDelay } from './delay-meter.ts'
+import { TIMING } from '../base/timing.ts'
 
 export const THRESHOLDS = Object.freeze({
   fit: { repeatedMs: 1500, ratio: 4 }, // The least stalls and the least ratio to the peers that make a node slow.
@@ -86,7 +87,8 @@ const keepsStalling = ({ standing, stalls, sinceStallMs }: Measurements): boolea
 
 /** The repeated stalls that the peers' hiccups do not explain. They never explain probes that are all late for long. */
 const beyondHiccupsMs = (it: Evidence, { cause, worstMs, repeatedMs }: Stalls): number =>
-  repeatedMs - (cause === 'network' && worstMs < ONE_STALL_MS ? THRESHOLDS.hiccupFactor * ofPeers(it, 'hiccupMs') : 0)
+  repeatedMs -
+  (cause === 'network' && worstMs < TIMING.history.oneStallMs ? THRESHOLDS.hiccupFactor * ofPeers(it, 'hiccupMs') : 0)
 
 /** How many times as long as its peers the node keeps stalling, in the period in which that ratio is higher. */
 export function stallRatio(it: Evidence): number {

@@ -77,9 +77,9 @@ export class PartitionCalls {
   constructor(components: PartitionCallsComponents) {
     const { environment, host, responder, isReplicating } = components
     this.#components = components
-    this.detours = new Detours(host.contacts)
-    host.contacts.onSuspicion = (store, reporters) => this.#passOn(store, reporters)
-    host.contacts.onBroken = store => this.#passOn(store, new Set([this.#addresses.get(host.self)!]))
+    this.detours = new Detours(host.liveness.contacts)
+    host.liveness.contacts.onSuspicion = (store, reporters) => this.#passOn(store, reporters)
+    host.liveness.contacts.onBroken = store => this.#passOn(store, new Set([this.#addresses.get(host.self)!]))
     const onStalled = (ticket: Ticket): void =>
       this.respond(ticket, responder.error('NOT_LEADER', 'the leader cannot reach a quorum', false))
     this.#local = new LocalCalls(
@@ -177,7 +177,7 @@ export class PartitionCalls {
     const replica = this.#components.host.replica(partition)
     if (replica?.isLeading === true) return replica.self
     const known = [this.#targets.get(partition), replica?.expectedLeader]
-    const slow = this.#components.host.slow.stores
+    const slow = this.#components.host.liveness.slow.stores
     return (
       known.find(store => store !== undefined && this.#addresses.has(store) && !slow.has(store)) ??
       this.#candidates(partition)[0]
@@ -292,12 +292,12 @@ export class PartitionCalls {
       // A stranded replica may only know of a candidate that was stranded with it.
       const leader = (isGuess || replica?.isStranded === true ? undefined : hintIn(response)) ?? relay.to
       // This node is on the caller's side of the cut, so it would only delay the call, or redirect it in a circle.
-      if (isMisdirected(response) && [relay.to, leader].every(store => host.contacts.isUnreachable(store))) {
-        if (address !== undefined) host.failover.reportSilence(address, from)
+      if (isMisdirected(response) && [relay.to, leader].every(store => host.liveness.contacts.isUnreachable(store))) {
+        if (address !== undefined) host.liveness.reportSilence(address, from)
         return respond(responder.error('NOT_OWNER', 'this node cannot reach the leader either'))
       }
       if (address === undefined || (hintIn(response) !== relay.to && !isGuess)) return respond(response)
-      host.failover.reportSilence(address, from)
+      host.liveness.reportSilence(address, from)
       this.#check(address)
       this.exchange.call(address, { partition, message }, relay.waitMs, respond)
     })
@@ -312,7 +312,7 @@ export class PartitionCalls {
    * that does not hear this one may still be heard.
    */
   #check(address: Address, reporter?: Reporter): void {
-    const { contacts } = this.#components.host
+    const { contacts } = this.#components.host.liveness
     for (const [store, own] of this.#addresses) {
       if (own !== address) continue
       contacts.check(store, this.#onSilent, reporter)
@@ -347,13 +347,14 @@ export class PartitionCalls {
 
   /** Moves the slow stores to the end. */
   #fitFirst(stores: StoreId[]): StoreId[] {
-    const slow = this.#components.host.slow.stores
+    const slow = this.#components.host.liveness.slow.stores
     return slow.size === 0 ? stores : stores.sort((a, b) => Number(slow.has(a)) - Number(slow.has(b)))
   }
 
   /** Prefers a replica, which knows the leader. Any other node relays to the first replica of the placement. */
   #relayFor(partition: number, to: StoreId): StoreId | undefined {
-    const { self, contacts } = this.#components.host
+    const { self } = this.#components.host
+    const { contacts } = this.#components.host.liveness
     const stores = this.#fitFirst([...this.#candidates(partition), ...this.#addresses.keys()]).filter(
       store => store !== self && !this.detours.hasFailed(to, store)
     )

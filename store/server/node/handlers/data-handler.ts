@@ -185,7 +185,14 @@ export class DataHandler {
     const respond = this.respond.bind(this)
     const epoch = (): number => responder.epoch
     this.relay = new Relay(
-      { clock, transport, links: host.links, respond, epoch, isUnreachable: address => host.isUnreachable(address) },
+      {
+        clock,
+        transport,
+        links: host.links,
+        respond,
+        epoch,
+        isUnreachable: address => host.liveness.isUnreachable(address)
+      },
       {
         requestsMax: Math.ceil(operationsInFlightMax * RELAY_SHARE),
         bytesMax: Math.ceil(bytesInFlightMax * RELAY_SHARE)
@@ -213,7 +220,7 @@ export class DataHandler {
         commit: this.calls.commit.bind(this.calls),
         respond,
         epoch,
-        onUserCode: partition => host.slow.requests.runningCommand(partition),
+        onUserCode: partition => host.liveness.slow.requests.runningCommand(partition),
         workersOf
       },
       { timeoutMs: commandTimeoutMs, bytesInFlightMax }
@@ -237,7 +244,7 @@ export class DataHandler {
 
   handle(request: DataRequest, remote: Remote, isShort: boolean, view: AgreedView): void {
     const { kind, partition } = request
-    this.#host.slow.requests.working(partition)
+    this.#host.liveness.slow.requests.working(partition)
     const bytes = bytesOf(request)
     const account = kind !== 'write' && isRenewal(request) ? 'renewal' : kind
     const rejection =
@@ -257,7 +264,7 @@ export class DataHandler {
     if (request.relay !== undefined) {
       const isPassedOn = remote.address !== undefined && kind === 'read' && request.keys.length === 0
       const reporter = isPassedOn ? undefined : (remote.address ?? 'client')
-      for (const address of request.relay.around) this.#host.failover.reportSilence(address, reporter)
+      for (const address of request.relay.around) this.#host.liveness.reportSilence(address, reporter)
     }
     const ticket = this.#nextTicket++
     this.#pending.set(ticket, {

@@ -31,7 +31,7 @@ export function pathsOf(
   membership: Membership<AgreedState>,
   clock: Clock
 ): ServicePaths {
-  const { contacts } = host
+  const { contacts } = host.liveness
   return {
     hasRelays: () => membership.state.controls.level >= SERVICE_RELAY_LEVEL,
     isMember: address => host.storeAt(address) !== undefined,
