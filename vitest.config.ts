@@ -37,7 +37,10 @@ export default defineConfig(({ mode }) => ({
   test: {
     include: { long: LONG_FILES, extended: EXTENDED_FILES }[mode] ?? ['test/**/*.test.ts'],
     exclude: [...defaultExclude, ...({ short: [...LONG_FILES, ...EXTENDED_FILES], long: EXTENDED_FILES }[mode] ?? [])],
-    setupFiles: process.env['CPU_TIMES'] ? ['test/cpu-time.ts'] : [],
+    setupFiles: [
+      ...(process.env['CPU_TIMES'] ? ['test/cpu-time.ts'] : []),
+      ...(process.env['MUTANTS'] ? ['test/sim/mutants/no-shrinking.ts'] : [])
+    ],
     // Extra certificates slow the start of every process, and only the extended tests download anything.
     env: mode === 'short' || mode === 'long' ? { NODE_EXTRA_CA_CERTS: '' } : {},
     server: { deps: { external: [BUILT] } },

@@ -88,7 +88,7 @@ export class Sandbox {
     return new Promise((resolve, reject) => {
       const args = ['node_modules/vitest/vitest.mjs', 'run', '--mode=built', '--maxWorkers=1', '--bail=1', test]
       // Extra certificates slow the start of every process.
-      const env = { ...process.env, NO_COLOR: '1', NODE_EXTRA_CA_CERTS: '' }
+      const env = { ...process.env, MUTANTS: '1', NO_COLOR: '1', NODE_EXTRA_CA_CERTS: '' }
       const child = spawn(process.execPath, [...args, `--execArgv=${HEAP}`], {
         cwd: this.#directory,
         env,
