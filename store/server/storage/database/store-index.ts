@@ -46,7 +46,10 @@ const DUE = Object.freeze({ keys: 32 * 1024, bytes: 8 * 1024 * 1024 })
  * updates `liveBytes`, so a saturated process postpones it by up to `lateMs`.
  */
 const QUIET = Object.freeze({ changes: 2048, ms: 1000, lateMs: 14_000 })
-/** A page of a scan, or a pin, makes a checkpoint due if it copies this many changes from the memtable. */
+/**
+ * A page of a scan, or a pin, makes a checkpoint due if this many changes in the memtable can slow it down. A page of
+ * several replicas reads the key index, which keeps the deleted keys of all replicas until then.
+ */
 const SCANNED_KEYS_MAX = 4096
 /**
  * The log waits while this multiple of `DUE` has yet to be added to a batch, or while it is this many segments ahead.
@@ -304,7 +307,8 @@ export class StoreIndex {
     const older = this.#frozen?.memtable.copyRangeTo([], replicas, range) ?? []
     const olderCount = older.length
     const changes = this.#memtable.copyRangeTo(older, replicas, range)
-    if (changes.length - olderCount >= SCANNED_KEYS_MAX) this.#slowsScans = true
+    const met = replicas.length > 1 ? this.#memtable.size : changes.length - olderCount
+    if (met >= SCANNED_KEYS_MAX) this.#slowsScans = true
     return changes
   }
 

@@ -72,6 +72,17 @@ test.each([false, true])('a large memtable is written early only if a scan has e
   expect(engine.liveBytes).toBe(scans ? 5000 * 6 : 0)
 })
 
+test.each([
+  { partitions: [1], isDue: false },
+  { partitions: [1, 2], isDue: true }
+])('a page of $partitions has the changes of another replica written early: $isDue', async ({ partitions, isDue }) => {
+  const { engine, write, finishAfter } = await start()
+  await write(5000, 1)
+  await readPage(engine, new Map(partitions.map(partition => [partition, 1])))
+  await finishAfter(0)
+  expect(engine.liveBytes).toBe(isDue ? 5000 * 6 : 0)
+})
+
 test('a checkpoint works in slices, and indexes a key that two replicas change in different slices', async () => {
   const { database, engine, counts, write } = await start()
   const reads = vi.spyOn(database, 'getMany')
