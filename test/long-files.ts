@@ -27,7 +27,7 @@ export const LONG_FILES = [
   'test/sim/store/upgrade/{level-floor,upgrade,upgrade-power}',
   'test/sim/store/{determinism,seeds}',
   'test/unit/membership/{consensus/absent-voters,consensus/consensus-safety,detection/detector-conformance}',
-  'test/unit/membership/{dissemination/broadcaster-conformance,transport/websocket/migrations}',
+  'test/unit/membership/{dissemination/broadcaster-conformance,transport/websocket/socket-switch}',
   'test/unit/ring/{fold-balance,ownership}',
   'test/unit/store/backup/{backup,restore,under-faults}',
   'test/unit/store/cli/base/logs',

@@ -36,7 +36,7 @@ import {
 import { unpackAlerts } from '../protocol/packed-messages.ts'
 import type { CatchUp } from '../view-change/catch-up.ts'
 import type { Confirmation } from '../view-change/confirmation.ts'
-import type { Fence } from '../view-change/fence.ts'
+import type { Fence } from '../view-change/abandoned-stores.ts'
 import type { ConfigurationHistory } from '../view-change/history.ts'
 import type { ViewChanger } from '../view-change/view-changer.ts'
 

@@ -32,7 +32,7 @@ import type { ConsensusEnvelope, DecisionRecord, MembershipMessage } from '../pr
 import { packMessage } from '../protocol/packed-messages.ts'
 import { CatchUp } from '../view-change/catch-up.ts'
 import { Confirmation } from '../view-change/confirmation.ts'
-import { Fence } from '../view-change/fence.ts'
+import { Fence } from '../view-change/abandoned-stores.ts'
 import { ConfigurationHistory } from '../view-change/history.ts'
 import { ViewChanger, type PendingView } from '../view-change/view-changer.ts'
 import { Inbox } from './inbox.ts'

@@ -2,7 +2,7 @@
  * The send queue of a connection. It has one queue per channel, and fills size-limited frames from them in channel
  * order. The renewals of leases have a queue of their own, ahead of the rest of the client channel.
  *
- * Large messages are sent in segments (segmenter.ts), after the small messages of all channels. Segments, bulk messages
+ * Large messages are sent in segments (fragmenter.ts), after the small messages of all channels. Segments, bulk messages
  * and medium messages also wait for the send window (send-window.ts).
  *
  * Pure.
@@ -11,8 +11,8 @@ import { CHANNELS, type Channel, RENEWAL_STREAM } from '../../environment/enviro
 import { Fifo } from '../../base/fifo.ts'
 import { DeferredMessages } from './deferred-messages.ts'
 import type { FramePart, QueuedMessage } from './frame-codec.ts'
-import { Segmenter } from './segmenter.ts'
-import { SEGMENT_HEADER_BYTES, UNSEGMENTED_BYTES_MAX } from './segments.ts'
+import { Segmenter } from './fragmenter.ts'
+import { SEGMENT_HEADER_BYTES, UNSEGMENTED_BYTES_MAX } from './fragments.ts'
 import { LARGE_FRAME_BYTES } from './send-window.ts'
 
 /** A frame is not filled beyond this size, so that urgent messages do not wait behind a large frame. */

@@ -16,7 +16,7 @@
  * Pure: time is an argument.
  */
 import { Fifo } from '../../base/fifo.ts'
-import { SEGMENT_BYTES } from './segments.ts'
+import { SEGMENT_BYTES } from './fragments.ts'
 
 /** A frame of this size counts as progress. Smaller frames share a ping. */
 export const LARGE_FRAME_BYTES = 16 * 1024

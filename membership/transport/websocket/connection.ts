@@ -3,7 +3,7 @@
  * each direction, messages, and the close.
  *
  * A connection uses one WebSocket at a time (connection-socket.ts). If that stalls, the connection can move to another
- * WebSocket without losing or duplicating a frame (frame-exchange.ts). migrations.ts decides when to move, and explains
+ * WebSocket without losing or duplicating a frame (frame-exchange.ts). socket-switch.ts decides when to move, and explains
  * why the connection is not simply closed. peers.ts decides which connection serves which peer.
  *
  * Owns the socket and the hello timeout.

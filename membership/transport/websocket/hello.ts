@@ -2,7 +2,7 @@
  * The hello: the first frame that each side sends on a WebSocket. It has the sender's address, protocol version and
  * connection key.
  *
- * When a connection moves to another WebSocket (migrations.ts), the hellos also report how many frames each side has
+ * When a connection moves to another WebSocket (socket-switch.ts), the hellos also report how many frames each side has
  * received, and the dialling side completes the exchange with a third frame, the move. The old WebSocket stays in use
  * until the move arrives.
  *

@@ -3,7 +3,7 @@
  *
  * TCP doubles the delay between its retransmissions. After a network outage of 13 s it may wait as long again before
  * the next retransmission, although the network works. So the transport tries a second socket beside a stalled socket
- * (migrations.ts).
+ * (socket-switch.ts).
  *
  * Pure: time is an argument, in the ticks of a `StallClock`.
  */

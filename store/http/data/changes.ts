@@ -10,7 +10,7 @@ import { respond, HttpError, isTransient, bytesParameter, requireParameters, wri
 import type { RequireAccess } from '../base/access.ts'
 import { ByteBudget } from '../base/byte-budget.ts'
 import { EventStream } from './event-stream.ts'
-import type { Transfer } from '../base/transfer.ts'
+import type { Transfer } from '../base/body-stream.ts'
 
 /** Maximum number of open streams. Each holds up to 256 KiB of changes outside the shared budget. */
 export const STREAMS_MAX = 64

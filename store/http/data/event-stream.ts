@@ -13,7 +13,7 @@ import type { SourceEvent, WatchSource, WatchSourceOptions } from '../../client/
 import { StoreError } from '../../base/errors.ts'
 import type { ByteBudget } from '../base/byte-budget.ts'
 import { objectWithValue } from '../base/json-values.ts'
-import { CHUNK_BYTES, type Transfer } from '../base/transfer.ts'
+import { CHUNK_BYTES, type Transfer } from '../base/body-stream.ts'
 
 /** Interval between the heartbeats of an idle stream, so that proxies keep it open. */
 export const HEARTBEAT_MS = 15_000

@@ -36,7 +36,7 @@ import { type JsonEntryList, listJson, sizeOfList } from './entry-lists.ts'
 import { refuseBody } from '../base/json-body.ts'
 import { describeKey, type KeyQuery, listKeys } from './key-browser.ts'
 import { SharedReads } from './shared-reads.ts'
-import { type BodyOptions, CHUNK_BYTES, type Transfer } from '../base/transfer.ts'
+import { type BodyOptions, CHUNK_BYTES, type Transfer } from '../base/body-stream.ts'
 
 export const KEY_METHODS = Object.freeze(['GET', 'HEAD', 'PUT', 'DELETE'])
 /** Writes must carry this header as CSRF protection: forms cannot send it, and other origins need a CORS preflight. */

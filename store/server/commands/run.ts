@@ -32,7 +32,7 @@ import {
   upTo
 } from '../../protocol/records/key-range.ts'
 import { entriesOf, PAGE_BYTES_MAX, type PageSpec } from '../../protocol/scan-messages.ts'
-import type { ExecutedCommand } from '../replication/state/host.ts'
+import type { ExecutedCommand } from '../replication/state/inputs.ts'
 import type {
   CommandEncoding,
   CommandPutOptions,

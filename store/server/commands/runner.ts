@@ -31,7 +31,7 @@ import type { ClientRequest, Operation, OperationId } from '../../protocol/clien
 import { describeThrown } from '../../protocol/command-outcome.ts'
 import { QUEUE_COMMAND } from '../../protocol/records/queue-records.ts'
 import type { PageSpec } from '../../protocol/scan-messages.ts'
-import type { ExecutedCommand, Request } from '../replication/state/host.ts'
+import type { ExecutedCommand, Request } from '../replication/state/inputs.ts'
 import { type ClientOrder, STILL_BEHIND } from './client-order.ts'
 import type { Command, Commands, ShardWorkers } from './command.ts'
 import { uncontained } from './containment.ts'

@@ -10,7 +10,7 @@ import { BLOCK_BYTES, type BlockTotals, BlockWriter } from '../log/entry-block.t
 import type { PartitionLog } from '../log/log.ts'
 import { appendedOf, type BlockAck } from '../peers/block-messages.ts'
 import type { PeerChannel } from '../peers/channel.ts'
-import type { ReplicaInput } from '../replication/state/host.ts'
+import type { ReplicaInput } from '../replication/state/inputs.ts'
 import type { OpenBlock, PendingRun, RunFollower } from '../replication/protocol/open-block.ts'
 import type { TickSchedule } from './tick-schedule.ts'
 

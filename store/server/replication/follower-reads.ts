@@ -12,7 +12,7 @@ import { whoMayLead } from '../liveness/evidence/who-may-lead.ts'
 import type { StoredValues } from '../log/item-block.ts'
 import { KeyLookup } from './leader/reads.ts'
 import type { EffectQueue } from './protocol/effects.ts'
-import type { ReadRequest } from './state/host.ts'
+import type { ReadRequest } from './state/inputs.ts'
 import type { ReplicaState } from './state/replica-state.ts'
 
 export class FollowerReads {

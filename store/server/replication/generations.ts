@@ -31,7 +31,7 @@ import type { Ballot } from '../../protocol/records/log-position.ts'
 import { compareBallots, type Entry, ERA_NUMBERS, type Group, NO_BALLOT } from '../log/entries.ts'
 import type { ForcedRecovery } from '../../protocol/agreed-state.ts'
 import type { ReplicaDisk } from './state/disk.ts'
-import type { ReplicaHost } from './state/host.ts'
+import type { ReplicaHost } from './state/inputs.ts'
 import type { ReplicaState } from './state/replica-state.ts'
 import type { TransferReceiver } from './transfer/receiver.ts'
 

@@ -121,7 +121,7 @@ export const ABSENT_VOTER_MUTANTS: readonly Mutant[] = [
   {
     name: 'survivors do not look for an absent voter that was silent during their recovery',
     rule: 'M19',
-    file: 'membership/view-change/fence.ts',
+    file: 'membership/view-change/abandoned-stores.ts',
     find: ', ...silent]',
     replace: ']',
     test: STORE

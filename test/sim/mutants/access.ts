@@ -53,7 +53,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   {
     name: 'a connection moves to a WebSocket with other credentials',
     rule: 'A1',
-    file: 'membership/transport/websocket/migrations.ts',
+    file: 'membership/transport/websocket/socket-switch.ts',
     find: 'connection === undefined || !isSamePeer(attempt.authentication, connection.authentication)',
     replace: 'connection === undefined',
     test: 'test/unit/membership/transport/access/transport.test.ts'

@@ -29,7 +29,7 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
   {
     ...CLIENT,
     name: 'overload: a client keeps its window after missed deadlines',
-    file: 'store/client/calls/session.ts',
+    file: 'store/client/calls/client-core.ts',
     find: 'if (this.#isAtBusyNode(call)) this.#limiter.congested(call)',
     replace: ''
   },

@@ -32,7 +32,7 @@ export const PAST_WRITER_MUTANTS: readonly Mutant[] = [
   mutant('the table on disk is stale', simulated('server/storage/wal/journal'), 'a.writers === b.writers &&', ''),
   mutant(
     'a base outlives a write with an unknown outcome',
-    simulated('client/calls/session'),
+    simulated('client/calls/client-core'),
     'call.hasOperationId && !error.definite',
     'false'
   ),

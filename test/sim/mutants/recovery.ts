@@ -29,7 +29,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'survivors of a recovery do not look for the lost nodes',
     rule: 'M17',
-    file: 'membership/view-change/fence.ts',
+    file: 'membership/view-change/abandoned-stores.ts',
     find: 'if (now < this.nextAtMs) return',
     replace: 'if (now < this.nextAtMs) return\n    this.#addresses = []',
     test: 'test/sim/store/failures/lost-quorum.test.ts'

@@ -8,7 +8,7 @@ export const TRANSPORT_MUTANTS: readonly Mutant[] = [
     file: 'membership/transport/framing/resend-buffer.ts',
     find: 'this.#duplicates = duplicates\n',
     replace: 'this.#duplicates = 0\n',
-    test: 'test/unit/membership/transport/websocket/migration-races.test.ts'
+    test: 'test/unit/membership/transport/websocket/socket-switch-races.test.ts'
   },
   {
     name: 'unacknowledged frames are not resent after a migration',
@@ -16,7 +16,7 @@ export const TRANSPORT_MUTANTS: readonly Mutant[] = [
     file: 'membership/transport/websocket/connection.ts',
     find: 'this.#takeSocket(attempt, this.#frames.move(received, from))',
     replace: 'this.#frames.move(received, from)\nthis.#takeSocket(attempt, [])',
-    test: 'test/unit/membership/transport/websocket/migration-races.test.ts'
+    test: 'test/unit/membership/transport/websocket/socket-switch-races.test.ts'
   },
   {
     name: 'the stall clock advances while the process is suspended',

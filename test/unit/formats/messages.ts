@@ -11,7 +11,7 @@ import {
   SLOTS,
   UNSEGMENTED_BYTES_MAX,
   writeSegmentHeader
-} from '../../../membership/transport/framing/segments.ts'
+} from '../../../membership/transport/framing/fragments.ts'
 import { encodeMessage } from '../../../membership/transport/index.ts'
 import { decodeHello, decodeMove, encodeHello, encodeMove } from '../../../membership/transport/websocket/hello.ts'
 import { partitionOf } from '../../../ring/index.ts'

@@ -16,7 +16,7 @@ import type { LockedPart } from '../../replication/leader/transactions/participa
 import type { ReplicaResponse } from '../../replication/protocol/effects.ts'
 import type { PartitionKey, Pin } from '../../storage/reads/pin.ts'
 import type { Pins } from '../../storage/reads/pins.ts'
-import type { HeldPartition } from './holds.ts'
+import type { HeldPartition } from './barriers.ts'
 
 /** A page of a backup ends at this many items or bytes. Encoding a larger page would delay other requests. */
 const BACKUP_PAGE = Object.freeze({ items: 2048, bytes: 1024 * 1024 })

@@ -25,7 +25,7 @@ import { definiteError } from '../../replication/state/rejections.ts'
 import type { PartitionKey } from '../../storage/reads/pin.ts'
 import type { Pins } from '../../storage/reads/pins.ts'
 import type { LeaderVerifier } from './leader-verifier.ts'
-import { type HeldPartition, Holds } from './holds.ts'
+import { type HeldPartition, Holds } from './barriers.ts'
 import { decidedRecords, PinnedPartitions } from './pinned-partitions.ts'
 import { ReadQueue } from './read-queue.ts'
 

@@ -17,7 +17,7 @@ import type { EffectQueue, ReplicaErrorResponse, ReplicaResponse } from '../prot
 import type { StoredValues } from '../../log/item-block.ts'
 import { WIRE_LIMITS } from '../../../protocol/client-messages.ts'
 import { deadlineOf, type Skip } from '../../../protocol/records/clock-record.ts'
-import type { ReadRequest } from '../state/host.ts'
+import type { ReadRequest } from '../state/inputs.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
 import type { Conditions } from './guards/conditions.ts'
 import { type Expiry, remainingMs } from './guards/expiry.ts'

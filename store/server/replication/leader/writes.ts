@@ -19,7 +19,7 @@ import type { EffectQueue, ReplicaResponse, Ticket } from '../protocol/effects.t
 import { compareBallots, type EntryBody, operationName } from '../../log/entries.ts'
 import type { Operation } from '../../../protocol/client-messages.ts'
 import { isLockKey } from '../../../protocol/records/lock-records.ts'
-import type { CommandReadRequest, ExecutedCommand, TransactionRequest, ReplicaWriteRequest } from '../state/host.ts'
+import type { CommandReadRequest, ExecutedCommand, TransactionRequest, ReplicaWriteRequest } from '../state/inputs.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
 import type { Conditions } from './guards/conditions.ts'

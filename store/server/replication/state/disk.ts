@@ -11,7 +11,7 @@ import type { ReplicaData } from '../../log/replica-data.ts'
 import type { Durability, EffectQueue } from '../protocol/effects.ts'
 import type { DurableState, StoreWrite } from '../../log/store-writes.ts'
 import { compareBallots, type Entry, type Group, isStamp, NO_BALLOT } from '../../log/entries.ts'
-import type { ReplicaHost } from './host.ts'
+import type { ReplicaHost } from './inputs.ts'
 import type { BlockCount } from '../protocol/open-block.ts'
 import type { ReplicaState } from './replica-state.ts'
 

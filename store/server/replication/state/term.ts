@@ -7,7 +7,7 @@ import type { StoreId } from '../../../../membership/model/index.ts'
 import type { ReplicaData } from '../../log/replica-data.ts'
 import type { Ballot } from '../../../protocol/records/log-position.ts'
 import type { Entry, EntryBody, Group } from '../../log/entries.ts'
-import type { Request } from './host.ts'
+import type { Request } from './inputs.ts'
 import type { ReplicaErrorResponse } from '../protocol/effects.ts'
 import type { PartitionView } from './replica-state.ts'
 

@@ -5,7 +5,7 @@ import { CoterieRateLimitStore } from '../../../../store/adapters/express-rate-l
 import { scanPage } from '../../../../store/http/data/entry-lists.ts'
 import { listKeys } from '../../../../store/http/data/key-browser.ts'
 import { type ByteClient, KeyRoutes } from '../../../../store/http/data/keys.ts'
-import type { Transfer } from '../../../../store/http/base/transfer.ts'
+import type { Transfer } from '../../../../store/http/base/body-stream.ts'
 import type { Client } from '../../../../store/index.ts'
 import { createTestWorld, type TestWorld } from '../../../../store/testing/index.ts'
 import { SimulatedNetwork } from '../../../../store/testing/world/network.ts'

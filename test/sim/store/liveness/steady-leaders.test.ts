@@ -8,7 +8,7 @@ import { PeerChannel } from '../../../../store/server/peers/channel.ts'
 import { LOCK_WAIT_MS_MAX } from '../../../../store/server/replication/leader/guards/locks.ts'
 import { EffectQueue } from '../../../../store/server/replication/protocol/effects.ts'
 import { Replica } from '../../../../store/server/replication/replica.ts'
-import type { ReplicaInput } from '../../../../store/server/replication/state/host.ts'
+import type { ReplicaInput } from '../../../../store/server/replication/state/inputs.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 
 const PARTITIONS = 4

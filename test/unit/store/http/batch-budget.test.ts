@@ -7,7 +7,7 @@ import { WAIT_MS_MAX } from '../../../../store/http/base/byte-budget.ts'
 import { CALLS } from '../../../../store/http/data/calls.ts'
 import { type ByteClient, KeyRoutes } from '../../../../store/http/data/keys.ts'
 import { errorResponse } from '../../../../store/http/base/responses.ts'
-import { Transfer } from '../../../../store/http/base/transfer.ts'
+import { Transfer } from '../../../../store/http/base/body-stream.ts'
 import { ManualClock } from '../client/fixture.ts'
 import { eventually } from '../server/access/cluster.ts'
 

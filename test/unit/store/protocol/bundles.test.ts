@@ -4,7 +4,7 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { decodeMessage, encodeMessage } from '../../../../membership/transport/framing/message-codec.ts'
-import { UNSEGMENTED_BYTES_MAX } from '../../../../membership/transport/framing/segments.ts'
+import { UNSEGMENTED_BYTES_MAX } from '../../../../membership/transport/framing/fragments.ts'
 import { BundledRemote } from '../../../../store/server/node/handlers/bundled-remote.ts'
 import {
   unpackResponses,

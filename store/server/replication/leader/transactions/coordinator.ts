@@ -26,7 +26,7 @@ import {
   weightOf
 } from '../../../../protocol/transaction-parts.ts'
 import type { ReplicaResponse } from '../../protocol/effects.ts'
-import type { TransactionRequest } from '../../state/host.ts'
+import type { TransactionRequest } from '../../state/inputs.ts'
 import { cancelled, definiteError } from '../../state/rejections.ts'
 import type { LeaderModule, Term } from '../../state/term.ts'
 import type { TransactionContext } from './context.ts'

@@ -14,7 +14,7 @@
  */
 import { RESERVE_WAIT_MS_MAX } from '../../../../protocol/transaction-parts.ts'
 import type { EffectQueue, ReplicaResponse } from '../../protocol/effects.ts'
-import type { ReserveRequest } from '../../state/host.ts'
+import type { ReserveRequest } from '../../state/inputs.ts'
 import { definiteError } from '../../state/rejections.ts'
 import type { ReplicaState } from '../../state/replica-state.ts'
 import type { LeaderModule, Term } from '../../state/term.ts'

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { CHANNELS } from '../../../../../membership/environment/environment.ts'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
-import { SEGMENT_BYTES } from '../../../../../membership/transport/framing/segments.ts'
+import { SEGMENT_BYTES } from '../../../../../membership/transport/framing/fragments.ts'
 import { SendQueue } from '../../../../../membership/transport/framing/send-queue.ts'
 import { SendWindow } from '../../../../../membership/transport/framing/send-window.ts'
 

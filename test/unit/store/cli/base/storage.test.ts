@@ -12,7 +12,7 @@ import { lmdbStorage } from '../../../../../store/engines/lmdb.ts'
 import { loadPeer } from '../../../../../store/engines/peer.ts'
 import { sqliteStorage } from '../../../../../store/engines/sqlite.ts'
 import { levelStorage } from '../../../../../store/server/storage/leveldb/level-storage.ts'
-import { setAside } from '../../../../../store/server/storage/directory/set-aside.ts'
+import { setAside } from '../../../../../store/server/storage/directory/quarantine.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'coterie-storage-'))
 afterAll(() => {

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { WATCH_SOURCE } from '../../../../../store/client/watch/source.ts'
 import { ByteBudget, WAITING_MAX } from '../../../../../store/http/base/byte-budget.ts'
 import { EventStream, RETRY_MS } from '../../../../../store/http/data/event-stream.ts'
-import type { Transfer } from '../../../../../store/http/base/transfer.ts'
+import type { Transfer } from '../../../../../store/http/base/body-stream.ts'
 import { Fixture, ManualClock, watch } from '../../client/fixture.ts'
 import { packEntries, ScriptedStream } from '../../client/watch/scripted-stream.ts'
 

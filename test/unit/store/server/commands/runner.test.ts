@@ -14,7 +14,7 @@ import type { ReplicaResponse, Ticket } from '../../../../../store/server/replic
 import { NO_BALLOT } from '../../../../../store/server/log/entries.ts'
 import { decodeRequest } from '../../../../../store/protocol/client-codec.ts'
 import { decodeOutcome, encodeInput } from '../../../../../store/protocol/command-outcome.ts'
-import type { Request } from '../../../../../store/server/replication/state/host.ts'
+import type { Request } from '../../../../../store/server/replication/state/inputs.ts'
 
 const PLACE = { partition: 0, partitions: 1, keyBytesMax: 100 }
 const REDIRECT: ReplicaResponse = {

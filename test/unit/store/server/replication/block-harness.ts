@@ -17,7 +17,7 @@ import {
 import type { Durability } from '../../../../../store/server/replication/protocol/effects.ts'
 import type { GroupMessage } from '../../../../../store/server/replication/protocol/messages.ts'
 import type { Replica } from '../../../../../store/server/replication/replica.ts'
-import type { ReplicaInput } from '../../../../../store/server/replication/state/host.ts'
+import type { ReplicaInput } from '../../../../../store/server/replication/state/inputs.ts'
 import type { LeaseOptions } from '../../../../../store/server/replication/state/leases.ts'
 import type { ReplicaOptions } from '../../../../../store/server/replication/state/replica-state.ts'
 import { entriesOf, received, runsOf } from '../log/blocks.ts'

@@ -16,7 +16,7 @@ import {
 } from '../../../../../store/server/log/entries.ts'
 import type { GroupMessage } from '../../../../../store/server/replication/protocol/messages.ts'
 import { ReplicaDisk } from '../../../../../store/server/replication/state/disk.ts'
-import type { ReplicaHost, Request } from '../../../../../store/server/replication/state/host.ts'
+import type { ReplicaHost, Request } from '../../../../../store/server/replication/state/inputs.ts'
 import { NONE_CLOSING } from '../../../../../store/server/liveness/evidence/roster.ts'
 import { NO_LEASES } from '../../../../../store/server/replication/state/leases.ts'
 import { type PartitionView, ReplicaState } from '../../../../../store/server/replication/state/replica-state.ts'

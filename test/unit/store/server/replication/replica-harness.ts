@@ -41,7 +41,7 @@ import { BodyBytes } from '../../../../../store/server/log/body-bytes.ts'
 import { PacketBuilder, unpack } from '../../../../../store/server/peers/packets.ts'
 import type { GroupMessage } from '../../../../../store/server/replication/protocol/messages.ts'
 import { type LeaseOptions, Leases } from '../../../../../store/server/replication/state/leases.ts'
-import type { ReplicaInput } from '../../../../../store/server/replication/state/host.ts'
+import type { ReplicaInput } from '../../../../../store/server/replication/state/inputs.ts'
 import {
   type Absence,
   type PartitionView,

@@ -9,7 +9,7 @@
 import { describe, expect, test, vi } from 'vitest'
 import type { Database } from '../../../../../membership/environment/environment.ts'
 import { DiskTasks } from '../../../../../store/server/partitions/disk/disk-tasks.ts'
-import type { ReplicaInput } from '../../../../../store/server/replication/state/host.ts'
+import type { ReplicaInput } from '../../../../../store/server/replication/state/inputs.ts'
 import { StoreReader } from '../../../../../store/server/storage/reads/reader.ts'
 import type { Deleter } from '../../../../../store/server/storage/database/deleter.ts'
 import { KEYS_PER_REQUEST_MAX } from '../../../../../store/server/storage/reads/key-reader.ts'

@@ -10,7 +10,7 @@ import type {
   TwoPhaseMessage
 } from '../../../../../../../store/protocol/client-messages.ts'
 import type { Durability, ReplicaResponse } from '../../../../../../../store/server/replication/protocol/effects.ts'
-import type { Request } from '../../../../../../../store/server/replication/state/host.ts'
+import type { Request } from '../../../../../../../store/server/replication/state/inputs.ts'
 import { bytes, of, type ReplicaNet } from '../../replica-harness.ts'
 import { createNet } from '../../routes.ts'
 

@@ -4,7 +4,7 @@
  * Each process is behind a relay (relay.ts), which holds back the data of existing connections and lets new connections
  * pass. This is how a network looks after an outage, while TCP waits for its next retransmission.
  *
- * migration-races.test.ts covers the cases that depend on the order of single events.
+ * socket-switch-races.test.ts covers the cases that depend on the order of single events.
  */
 import { afterEach, describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'

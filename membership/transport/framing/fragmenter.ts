@@ -3,14 +3,14 @@
  *
  * Messages of one stream keep their order, so later messages of that stream wait while other streams overtake them.
  * Several large messages are interleaved segment by segment, up to the number of slots in which the peer reassembles
- * them (segments.ts). Further streams wait for a slot. After each large message a stream goes to the back of that
+ * them (fragments.ts). Further streams wait for a slot. After each large message a stream goes to the back of that
  * queue, so no stream starves.
  *
  * Pure.
  */
 import { Fifo } from '../../base/fifo.ts'
 import type { FramePart, QueuedMessage } from './frame-codec.ts'
-import { SEGMENT_BYTES, SLOTS, UNSEGMENTED_BYTES_MAX } from './segments.ts'
+import { SEGMENT_BYTES, SLOTS, UNSEGMENTED_BYTES_MAX } from './fragments.ts'
 
 export const isLarge = (message: QueuedMessage): boolean => message.bytes.length > UNSEGMENTED_BYTES_MAX
 

@@ -21,7 +21,7 @@ import {
   SEGMENT_HEADER_BYTES,
   SLOTS,
   UNSEGMENTED_BYTES_MAX
-} from '../../../../../membership/transport/framing/segments.ts'
+} from '../../../../../membership/transport/framing/fragments.ts'
 
 const MIB = 1024 * 1024
 const { membership, client, store, bulk } = CHANNELS
