@@ -131,8 +131,8 @@ export class CoterieLevel<K = string, V = string, C = AnyCommands> extends Clien
     const { seeds, name } = parseLocation(location, given)
     if (!/^[#-~]*$/.test(name))
       optionChecks.fail(`the name '${name}' must consist of ASCII characters other than spaces, ! and "`)
-    const [components, session] = clientArguments(seeds, rest)
-    super(components, session)
+    const [components, coreOptions] = clientArguments(seeds, rest)
+    super(components, coreOptions)
     openDespiteFakeTimers(this)
     // Whether the compiler accepts `this` as a `Client` depends on the order in which it checks the files.
     const client = this as unknown as Client<K, V>
@@ -140,6 +140,6 @@ export class CoterieLevel<K = string, V = string, C = AnyCommands> extends Clien
     finishBeforeClosing(client)
     // A subclass may have an accessor of that name.
     if (!Reflect.has(this, 'location')) this.location = location
-    if (name !== '') return Object.assign(owningSublevel(client, name, session), { location }) as this
+    if (name !== '') return Object.assign(owningSublevel(client, name, coreOptions), { location }) as this
   }
 }

@@ -256,7 +256,7 @@ describe('the manual', () => {
     ['store/server/node/setup/plugins.ts', 'NodePlugins', 'store/docs/guides/plugins.md'],
     ['store/server/node/setup/plugins.ts', 'MembershipPlugins', 'store/docs/guides/plugins.md'],
     ['store/client/base/options.ts', 'CallOptions', 'store/docs/guides/reading-and-writing.md'],
-    ['store/client/base/options.ts', 'SessionOptions', 'store/docs/reference/options.md'],
+    ['store/client/base/options.ts', 'CoreOptions', 'store/docs/reference/options.md'],
     ['store/client/watch/events.ts', 'WatchOptions', 'store/docs/guides/watches.md'],
     ['membership/model/options.ts', 'MembershipTuning', 'membership/docs/options.md']
   ])('documents every option in %s: %s', (source, name, page) => {

@@ -11,7 +11,7 @@ import type { Client } from '../../client/client.ts'
 import { type AdminCallBody, type ChangeBody, isChange } from '../../client/calls/call.ts'
 import { connect } from '../../client/connect.ts'
 import { fetchReportOfNode } from '../../client/node-report.ts'
-import { callDeadlineMs, fillSessionOptions } from '../../client/base/options.ts'
+import { callDeadlineMs, fillCoreOptions } from '../../client/base/options.ts'
 import { Runner } from '../../client/calls/runner.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { outOfReach, StoreError } from '../../base/errors.ts'
@@ -182,7 +182,7 @@ export async function withRunner<T>(
   await transport.start()
   const runner = new Runner(
     { transport, clock, random: createSystemRandom(), log: silentLog },
-    fillSessionOptions({ seeds: nodes, deadlineMs })
+    fillCoreOptions({ seeds: nodes, deadlineMs })
   )
   try {
     return await work(runner)

@@ -1,7 +1,7 @@
 /**
  * `coterie status --watch`: prints view changes, changes of health and the progress of moves, until it is interrupted.
  *
- * Owns: one client session, which follows the membership, so it outlives the nodes that the user has named.
+ * Owns: one client, which follows the membership, so it outlives the nodes that the user has named.
  */
 import { whenAborted } from '../../../membership/base/index.ts'
 import { createSystemClock, delay } from '../../../membership/environment/index.ts'

@@ -247,7 +247,7 @@ export interface IncrementOptions<K = string> extends Omit<TouchOptions<K>, 'ttl
 }
 
 /** The options of a client. */
-export interface SessionOptions {
+export interface CoreOptions {
   /**
    * The nodes to contact first, from 1 to 1,000 of them. One reachable node is enough. Each is `host:port`,
    * `dns:host:port` for all addresses of a name, or `file:path` for a file with one seed per line. It can also be a
@@ -301,8 +301,8 @@ export interface SessionOptions {
   readonly atomic?: boolean | undefined
 }
 
-export type FilledSessionOptions = {
-  readonly [Name in keyof Required<SessionOptions>]: NonNullable<SessionOptions[Name]>
+export type FilledCoreOptions = {
+  readonly [Name in keyof Required<CoreOptions>]: NonNullable<CoreOptions[Name]>
 }
 
 export const CLIENT_DEFAULTS = Object.freeze({
@@ -357,7 +357,7 @@ const { fail, integer } = optionChecks
  * Fills in the defaults and validates all values.
  * @throws {StoreError} STORE_INVALID_OPTIONS
  */
-export function fillSessionOptions(options: SessionOptions): FilledSessionOptions {
+export function fillCoreOptions(options: CoreOptions): FilledCoreOptions {
   const { seeds } = options
   const seedFault = seedsProblem(seeds, CLIENT_LIMITS.seedsMax)
   if (seedFault !== undefined) return fail(seedFault)

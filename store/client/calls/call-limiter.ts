@@ -16,9 +16,9 @@ import { DeadlineQueue } from '../../../membership/base/index.ts'
 import { CallSet } from './call-collections.ts'
 import type { Call } from './call.ts'
 import { BatchPace } from './batch-pace.ts'
-import type { FilledSessionOptions } from '../base/options.ts'
+import type { FilledCoreOptions } from '../base/options.ts'
 
-type Limits = Pick<FilledSessionOptions, 'operationsInFlightMax' | 'bytesInFlightMax' | 'operationsWaitingMax'>
+type Limits = Pick<FilledCoreOptions, 'operationsInFlightMax' | 'bytesInFlightMax' | 'operationsWaitingMax'>
 
 /** More scans would exceed the number that a node queues. */
 const SCANS_IN_FLIGHT_MAX = 512
@@ -276,7 +276,7 @@ export class CallLimiter {
   /** Throws if an invariant is broken. */
   checkInvariants(): void {
     const check = (holds: boolean, what: string): void => {
-      if (!holds) throw new Error(`client session: ${what}`)
+      if (!holds) throw new Error(`client core: ${what}`)
     }
     const all = [...this.#running].filter(call => !isExempt(call))
     check(this.#running.size - this.#exempt === all.length, 'exempt calls miscounted')

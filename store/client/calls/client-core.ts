@@ -28,11 +28,11 @@ import { Distances } from '../routing/distances.ts'
 import { findRejection, Lockout } from '../routing/lockout.ts'
 import { NodeHealth, type Rejection } from '../routing/node-health.ts'
 import { deadlineError, describeFailures } from './deadline-error.ts'
-import type { FilledSessionOptions } from '../base/options.ts'
+import type { FilledCoreOptions } from '../base/options.ts'
 import { Router } from '../routing/router.ts'
 import { ViewUpdates } from '../routing/view-updates.ts'
 
-export type SessionInput =
+export type CoreInput =
   | { readonly kind: 'submit'; readonly calls: readonly Call[] }
   | { readonly kind: 'responses'; readonly responses: readonly NodeResponse[]; readonly from: Address | undefined }
   /** An invalid message has arrived. `request` is its request number, if it has one. */
@@ -56,7 +56,7 @@ export type SessionInput =
   | { readonly kind: 'wake' }
   | { readonly kind: 'close' }
 
-type SessionEffect =
+type CoreEffect =
   | ({ readonly kind: 'send'; readonly to: Address } & OutgoingRequest)
   | { readonly kind: 'settled'; readonly call: Call; readonly response: SuccessResponse }
   | { readonly kind: 'failed'; readonly call: Call; readonly error: StoreError }
@@ -78,10 +78,10 @@ const SILENT_ATTEMPTS = 3
 const CALLS_PER_WAKE_MS = 1000
 const WAKE_INTERVAL_MS_MAX = 200
 
-export class Session {
+export class ClientCore {
   /** Grows whenever the cluster is found to hold up a call, which may still succeed. */
   delays = 0
-  readonly #options: FilledSessionOptions
+  readonly #options: FilledCoreOptions
   readonly #links: LinkProgress
   readonly #pauses: Pauses
   readonly #health: NodeHealth
@@ -92,7 +92,7 @@ export class Session {
   readonly #attempts: Attempts
   readonly #lockout: Lockout
   readonly #isTokenRenewable: boolean
-  #effects: SessionEffect[] = []
+  #effects: CoreEffect[] = []
   /** The last request number. */
   #requests = 0
   /** When the next call is due. It may be too early, but never too late. */
@@ -103,7 +103,7 @@ export class Session {
   #closed = false
 
   /**
-   * @param components.seenIndexes by partition, the highest log index that earlier sessions of this client have seen
+   * @param components.seenIndexes by partition, the highest log index that earlier cores of this client have seen
    * @param components.isTokenRenewable true if each connection may have another token, so that a denial can pass
    */
   constructor(
@@ -114,7 +114,7 @@ export class Session {
       readonly seenIndexes: Map<number, number>
       readonly isTokenRenewable?: boolean
     },
-    options: FilledSessionOptions
+    options: FilledCoreOptions
   ) {
     const { random, links, pauses, seenIndexes } = components
     this.#options = options
@@ -241,7 +241,7 @@ export class Session {
     return this.#limiter.isCongested(call, next)
   }
 
-  apply(now: number, input: SessionInput): SessionEffect[] {
+  apply(now: number, input: CoreInput): CoreEffect[] {
     switch (input.kind) {
       case 'submit':
         for (const call of input.calls) this.#submit(now, call)
@@ -583,7 +583,7 @@ export class Session {
     this.#limiter.checkInvariants()
     this.#attempts.checkInvariants(this.#limiter.running)
     for (const call of this.#limiter.running)
-      if (call.wakeAt < this.#callsWakeAt) throw new Error('client session: a call would be woken too late')
+      if (call.wakeAt < this.#callsWakeAt) throw new Error('client core: a call would be woken too late')
   }
 }
 

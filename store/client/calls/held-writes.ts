@@ -12,10 +12,10 @@ import type { Clock } from '../../../membership/environment/index.ts'
 import { hasTrait } from '../../base/error-traits.ts'
 import { StoreError } from '../../base/errors.ts'
 import type { Call } from './call.ts'
-import type { CallOptions, FilledSessionOptions } from '../base/options.ts'
+import type { CallOptions, FilledCoreOptions } from '../base/options.ts'
 import type { Hold, WriteTurn } from './turn.ts'
 
-export type HoldLimits = Pick<FilledSessionOptions, 'deadlineMs' | 'operationsInFlightMax' | 'operationsWaitingMax'>
+export type HoldLimits = Pick<FilledCoreOptions, 'deadlineMs' | 'operationsInFlightMax' | 'operationsWaitingMax'>
 
 export interface HoldHost {
   readonly submit: (calls: readonly Call[]) => void

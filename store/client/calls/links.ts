@@ -10,7 +10,7 @@ import type { Address, Clock, LinkProgress, Log, Remote } from '../../../members
 import type { StoreError } from '../../base/errors.ts'
 import { type WatchRequest, watchRequests, type WatchResponse, watchResponses } from '../../protocol/watch-messages.ts'
 import { BACKGROUND, Call } from './call.ts'
-import type { FilledSessionOptions } from '../base/options.ts'
+import type { FilledCoreOptions } from '../base/options.ts'
 import type { Router } from '../routing/router.ts'
 
 /** The way to a node: direct, or through a relay if the client cannot reach it. */
@@ -31,7 +31,7 @@ interface WatchLinksComponents {
   readonly log: Log
   readonly router: Router
   readonly progress: LinkProgress
-  readonly options: FilledSessionOptions
+  readonly options: FilledCoreOptions
   readonly send: (to: Address, message: unknown, stream: number) => void
   readonly submit: (call: Call) => void
   readonly abort: (call: Call) => void

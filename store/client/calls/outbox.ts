@@ -2,7 +2,7 @@
  * Collects the requests that a client is about to send, so that the small writes of one task share a bundle per node
  * (../../protocol/bundles.ts).
  *
- * The session counts a request in the outbox as sent, like one in the transport's queue. So deadlines, the write order
+ * The core counts a request in the outbox as sent, like one in the transport's queue. So deadlines, the write order
  * and snapshots need not know about it. Requests to a node leave in the order in which they were added.
  *
  * Owns a microtask while writes are waiting.

@@ -1,5 +1,5 @@
 /**
- * The I/O shell of a client's session. It performs the session's effects on a transport, wakes it when a timeout is
+ * The I/O shell of a client's core. It performs the core's effects on a transport, wakes it when a timeout is
  * due, and turns calls into promises.
  *
  * Owns one timer, the transport's receiver and link listener, and the listeners on callers' signals.
@@ -36,7 +36,7 @@ import {
   type ResponseTo,
   type SuccessResponse
 } from './call.ts'
-import { callDeadlineMs, type CallOptions, type FilledSessionOptions } from '../base/options.ts'
+import { callDeadlineMs, type CallOptions, type FilledCoreOptions } from '../base/options.ts'
 import { callSignal } from '../../base/validation.ts'
 import { createWarnOnce, type WarnOnce } from '../../base/warnings.ts'
 import type { LockoutListener } from '../routing/lockout.ts'
@@ -45,7 +45,7 @@ import { Orphan } from './orphan.ts'
 import { Outbox } from './outbox.ts'
 import type { Router } from '../routing/router.ts'
 import { SeedFinder } from '../routing/seed-finder.ts'
-import { Session, type SessionInput } from './client-core.ts'
+import { ClientCore, type CoreInput } from './client-core.ts'
 import { WriteGate } from './write-gate.ts'
 import { WatchLinks } from './links.ts'
 import { WriteOrder } from './write-order.ts'
@@ -66,7 +66,7 @@ interface RunnerComponents {
    */
   readonly lookup?: HostLookup | undefined
   /**
-   * See `Session`.
+   * See `ClientCore`.
    * @default an empty map
    */
   readonly seenIndexes?: Map<number, number>
@@ -89,7 +89,7 @@ function hasRenewableToken(transport: Transport): boolean {
 
 export class Runner {
   readonly watches: WatchLinks
-  /** Unless it is a renewal, a call passes `order` and then `writes` before the session receives it. */
+  /** Unless it is a renewal, a call passes `order` and then `writes` before the core receives it. */
   readonly order: WriteOrder
   readonly writes: WriteGate
   readonly random: Random
@@ -100,8 +100,8 @@ export class Runner {
   readonly #log: Log
   readonly #lines: LogThrottle
   readonly #warnOnce: WarnOnce
-  readonly #options: FilledSessionOptions
-  readonly #session: Session
+  readonly #options: FilledCoreOptions
+  readonly #core: ClientCore
   readonly #outbox = new Outbox((to, requests) => this.#send(to, requests))
   readonly #unlisten: () => void
   readonly #seeds: SeedFinder
@@ -116,7 +116,7 @@ export class Runner {
   #closed = false
 
   /** @param components.transport a started transport. The runner takes over its client channel. */
-  constructor(components: RunnerComponents, options: FilledSessionOptions) {
+  constructor(components: RunnerComponents, options: FilledCoreOptions) {
     this.#transport = components.transport
     this.#clock = components.clock
     this.#timers = new TimerSet(components.clock)
@@ -126,7 +126,7 @@ export class Runner {
     this.#warnOnce = createWarnOnce(components.log)
     this.#options = options
     const links = new LinkProgress(components.transport)
-    this.#session = new Session(
+    this.#core = new ClientCore(
       {
         random: components.random,
         links,
@@ -149,10 +149,10 @@ export class Runner {
     this.order = new WriteOrder(this.#clock, options, {
       submit: calls => this.writes.pass(calls),
       fail,
-      isUnderway: call => this.#session.isUnderway(call),
-      isCongested: (call, next) => this.#session.isCongested(call, next),
-      isRestoring: () => this.#session.isRestoring(this.#clock.now()),
-      deadlineError: call => this.#session.deadlineError(this.#clock.now(), call)
+      isUnderway: call => this.#core.isUnderway(call),
+      isCongested: (call, next) => this.#core.isCongested(call, next),
+      isRestoring: () => this.#core.isRestoring(this.#clock.now()),
+      deadlineError: call => this.#core.deadlineError(this.#clock.now(), call)
     })
     this.watches = this.#createWatchLinks(links)
     this.#transport.receive(CHANNELS.client, (message, remote) => this.#receive(message, remote))
@@ -166,7 +166,7 @@ export class Runner {
       this.isTlsRejected = event.isTlsRejected === true
       if (event.kind !== 'opened') {
         this.#seeds.resolveSoon()
-        // The session may conclude that these requests never left the process, so they must not use a new connection.
+        // The core may conclude that these requests never left the process, so they must not use a new connection.
         this.#outbox.discard(event.address)
       }
       this.#apply({ kind: 'link', event })
@@ -196,29 +196,29 @@ export class Runner {
       abort: call => {
         this.#apply({ kind: 'abort', calls: [call], reason: undefined })
       },
-      deadlineError: call => this.#session.deadlineError(this.#clock.now(), call),
+      deadlineError: call => this.#core.deadlineError(this.#clock.now(), call),
       observe: (partition, position) => {
-        this.#session.observePosition(partition, position)
+        this.#core.observePosition(partition, position)
       }
     })
   }
 
   get router(): Router {
-    return this.#session.router
+    return this.#core.router
   }
 
   get clock(): Clock {
     return this.#clock
   }
 
-  /** See `Session.roundTripMs`. */
+  /** See `ClientCore.roundTripMs`. */
   get roundTripMs(): number {
-    return this.#session.roundTripMs
+    return this.#core.roundTripMs
   }
 
-  /** See `Session.delays`. */
+  /** See `ClientCore.delays`. */
   get delays(): number {
-    return this.#session.delays
+    return this.#core.delays
   }
 
   /** True if the client's permissions may be limited. */
@@ -250,7 +250,7 @@ export class Runner {
 
   /** The reason why the client cannot use any node now, unless that is only an outage. */
   rejection(): StoreError | undefined {
-    const { rejection } = this.#session
+    const { rejection } = this.#core
     return rejection && new StoreError(rejection.code, rejection.message)
   }
 
@@ -258,8 +258,8 @@ export class Runner {
   nodeClosed(address: Address): void {
     if (this.#clock instanceof DetachableClock)
       this.#orphan ??= new Orphan(this.#clock, {
-        isOrphaned: () => this.#session.rejection?.code === 'STORE_CLOSED',
-        calls: () => this.#session.calls,
+        isOrphaned: () => this.#core.rejection?.code === 'STORE_CLOSED',
+        calls: () => this.#core.calls,
         isRefreshing: () => this.#refreshWaiters.size > 0,
         lockOut: () => {
           const hasListeners = this.#lockoutListeners.size > 0
@@ -272,12 +272,12 @@ export class Runner {
 
   /** See `Attempts.hasBase`. */
   hasBase(partition: number): boolean {
-    return this.#session.hasBase(partition)
+    return this.#core.hasBase(partition)
   }
 
   /** Records a committed log index that the client has seen, for session reads. */
   observePosition(partition: number, logIndex: number): void {
-    this.#session.observePosition(partition, logIndex)
+    this.#core.observePosition(partition, logIndex)
   }
 
   /**
@@ -390,8 +390,8 @@ export class Runner {
           this.#orphan?.failed()
           const rejection = this.rejection()
           if (rejection?.code === 'STORE_UNAUTHENTICATED') return reject(rejection)
-          const rejections = this.#session.rejections.map(({ code, message }) => `${code}: ${message}`)
-          const details = [rejections, this.#session.seedFailures]
+          const rejections = this.#core.rejections.map(({ code, message }) => `${code}: ${message}`)
+          const details = [rejections, this.#core.seedFailures]
             .flatMap(reasons => reasons.slice(0, REASONS_QUOTED_MAX))
             .map(reason => `; ${reason}`)
             .join('')
@@ -409,9 +409,9 @@ export class Runner {
     })
   }
 
-  /** @throws {Error} as `Session.checkInvariants` */
+  /** @throws {Error} as `ClientCore.checkInvariants` */
   checkInvariants(): void {
-    this.#session.checkInvariants()
+    this.#core.checkInvariants()
   }
 
   /** Fails every call with STORE_CLOSED. The caller closes the transport. */
@@ -444,8 +444,8 @@ export class Runner {
     this.watches.checkMembers()
   }
 
-  #apply(input: SessionInput): void {
-    const effects = this.#session.apply(this.#clock.now(), input)
+  #apply(input: CoreInput): void {
+    const effects = this.#core.apply(this.#clock.now(), input)
     for (const effect of effects) {
       switch (effect.kind) {
         case 'send':
@@ -481,7 +481,7 @@ export class Runner {
     // Any other input may settle a call in the outbox, whose caller may then reuse its bytes.
     if (input.kind === 'submit') this.#outbox.flushSoon()
     else this.#outbox.flush()
-    if (!this.#closed) this.#timer.fireBy(this.#session.wakeAt)
+    if (!this.#closed) this.#timer.fireBy(this.#core.wakeAt)
     // Last, because these may submit further calls, whose requests must follow those above.
     for (const effect of effects) {
       if (effect.kind === 'settled') this.order.settled(effect.call)
@@ -512,7 +512,7 @@ export class Runner {
 
   /** After a failure, the transport backs off and drops messages until it reconnects. So connect explicitly. */
   #connect(to: Address): void {
-    if (!this.#session.needsConnecting(to)) return
+    if (!this.#core.needsConnecting(to)) return
     try {
       this.#transport.connect(to)
     } catch (error) {

@@ -20,7 +20,7 @@ import { type Page, PAGE_BYTES_MAX, type ScanSpec } from '../../protocol/scan-me
 import { splitTransaction } from '../../protocol/transaction-parts.ts'
 import { isTransient, RETRY_MS } from '../base/outages.ts'
 import type { Fence, FenceCheck } from '../requests/fence.ts'
-import type { CallOptions, FilledSessionOptions } from '../base/options.ts'
+import type { CallOptions, FilledCoreOptions } from '../base/options.ts'
 import { countFitting, type RequestWindow } from '../base/pace.ts'
 import { awaitShared, readRecord, windowFor, writeRecords } from '../requests/records.ts'
 import { KEYS_ONLY, readMany } from '../requests/requests.ts'
@@ -44,7 +44,7 @@ interface EphemeralKeysOwner {
   readonly warn: (message: string) => void
 }
 
-type Limits = Pick<FilledSessionOptions, 'deadlineMs' | 'attemptTimeoutMs'>
+type Limits = Pick<FilledCoreOptions, 'deadlineMs' | 'attemptTimeoutMs'>
 
 export class EphemeralKeys {
   readonly #runner: Runner

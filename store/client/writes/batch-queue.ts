@@ -20,7 +20,7 @@ import { callSignal } from '../../base/validation.ts'
 import { hasTrait } from '../../base/error-traits.ts'
 import { StoreError } from '../../base/errors.ts'
 import { BatchPace } from '../calls/batch-pace.ts'
-import { callDeadlineMs, type CallOptions, CLIENT_LIMITS, type FilledSessionOptions } from '../base/options.ts'
+import { callDeadlineMs, type CallOptions, CLIENT_LIMITS, type FilledCoreOptions } from '../base/options.ts'
 
 /** Maximum weight of the batches of a lane that have had their turn. A single batch may weigh more. */
 const WEIGHT_IN_FLIGHT_MAX = 1024
@@ -34,7 +34,7 @@ const WIDE_BATCH = Object.freeze({ freeWeight: 64, msPerWeight: 20 })
 
 export const isWide = (weight: number): boolean => weight > WIDE_BATCH.freeWeight
 
-type Limits = Pick<FilledSessionOptions, 'deadlineMs' | 'operationsWaitingMax'>
+type Limits = Pick<FilledCoreOptions, 'deadlineMs' | 'operationsWaitingMax'>
 
 export interface BatchSize {
   readonly weight: number

@@ -7,7 +7,7 @@ import type { Transport } from '../../../../membership/environment/index.ts'
 import { partitionOf } from '../../../../ring/index.ts'
 import { Exporter } from '../../../../store/bulk/exporter.ts'
 import { Client } from '../../../../store/client/client.ts'
-import { fillSessionOptions } from '../../../../store/client/base/options.ts'
+import { fillCoreOptions } from '../../../../store/client/base/options.ts'
 import { Runner } from '../../../../store/client/calls/runner.ts'
 import { takeClusterSnapshot } from '../../../../store/client/snapshot/backup-snapshot.ts'
 import { requestStep } from '../../../../store/client/snapshot/pin-set.ts'
@@ -91,7 +91,7 @@ async function formed(options: Partial<StoreClusterOptions> = {}) {
     async runner(): Promise<Runner> {
       const environment = simulation.client('runner')
       await environment.transport.start()
-      const runner = new Runner(environment, fillSessionOptions({ seeds }))
+      const runner = new Runner(environment, fillCoreOptions({ seeds }))
       await settle(runner.refresh(10_000))
       return runner
     }

@@ -14,7 +14,7 @@ import type { WebSocketTransportOptions } from '../../../../../membership/transp
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { fillSessionOptions } from '../../../../../store/client/base/options.ts'
+import { fillCoreOptions } from '../../../../../store/client/base/options.ts'
 import { Runner } from '../../../../../store/client/calls/runner.ts'
 import { CLUSTER, EXPIRED, STRANGER } from './certificates.ts'
 
@@ -120,7 +120,7 @@ describe('TLS', () => {
     const clock = createSystemClock()
     const transport = createWebSocketTransport({ clock, tls })
     onTestFinished(() => transport.close())
-    const options = fillSessionOptions({ seeds: [address], deadlineMs: 300 })
+    const options = fillCoreOptions({ seeds: [address], deadlineMs: 300 })
     const runner = new Runner({ transport, clock, random: createSystemRandom(), log: silentLog }, options)
     onTestFinished(() => runner.close())
     await expect(runner.ask(address, { kind: 'status' })).rejects.toMatchObject({
