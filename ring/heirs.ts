@@ -1,6 +1,6 @@
 /**
- * Ends the ownership of absent stores (rule R4). Their slots in the home placement go to the stores that need the fewest
- * copies: a new store that replaces the owner, or the substitutes of an owner that is released.
+ * Ends the ownership of absent stores (rule R4). Their slots in the owner placement go to the stores that need the
+ * fewest copies: a new store that replaces the owner, or the substitutes of an owner that is released.
  *
  * Pure.
  */
@@ -19,21 +19,25 @@ import { PlacementTable } from './table.ts'
  * @returns the absent stores that still own their slots, and by replaced owner, the new store
  */
 export function matchOwners(
-  { placement, home, addresses }: Ownership,
+  { placement, ownerPlacement, addresses }: Ownership,
   { epoch, members }: AddressedRoster,
   { replicas, released = [] }: OwnershipOptions
 ): { readonly remaining: readonly StoreRecord[]; readonly replacements: ReadonlyMap<StoreId, StoreId> } {
   const present = new Set(members.map(({ storeId }) => storeId))
   const leftIn = ({ store }: StoreRecord): number => placement.departures.get(store) ?? epoch
-  const remaining = home.data.records
+  const remaining = ownerPlacement.data.records
     .filter(record => isActive(record) && !present.has(record.store) && !released.includes(record.store))
     .sort((a, b) => leftIn(a) - leftIn(b) || compareText(a.store, b.store))
   const replacements = new Map<StoreId, StoreId>()
   if (remaining.length === 0) return { remaining, replacements }
   // A store that an announcement has held back is known, but has never had a slot.
-  const hasHeld = new Set([...home.data.seats, ...home.data.former.slots].filter(index => index !== EMPTY))
+  const hasHeld = new Set(
+    [...ownerPlacement.data.seats, ...ownerPlacement.data.former.slots].filter(index => index !== EMPTY)
+  )
   const isNew = (store: StoreId): boolean =>
-    home.weightOf(store) === 0 && !home.departures.has(store) && !hasHeld.has(home.slotOf(store) ?? EMPTY)
+    ownerPlacement.weightOf(store) === 0 &&
+    !ownerPlacement.departures.has(store) &&
+    !hasHeld.has(ownerPlacement.slotOf(store) ?? EMPTY)
   const weighted = members.filter(({ metadata }) => metadata.weight > 0)
   const { zoneCount } = zoneIndexes([...weighted.map(({ metadata }) => metadata), ...remaining])
   const unmatched = new Set(
@@ -55,43 +59,46 @@ export function matchOwners(
 
 /** Passes the slots of replaced owners to the new stores. The strategy alone could give some of them to other stores. */
 export function withReplacements(
-  home: PlacementTable,
+  ownerPlacement: PlacementTable,
   roster: Roster,
   replacements: ReadonlyMap<StoreId, StoreId>
 ): PlacementTable {
-  if (replacements.size === 0) return home
-  const { records, before, former } = beginStep(home.data, roster)
+  if (replacements.size === 0) return ownerPlacement
+  const { records, before, former } = beginStep(ownerPlacement.data, roster)
   const indexes = new Map(records.map(({ store }, index) => [store, index]))
   const heirs = records.map(({ store }) => indexes.get(replacements.get(store) ?? store)!)
   const seats = before.map(index => (index === EMPTY ? EMPTY : heirs[index]!))
-  return new PlacementTable({ ...home.data, records, seats, former })
+  return new PlacementTable({ ...ownerPlacement.data, records, seats, former })
 }
 
 /** Passes the slots of released owners to their first substitutes, which probably have the data. */
 export function withoutReleased(
-  { home, loans }: Ownership,
+  { ownerPlacement, loans }: Ownership,
   released: ReadonlySet<StoreId>
-): Pick<Ownership, 'home' | 'loans'> {
-  if (!loans.some(({ chain }) => released.has(chain[0]!))) return { home, loans }
-  const seats = home.data.seats.slice()
+): Pick<Ownership, 'ownerPlacement' | 'loans'> {
+  if (!loans.some(({ chain }) => released.has(chain[0]!))) return { ownerPlacement, loans }
+  const seats = ownerPlacement.data.seats.slice()
   const rowOf = (partition: number): Int32Array =>
-    seats.subarray(partition * home.replicas, (partition + 1) * home.replicas)
+    seats.subarray(partition * ownerPlacement.replicas, (partition + 1) * ownerPlacement.replicas)
   const passed = loans.map(loan => {
     const { partition } = loan
     const chain = loan.chain.filter(store => !released.has(store))
     if (!released.has(loan.chain[0]!) || chain.length === 0) return loan
     const row = rowOf(partition)
-    const heir = home.slotOf(chain[0]!)!
-    if (!row.includes(heir)) row[row.indexOf(home.slotOf(loan.chain[0]!)!)] = heir
+    const heir = ownerPlacement.slotOf(chain[0]!)!
+    if (!row.includes(heir)) row[row.indexOf(ownerPlacement.slotOf(loan.chain[0]!)!)] = heir
     return { partition, chain }
   })
   // An heir may be a former holder, which a store with a slot must not be.
-  const former = new FormerBuilder(home.partitions)
-  const { offsets, slots, lostEpochs } = home.data.former
-  for (let partition = 0; partition < home.partitions; partition++) {
+  const former = new FormerBuilder(ownerPlacement.partitions)
+  const { offsets, slots, lostEpochs } = ownerPlacement.data.former
+  for (let partition = 0; partition < ownerPlacement.partitions; partition++) {
     for (let entry = offsets[partition]!; entry < offsets[partition + 1]!; entry++)
       if (!rowOf(partition).includes(slots[entry]!)) former.add(slots[entry]!, lostEpochs[entry]!)
     former.endPartition(partition)
   }
-  return { home: new PlacementTable({ ...home.data, seats, former: former.finish() }), loans: passed }
+  return {
+    ownerPlacement: new PlacementTable({ ...ownerPlacement.data, seats, former: former.finish() }),
+    loans: passed
+  }
 }

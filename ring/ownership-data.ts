@@ -7,7 +7,7 @@ import type { PlacementTable } from './table.ts'
 export interface Ownership {
   readonly placement: PlacementTable
   /** Invariant: it is `placement` itself unless an owner is absent or set aside. */
-  readonly home: PlacementTable
+  readonly ownerPlacement: PlacementTable
   /** In partition order. */
   readonly loans: readonly Loan[]
   /** The last known address of each owner. */

@@ -1,9 +1,9 @@
 /**
  * Lets absent stores keep their slots (rule R4).
  *
- * The *home* placement is what the default strategy computes if absent stores count as present, so no removal or return
- * changes it. A store *owns* its slots there until it is drained, replaced by a new store, or released. The placement
- * that everyone uses has substitutes on the slots of absent owners (substitutes.ts).
+ * The *owner* placement is what the default strategy computes if absent stores count as present, so no removal or
+ * return changes it. A store *owns* its slots there until it is drained, replaced by a new store, or released. The
+ * placement that everyone uses has substitutes on the slots of absent owners (substitutes.ts).
  *
  * Pure.
  */
@@ -24,15 +24,18 @@ import type { PlacementTable } from './table.ts'
 /** The ownership of a placement that has lent nothing. */
 export const initialOwnership = (placement: PlacementTable, members: AddressedRoster['members'] = []): Ownership => ({
   placement,
-  home: placement,
+  ownerPlacement: placement,
   loans: [],
   addresses: addressesOf(placement, members)
 })
 
 /** The owners that are not members, starting with the earliest to leave. */
-export const absentOwners = ({ placement, home }: Pick<Ownership, 'placement' | 'home'>): StoreId[] =>
+export const absentOwners = ({
+  placement,
+  ownerPlacement
+}: Pick<Ownership, 'placement' | 'ownerPlacement'>): StoreId[] =>
   [...placement.departures]
-    .filter(([store]) => home.weightOf(store) > 0)
+    .filter(([store]) => ownerPlacement.weightOf(store) > 0)
     .sort(([, a], [, b]) => a - b)
     .map(([store]) => store)
 
@@ -49,20 +52,21 @@ export function nextOwnership(previous: Ownership, roster: AddressedRoster, opti
     metadata: { zone, weight }
   }))
   const owners = { epoch, members: [...members, ...absent] }
-  const inherited = withReplacements(before.home, owners, replacements)
-  const home = nextWithReplicas(foldPlacement, inherited, owners, replicas)
-  const isAside = (store: StoreId): boolean => aside.includes(store) && home.weightOf(store) > 0
+  const inherited = withReplacements(before.ownerPlacement, owners, replacements)
+  const ownerPlacement = nextWithReplicas(foldPlacement, inherited, owners, replicas)
+  const isAside = (store: StoreId): boolean => aside.includes(store) && ownerPlacement.weightOf(store) > 0
   const lends = absent.length > 0 || aside.some(isAside)
-  const addresses = addressesOf(home, members, previous.addresses)
-  if (!lends && inherited === previous.placement) return { placement: home, home, loans: [], addresses }
+  const addresses = addressesOf(ownerPlacement, members, previous.addresses)
+  if (!lends && inherited === previous.placement)
+    return { placement: ownerPlacement, ownerPlacement, loans: [], addresses }
 
-  const growing = new Set(plan(before.home, home).moves.map(({ to }) => to))
+  const growing = new Set(plan(before.ownerPlacement, ownerPlacement).moves.map(({ to }) => to))
   let loans: readonly Loan[] = []
   const next = (table: PlacementTable, acting: Roster): PlacementTable => {
     const step = beginStep(table.data, acting)
-    const suggestion = lends ? foldPlacement.next(table, acting) : home
-    loans = lend(step, { home, loans: before.loans, suggestion, growing })
-    // With all owners back, the stores also have the order of the home placement.
+    const suggestion = lends ? foldPlacement.next(table, acting) : ownerPlacement
+    loans = lend(step, { ownerPlacement, loans: before.loans, suggestion, growing })
+    // With all owners back, the stores also have the order of the owner placement.
     if (!lends) return finishStep(step, (partition, row) => row.set(step.draft.row(partition)))
     return hasSameStores(step, suggestion) ? suggestion : withBalancedLeaders(step)
   }
@@ -75,17 +79,17 @@ export function nextOwnership(previous: Ownership, roster: AddressedRoster, opti
     { epoch, members: acting },
     replicas
   )
-  return { placement, home: lends ? home : placement, loans, addresses }
+  return { placement, ownerPlacement: lends ? ownerPlacement : placement, loans, addresses }
 }
 
 function addressesOf(
-  home: PlacementTable,
+  ownerPlacement: PlacementTable,
   members: AddressedRoster['members'],
   known: Ownership['addresses'] = new Map()
 ): Map<StoreId, string> {
   const current = new Map(members.map(({ storeId, address }) => [storeId, address]))
   return new Map(
-    home.data.records.filter(isActive).flatMap(({ store }) => {
+    ownerPlacement.data.records.filter(isActive).flatMap(({ store }) => {
       const address = current.get(store) ?? known.get(store)
       return address === undefined ? [] : [[store, address]]
     })

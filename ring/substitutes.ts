@@ -1,6 +1,6 @@
 /**
- * Lends the slots of absent stores to substitutes (rule R4). The result is the home placement, with a substitute on each
- * slot whose owner is absent or set aside. Nothing else differs.
+ * Lends the slots of absent stores to substitutes (rule R4). The result is the owner placement, with a substitute on
+ * each slot whose owner is absent or set aside. Nothing else differs.
  *
  * Pure. All arithmetic is on integers (rule R1).
  */
@@ -25,7 +25,7 @@ export interface Loan {
 }
 
 export interface LendingInput {
-  readonly home: Placement
+  readonly ownerPlacement: Placement
   /** The loans of the previous placement. */
   readonly loans: readonly Loan[]
   /** What the default strategy would do. It decides among substitutes that are equally good. */
@@ -57,7 +57,7 @@ class Lender {
   /** The store indexes of the active stores. */
   readonly #active: ReadonlyMap<StoreId, number>
   readonly #totalWeight: number
-  /** By store index, the number of slots in the home placement, but at least 1. */
+  /** By store index, the number of slots in the owner placement, but at least 1. */
   readonly #owned: readonly number[]
 
   constructor({ draft, records }: Step, input: LendingInput) {
@@ -66,7 +66,7 @@ class Lender {
     this.#input = input
     this.#active = new Map(records.flatMap((record, index) => (isActive(record) ? [[record.store, index]] : [])))
     this.#totalWeight = records.filter(isActive).reduce((sum, { weight }) => sum + weight, 0)
-    this.#owned = records.map(({ store }) => Math.max(1, input.home.partitionsOf(store).length))
+    this.#owned = records.map(({ store }) => Math.max(1, input.ownerPlacement.partitionsOf(store).length))
   }
 
   run(): Loan[] {
@@ -88,12 +88,12 @@ class Lender {
 
   /** Gives each slot to its owner, or else to the first active store of its chain. */
   #seatKnownStores(): LentSlot[] {
-    const [draft, active, { home, loans }] = [this.#draft, this.#active, this.#input]
+    const [draft, active, { ownerPlacement, loans }] = [this.#draft, this.#active, this.#input]
     const chains = new Map(loans.map(({ partition, chain }) => [`${partition} ${chain[0]}`, chain]))
-    const isOwner = (store: StoreId): boolean => home.weightOf(store) > 0
+    const isOwner = (store: StoreId): boolean => ownerPlacement.weightOf(store) > 0
     const slots: LentSlot[] = []
     for (let partition = 0; partition < draft.partitions; partition++) {
-      const owners = home.seats(partition as PartitionIndex).filter(isOwner)
+      const owners = ownerPlacement.seats(partition as PartitionIndex).filter(isOwner)
       for (const owner of owners) if (active.has(owner)) draft.add(partition, active.get(owner)!)
       for (const owner of owners.filter(store => !active.has(store)).sort(compareText)) {
         const chain = (chains.get(`${partition} ${owner}`) ?? [owner]).filter(
@@ -191,10 +191,12 @@ class Lender {
 
   /** Moves slots back to their owner's zone, once at least half of that zone is present. */
   #separateZones(slots: readonly LentSlot[]): boolean {
-    const [draft, { home }] = [this.#draft, this.#input]
+    const [draft, { ownerPlacement }] = [this.#draft, this.#input]
     const mates = new Map<string, number[]>()
-    for (const zone of new Set(slots.map(({ absent }) => home.zoneOf(absent[0]!)))) {
-      const all = home.stores.filter(store => zone !== '' && home.zoneOf(store) === zone && home.weightOf(store) > 0)
+    for (const zone of new Set(slots.map(({ absent }) => ownerPlacement.zoneOf(absent[0]!)))) {
+      const all = ownerPlacement.stores.filter(
+        store => zone !== '' && ownerPlacement.zoneOf(store) === zone && ownerPlacement.weightOf(store) > 0
+      )
       const present = all.flatMap(store => this.#active.get(store) ?? [])
       mates.set(zone, 2 * present.length >= all.length ? present : [])
     }
@@ -206,7 +208,7 @@ class Lender {
       const isOnly = slots[position - 1]?.partition !== partition && slots[position + 1]?.partition !== partition
       if (holder === EMPTY || !isOnly || zoneSeats(holder) === 1) continue
       const candidates = mates
-        .get(home.zoneOf(absent[0]!))!
+        .get(ownerPlacement.zoneOf(absent[0]!))!
         .filter(store => draft.counts[store]! < GROWTH_MAX.forZones * this.#owned[store]!)
       if (this.#exchange(slot, candidates, other => zoneSeats(other) === 0)) hasChanged = true
     }

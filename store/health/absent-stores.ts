@@ -63,8 +63,8 @@ export function absentStores(
     const own = waits.filter(({ storeId }) => storeId === store)
     return {
       ...named(store, ownership),
-      zone: ownership.home.zoneOf(store) ?? '',
-      slots: ownership.home.partitionsOf(store).length,
+      zone: ownership.ownerPlacement.zoneOf(store) ?? '',
+      slots: ownership.ownerPlacement.partitionsOf(store).length,
       lacking: incomplete.filter(({ absent }) => absent.includes(store)).length,
       waiting: own.reduce((sum, wait) => sum + wait.partitions, 0),
       ...(own.length > 0 && { leftMs: Math.min(...own.map(({ leftMs }) => leftMs)) })

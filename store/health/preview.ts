@@ -29,7 +29,7 @@ export function previewChange(
   const next: typeof strategy.next = ({ replicas }, roster) =>
     (after = nextOwnership(ownership, roster, { replicas, aside })).placement
   // The placement shows a store that is set aside with weight 0.
-  const ownWeights = ownership.placement.stores.map(store => [store, ownership.home.weightOf(store)] as const)
+  const ownWeights = ownership.placement.stores.map(store => [store, ownership.ownerPlacement.weightOf(store)] as const)
   const weights = new Map([...ownWeights, ...(change.weights ?? [])])
   const result = whatIf(ownership.placement, { ...change, weights }, { strategy: { ...strategy, next } })
   return { ...result, state: { placement: after.placement, ownership: after, controls } }

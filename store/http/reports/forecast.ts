@@ -14,7 +14,7 @@ import { previewChange } from '../../health/preview.ts'
 import { drainShortage } from '../../server/admin/remaining-nodes.ts'
 import { heldWeightsIn } from '../../server/admin/announcement-timer.ts'
 import { decodeAgreedState } from '../../protocol/agreed-state.ts'
-import { homeOf } from '../../protocol/cluster/cluster-change.ts'
+import { ownerPlacementOf } from '../../protocol/cluster/cluster-change.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import { forecastSpace } from '../../health/space-forecast.ts'
 import { HttpError, requireParameters } from '../base/responses.ts'
@@ -86,7 +86,7 @@ export function forecast(view: ClusterView, query: URLSearchParams, reports: rea
     drain: named('drain'),
     weights: new Map([
       ...heldWeightsIn(statuses, placement),
-      ...named('double').map(store => [store, Math.min(1000, 2 * homeOf(state)!.weightOf(store))] as const)
+      ...named('double').map(store => [store, Math.min(1000, 2 * ownerPlacementOf(state)!.weightOf(store))] as const)
     ])
   }
   const strategy = strategyOf(placement)

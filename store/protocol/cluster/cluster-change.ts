@@ -119,10 +119,11 @@ export function levelRefusal({ kind }: ClusterChange, controls: Controls): Retur
 }
 
 /** The placement in which every store has its own weight and slots, even if it is absent or set aside (rule R4). */
-export const homeOf = ({
+export const ownerPlacementOf = ({
   placement,
   ownership
-}: Pick<ControlledState, 'placement' | 'ownership'>): PlacementTable | undefined => ownership?.home ?? placement
+}: Pick<ControlledState, 'placement' | 'ownership'>): PlacementTable | undefined =>
+  ownership?.ownerPlacement ?? placement
 
 /** Sets an optional field. An undefined value removes it, so that equal controls have the same keys. */
 function withField<Name extends 'announcement' | 'isRebalancePaused' | 'transferRate'>(
@@ -136,7 +137,7 @@ function withField<Name extends 'announcement' | 'isRebalancePaused' | 'transfer
 
 /** Removes an announcement that ends with this configuration. */
 function withoutEnded(controls: Controls, state: ControlledState, configuration: Configuration): Controls {
-  const placement = homeOf(state)!
+  const placement = ownerPlacementOf(state)!
   const { announcement, replicas = placement.replicas } = controls
   return announcement !== undefined &&
     endsAnnouncement(announcement, placement, replicas, configuration, storesAside(controls))

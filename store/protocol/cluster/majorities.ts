@@ -36,6 +36,6 @@ export function keepsMajorities(
   return Array.from({ length: placement.partitions }, (_, index) => index as PartitionIndex).every(
     partition =>
       survives(placement.seats(partition)) &&
-      survives(ownership?.home.seats(partition) ?? beforeRepair(placement, partition))
+      survives(ownership?.ownerPlacement.seats(partition) ?? beforeRepair(placement, partition))
   )
 }

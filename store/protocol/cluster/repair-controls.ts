@@ -90,20 +90,20 @@ export function repairControlsAfter<Controls extends RepairControls>(
     return rest as Controls
   }
   if (ownership === undefined) return 'missing stores keep their slots only with the default placement strategy'
-  const { home } = ownership
+  const { ownerPlacement } = ownership
   const [store, aside] = [change.store as StoreId, storesAside(controls)]
   switch (change.kind) {
     case 'forget':
       if (members.some(member => member.storeId === store))
         return `store ${store} is a member: drain it, or stop it before you forget it`
-      return home.weightOf(store) === 0 ? controls : { ...controls, forgotten: { store, epoch } }
+      return ownerPlacement.weightOf(store) === 0 ? controls : { ...controls, forgotten: { store, epoch } }
     case 'setAside': {
       if (aside.includes(store)) return controls
-      if (home.weightOf(store) === 0) return `store ${store} owns no slots`
-      const others = members.filter(member => member.storeId !== store && home.weightOf(member.storeId) > 0)
+      if (ownerPlacement.weightOf(store) === 0) return `store ${store} owns no slots`
+      const others = members.filter(member => member.storeId !== store && ownerPlacement.weightOf(member.storeId) > 0)
       if (aside.length === ASIDE_MAX || others.some(member => aside.includes(member.storeId)))
         return 'another store is set aside'
-      if (others.length < home.replicas) return 'too few other stores remain'
+      if (others.length < ownerPlacement.replicas) return 'too few other stores remain'
       return { ...controls, aside: [...aside, store] }
     }
     case 'takeBack': {

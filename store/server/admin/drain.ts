@@ -18,7 +18,7 @@ import type { Placement } from '../../../ring/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import type { AgreedState } from '../../protocol/agreed-state.ts'
 import { heldWeightsOf } from '../../protocol/cluster/announcement.ts'
-import { homeOf } from '../../protocol/cluster/cluster-change.ts'
+import { ownerPlacementOf } from '../../protocol/cluster/cluster-change.ts'
 import type { ServiceStatus } from '../../protocol/service/service-status.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { OwnWeight, SendWeight } from './own-weight.ts'
@@ -99,7 +99,7 @@ export class Drain {
     const { self, membership } = this.#components
     const { placement, controls } = membership.state
     if (placement === undefined) return undefined
-    const held = new Map(Object.entries(heldWeightsOf(homeOf(membership.state)!, membership.configuration)))
+    const held = new Map(Object.entries(heldWeightsOf(ownerPlacementOf(membership.state)!, membership.configuration)))
     return drainShortage({ placement, leaving: new Set([self]), announcement: controls.announcement, held })
   }
 

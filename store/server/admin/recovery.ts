@@ -142,7 +142,7 @@ export async function applyQuorumRecovery(
   const before = {
     ...state,
     placement,
-    ownership: ownership && { ...ownership, placement, home: skipped(ownership.home) },
+    ownership: ownership && { ...ownership, placement, ownerPlacement: skipped(ownership.ownerPlacement) },
     abandoned: [...new Set([...state.abandoned, ...order.abandoned])].sort(),
     forced: forcedPartitions(state, order, epoch)
   }

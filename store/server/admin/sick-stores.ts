@@ -61,7 +61,7 @@ export class SickStores {
     const wasAway = view.gap || view.joined.some(({ storeId }) => storeId === host.self)
     const aside = storesAside(controls)
     const counts = !wasAway && !this.#components.areRepairsHeld()
-    debts.keep(store => counts && ownership.home.weightOf(store) > 0 && !aside.includes(store))
+    debts.keep(store => counts && ownership.ownerPlacement.weightOf(store) > 0 && !aside.includes(store))
     if (wasAway || !this.#isAside) this.#wellMs = 0
     if (this.#isAside && (previous === undefined || !storesAside(previous.state.controls).includes(host.self))) {
       environment.log.warn(

@@ -14,7 +14,7 @@ import { partitionCounts } from './partition-counts.ts'
 import type { RunningNode } from './running-node.ts'
 import { TransactionMeter } from './handlers/transaction-status.ts'
 import { heldWeightsOf } from '../../protocol/cluster/announcement.ts'
-import { homeOf } from '../../protocol/cluster/cluster-change.ts'
+import { ownerPlacementOf } from '../../protocol/cluster/cluster-change.ts'
 import { isRestoring } from '../../protocol/cluster/restore-state.ts'
 
 export interface StatusSources extends Pick<NodeStatus, 'storeId' | 'address' | 'state' | 'levels'> {
@@ -62,7 +62,12 @@ export function nodeStatus(sources: StatusSources, rebalancesSince: number): Nod
     ...(isRestoring(view?.state.controls.restore) ? { restoring: true } : {}),
     ...(announcement === undefined
       ? {}
-      : { announcement: { ...announcement, heldWeights: heldWeightsOf(homeOf(view!.state)!, view!.configuration) } }),
+      : {
+          announcement: {
+            ...announcement,
+            heldWeights: heldWeightsOf(ownerPlacementOf(view!.state)!, view!.configuration)
+          }
+        }),
     ...(view?.state.controls.isRebalancePaused === true ? { rebalancePaused: true } : {}),
     ...(repairHold === undefined ? {} : { repairHold }),
     membership: membership?.status ?? 'idle',

@@ -19,7 +19,7 @@ import type { PartitionHost } from '../partitions/host.ts'
 import { loansByPartition, partitionsConcerning, partitionView } from '../partitions/view.ts'
 import type { AgreedState } from '../../protocol/agreed-state.ts'
 import { waitingStores } from '../../protocol/cluster/announcement.ts'
-import { homeOf } from '../../protocol/cluster/cluster-change.ts'
+import { ownerPlacementOf } from '../../protocol/cluster/cluster-change.ts'
 import { leavingStores } from '../../protocol/cluster/leave-tag.ts'
 import { forgottenIn, storesAside } from '../../protocol/cluster/repair-controls.ts'
 import type { Absence, PartitionView } from '../replication/state/replica-state.ts'
@@ -170,7 +170,7 @@ export class PlacementTracker {
         store =>
           (previous.incarnationOf(store) === undefined || this.#waiting.has(store)) && placement.weightOf(store) > 0
       )
-    this.#waiting = new Set(waitingStores(homeOf(state)!, configuration))
+    this.#waiting = new Set(waitingStores(ownerPlacementOf(state)!, configuration))
     const owners = new Set(state.ownership === undefined ? [] : absentOwners(state.ownership))
     const until = this.hold.changeView(clock, state.controls.repairHold)
     // A restarted process cannot tell which stores have been replaced, except by their ownership.

@@ -290,7 +290,7 @@ export class RunningNode {
   /** Applies a view change. Returns the rebalance that it causes, if any. */
   changeView(change: ViewChange<AgreedState>): Rebalance | undefined {
     const { configuration, state } = change
-    const { identity, storeId, home } = this.#components.directory
+    const { identity, storeId, origin } = this.#components.directory
     const isFirstView = this.placement.view === undefined
     const { length: members } = configuration.members
     if (isFirstView) this.#warnAbout(ignoredSettings(this.#options, state))
@@ -299,7 +299,7 @@ export class RunningNode {
     void identity.update({
       clusterId: configuration.clusterId,
       addresses: addresses.slice(0, SAVED_ADDRESSES_MAX),
-      ...(home === undefined ? {} : { home }),
+      ...(origin === undefined ? {} : { home: origin }),
       viewChangedAt: Math.max(0, Math.floor(this.#components.environment.clock.wallNow()))
     })
     this.#components.directory.marks.changeView(configuration.recovery?.epoch ?? 0, state.abandoned)

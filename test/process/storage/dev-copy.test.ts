@@ -36,7 +36,7 @@ async function editIdentity(directory: string, edit: (identity: Identity) => Ide
 }
 
 /** Makes a directory look as release 0.4.0 left it. */
-const forgetHome = (directory: string) => editIdentity(directory, ({ home: _, ...identity }) => identity)
+const forgetOrigin = (directory: string) => editIdentity(directory, ({ home: _, ...identity }) => identity)
 
 async function expectRefusal(directory: string, options: Partial<NodeOptions> = {}, storage = STORAGES.level) {
   // SQLite and LMDB coordinate even their readers through these files.
@@ -82,7 +82,7 @@ test('a development cluster that has grown restarts, also after a move or an upg
   await expectRejoin(moved)
   await editIdentity(moved, identity => ({ ...identity, home: { ...identity.home!, host: 'another', inode: '1:1' } }))
   await expectRejoin(moved)
-  await forgetHome(moved)
+  await forgetOrigin(moved)
   await expectRefusal(await nodes.copyOf(moved))
   await expectRejoin(moved)
 })
@@ -150,10 +150,10 @@ describe('the copy of a whole development cluster', () => {
     await expectRefusal(await nodes.copyOf(copied[0]!))
   })
 
-  test('starts if it has no recorded homes', async () => {
+  test('starts if it has no recorded origins', async () => {
     const { copy, start } = await stoppedCluster()
     const copied = await copy()
-    for (const directory of copied) await forgetHome(directory)
+    for (const directory of copied) await forgetOrigin(directory)
     const [first] = await start(copied, [0, 1, 2])
     await expectGreeting(first!, 'hello', 'changed')
   })
@@ -211,9 +211,9 @@ describe('the copy of a whole development cluster', () => {
     await expectGreeting((await start(again, [0, 1, 2]))[0]!, 'hello', 'changed')
   })
 
-  test('is not suspected if only the development node has no recorded home, as in an upgrade', async () => {
+  test('is not suspected if only the development node has no recorded origin, as in an upgrade', async () => {
     const { original, create, start } = await stoppedCluster()
-    await forgetHome(original[0]!)
+    await forgetOrigin(original[0]!)
     const first = create(original, 0)
     const started = first.start()
     await once(first, 'opened')
@@ -247,7 +247,7 @@ test('the copy of a stopped cluster that ran without dev is refused', async () =
 
 test('a directory of 0.4.0 whose cluster began with three nodes is refused', async () => {
   const { directory } = await cluster({ found: true, expect: 3 })
-  await forgetHome(directory)
+  await forgetOrigin(directory)
   await expectRefusal(directory)
 })
 
@@ -259,7 +259,7 @@ test.each([
   [{}, '10.0.0.1:7000', {}, false],
   [{}, '10.0.0.1:7000', { listen: '0.0.0.0:7000' }, true]
 ])(
-  'without a home, a cluster with %o at %s may have grown from dev with %o: %s',
+  'without an origin, a cluster with %o at %s may have grown from dev with %o: %s',
   (settings, address, given, result) => {
     const configuration = { settings: { expect: 1, partitions: 64, ...settings }, members: [{ storeId: 's', address }] }
     const options = resolveNodeOptions({ directory: 'data', dev: true, ...given })

@@ -26,7 +26,7 @@ export const ORDER_MUTANTS: readonly Mutant[] = [
   planned(
     'an announcement holds nothing back',
     'store/protocol/agreed-state.ts',
-    'withWeightsOf(homeOf(before)!, configuration)',
+    'withWeightsOf(ownerPlacementOf(before)!, configuration)',
     'configuration'
   ),
   planned(

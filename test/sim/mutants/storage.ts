@@ -46,7 +46,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     name: 'directory: a copy on the same machine counts as the original',
     rule: 'S23',
     file: 'store/server/node/setup/dev-copy.ts',
-    find: 'home.path === here.path && home.inode === here.inode &&',
+    find: 'origin.path === here.path && origin.inode === here.inode &&',
     replace: '',
     test: 'test/process/storage/dev-copy.test.ts'
   },
@@ -54,8 +54,8 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     name: 'directory: a development node that was moved counts as a copy',
     rule: 'S23',
     file: 'store/server/node/setup/dev-copy.ts',
-    find: 'here.path || home.inode',
-    replace: 'here.path && home.inode',
+    find: 'here.path || origin.inode',
+    replace: 'here.path && origin.inode',
     test: 'test/process/storage/dev-copy.test.ts'
   },
   {

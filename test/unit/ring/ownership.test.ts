@@ -88,7 +88,7 @@ class Cluster {
 
   /** Active owners have their slots, all slots are filled, and no group shrinks (rule R2). */
   #check(before: PlacementTable): void {
-    const { placement, home } = this.ownership
+    const { placement, ownerPlacement } = this.ownership
     const active = placement.stores.filter(store => placement.weightOf(store) > 0)
     const wrong = partitionIndexes(placement).filter(partition => {
       const seats = placement.seats(partition)
@@ -96,7 +96,7 @@ class Cluster {
         new Set(seats).size < seats.length ||
         seats.length < Math.min(before.seats(partition).length, this.replicas) ||
         seats.filter(store => active.includes(store)).length !== Math.min(active.length, this.replicas) ||
-        home.seats(partition).some(owner => active.includes(owner) && !seats.includes(owner))
+        ownerPlacement.seats(partition).some(owner => active.includes(owner) && !seats.includes(owner))
       )
     })
     expect(wrong).toEqual([])
@@ -104,8 +104,8 @@ class Cluster {
 
   /** A store may exceed three times its own slots only for partitions that no store with room could take. */
   expectBoundedGrowth(): void {
-    const { placement, home, loans } = this.ownership
-    const excess = (store: StoreId) => this.slotsOf(store) - 3 * Math.max(1, home.partitionsOf(store).length)
+    const { placement, ownerPlacement, loans } = this.ownership
+    const excess = (store: StoreId) => this.slotsOf(store) - 3 * Math.max(1, ownerPlacement.partitionsOf(store).length)
     const withRoom = placement.stores.filter(store => placement.weightOf(store) > 0 && excess(store) < 0)
     for (const store of placement.stores.filter(one => excess(one) > 0)) {
       const stuck = loans.filter(
@@ -149,7 +149,7 @@ describe.each(seedsToRun(40))('seed %i', seed => {
     const { seats } = cluster.placement.data
     restartSome(cluster, random, () => cluster.expectBoundedGrowth())
     expect(cluster.placement.data.seats).toEqual(seats)
-    expect(cluster.ownership.home).toBe(cluster.placement)
+    expect(cluster.ownership.ownerPlacement).toBe(cluster.placement)
   })
 
   test('substitutes of dead stores also get their slots back', () => {
@@ -278,11 +278,11 @@ test('a store that is set aside lends its slots, and gets exactly them back', ()
 test('damaged bytes are refused', () => {
   const cluster = new Cluster([2, 2, 2], 8)
   cluster.remove('a0', 'b1')
-  const [rest, home] = encodeOwnership(cluster.ownership)
+  const [rest, ownerPlacement] = encodeOwnership(cluster.ownership)
   const refusal = expect.objectContaining({ code: 'RING_INVALID_STATE' }) as Error
   for (let at = 0; at < rest.length; at++) {
-    expect(() => decodeOwnership(cluster.placement, [rest.subarray(0, at), home!])).toThrow(refusal)
-    expect(() => decodeOwnership(cluster.placement, [rest.with(at, 0xff), home!])).toThrow(refusal)
+    expect(() => decodeOwnership(cluster.placement, [rest.subarray(0, at), ownerPlacement!])).toThrow(refusal)
+    expect(() => decodeOwnership(cluster.placement, [rest.with(at, 0xff), ownerPlacement!])).toThrow(refusal)
   }
   expect(() => decodeOwnership(cluster.placement, [rest])).toThrow(refusal)
 })

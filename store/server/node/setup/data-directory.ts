@@ -25,7 +25,7 @@ import {
   decodeMarks,
   decodeNumbers,
   epochOfRebalanceStats,
-  type Home,
+  type Origin,
   marksKey,
   ranges
 } from '../../storage/base/layout.ts'
@@ -76,8 +76,8 @@ export interface DataDirectory {
   /** Undefined if the data is not on a disk that can be measured. */
   readonly gauge: DiskGauge | undefined
   readonly diskTests: DiskTests
-  /** `home` and `watch` are undefined if the storage has no directory. */
-  readonly home: Home | undefined
+  /** `origin` and `watch` are undefined if the storage has no directory. */
+  readonly origin: Origin | undefined
   readonly watch: DirectoryWatch | undefined
   /** The size of the largest key that the storage accepts. */
   readonly keyBytesMax: number
@@ -124,7 +124,10 @@ export async function openDataDirectory(
     checkDatabase(database, directory)
     claimDatabase(database, directory)
     resources.database = database
-    const copyCheck = (resources.copyCheck = new CopyCheck({ here: () => homeOf(resources, options), levels }, options))
+    const copyCheck = (resources.copyCheck = new CopyCheck(
+      { here: () => originOf(resources, options), levels },
+      options
+    ))
     ;(database as Partial<Previews>).previewWith?.(copyCheck.preview)
     const upgradeCheck = new UpgradeCheck({ database, clock, log, throwIfCancelled })
     upgradeCheck.beforeOpen()
@@ -193,7 +196,7 @@ export async function openDataDirectory(
         writeEngine: store.identity.segments === 'database' ? sync => writeScratchKey(database, clock, sync) : undefined
       },
       keyBytesMax: traits === undefined ? WIRE_LIMITS.keyBytesMax : traits.keyBytesMax,
-      home: copyCheck.home,
+      origin: copyCheck.origin,
       watch,
       lockedAt,
       close: isClean => release(environment, resources, isClean)
@@ -204,7 +207,7 @@ export async function openDataDirectory(
   }
 }
 
-const homeOf = ({ lock }: Resources, { dev }: ResolvedNodeOptions): Home | undefined =>
+const originOf = ({ lock }: Resources, { dev }: ResolvedNodeOptions): Origin | undefined =>
   lock && { host: hostname(), path: lock.path, inode: lock.inode, dev }
 
 /**

@@ -22,7 +22,7 @@ import { MemberStorage } from '../../../../membership/internal.ts'
 import type { Configuration, Member } from '../../../../membership/model/index.ts'
 import { StoreError } from '../../../base/errors.ts'
 import { parseListenAddress } from '../../../protocol/cluster/address.ts'
-import { type CopiedStore, decodeIdentity, type Home, type Identity, identityKey } from '../../storage/base/layout.ts'
+import { type CopiedStore, decodeIdentity, type Origin, type Identity, identityKey } from '../../storage/base/layout.ts'
 import { membershipRecords } from '../../storage/database/membership-records.ts'
 import { checkLevel, membershipStorageError } from '../../storage/directory/open.ts'
 import type { LevelRange } from '../../../protocol/cluster/levels.ts'
@@ -34,7 +34,7 @@ import type { ResolvedNodeOptions } from './options.ts'
 const needsCopyCheck = ({ dev, restored, seeds }: ResolvedNodeOptions): boolean =>
   dev && !restored && areStaticSeeds(seeds)
 
-/** Reads stored data: the default partition counts of the releases whose directories have no recorded home. */
+/** Reads stored data: the default partition counts of the releases whose directories have no recorded origin. */
 const OLD_PARTITIONS = Object.freeze({ dev: 64, other: 1024 })
 
 const isLocal = (address: string): boolean => isAddress(address) && isLoopback(parseAddress(address).host)
@@ -46,7 +46,7 @@ const storesOf = (configuration: Configuration | undefined): Member[] => [
 
 export interface CopyCheckComponents {
   /** Returns undefined if the storage has no directory. */
-  readonly here: () => Home | undefined
+  readonly here: () => Origin | undefined
   readonly levels: LevelRange
 }
 
@@ -55,7 +55,7 @@ export class CopyCheck {
   readonly #components: CopyCheckComponents
   readonly #options: ResolvedNodeOptions
   readonly #locks: Unlock[] = []
-  /** See `Home.copied`. */
+  /** See `Origin.copied`. */
   #copied: readonly CopiedStore[] | undefined
   /** Set for a store whose cluster is on this machine. */
   #localStoreId: string | undefined
@@ -71,7 +71,7 @@ export class CopyCheck {
   }
 
   /** What the node records once it is a member. */
-  get home(): Home | undefined {
+  get origin(): Origin | undefined {
     const here = this.#components.here()
     return here && this.#copied ? { ...here, copied: this.#copied } : here
   }
@@ -81,16 +81,16 @@ export class CopyCheck {
     const here = this.#components.here()
     const identity = here && (await readIdentity(database))
     if (here === undefined || identity?.clusterId === undefined) return
-    const { storeId, addresses, home } = identity
+    const { storeId, addresses, home: origin } = identity
     if (addresses.length > 0 && addresses.every(isLocal)) this.#localStoreId = storeId
-    let copied = home?.copied
-    if (home !== undefined && !isSameDirectory(home, here)) {
+    let copied = origin?.copied
+    if (origin !== undefined && !isSameDirectory(origin, here)) {
       if (this.#localStoreId === undefined) return
       // Unlike the identity's incarnation, that of the configuration stays the same through starts that fail.
       const stores = storesOf(await this.#configuration(database, identity))
       copied = stores.map(({ storeId, incarnation }) => ({ storeId, incarnation }))
     }
-    const needsCopies = home?.dev === true && this.#hasNoSeed(identity)
+    const needsCopies = origin?.dev === true && this.#hasNoSeed(identity)
     this.#copied = copied?.filter(store => needsCopies || store.storeId === storeId)
     const names = this.#copied?.flatMap(store => (store.storeId === storeId ? claimOf(store) : reservationOf(store)))
     for (const name of names ?? []) {
@@ -105,15 +105,15 @@ export class CopyCheck {
     const options = this.#options
     const identity = needsCopyCheck(options) ? await readIdentity(database) : undefined
     if (identity === undefined || !this.#hasNoSeed(identity)) return
-    const [{ home }, here] = [identity, this.#components.here()]
-    const isAtHome = home !== undefined && here !== undefined && isOriginal(home, here)
-    if (isAtHome && home.copied === undefined) return
+    const [{ home: origin }, here] = [identity, this.#components.here()]
+    const isAtOrigin = origin !== undefined && here !== undefined && isOriginal(origin, here)
+    if (isAtOrigin && origin.copied === undefined) return
     const configuration = await this.#configuration(database, identity)
     const members = storesOf(configuration)
     const peers = members.filter(({ storeId }) => storeId !== identity.storeId)
-    if (isAtHome) {
+    if (isAtOrigin) {
       return await this.#refuseOriginals(peers, async ({ storeId }) => {
-        const copied = home.copied?.find(one => one.storeId === storeId)
+        const copied = origin.copied?.find(one => one.storeId === storeId)
         return copied !== undefined && (await runsAsOriginal(copied))
       })
     }
@@ -122,9 +122,9 @@ export class CopyCheck {
     if (peer === undefined) return
     if (configuration === undefined) throw copyError(options.directory, peer)
     const createdAt = here === undefined ? 0 : statSync(here.path).birthtimeMs
-    const hasNoHome = home === undefined || here === undefined
-    if (hasNoHome && mayHaveGrown(configuration, identity, options, createdAt)) return
-    const wasDev = home?.dev ?? mayHaveGrown(configuration, identity, options, 0)
+    const hasNoOrigin = origin === undefined || here === undefined
+    if (hasNoOrigin && mayHaveGrown(configuration, identity, options, createdAt)) return
+    const wasDev = origin?.dev ?? mayHaveGrown(configuration, identity, options, 0)
     if (here === undefined || !wasDev || !members.every(({ address }) => isLocal(address)))
       throw copyError(options.directory, peer)
     await this.#refuseOriginals(peers, member => runsAsOriginal(member, member.address))
@@ -189,19 +189,20 @@ async function readIdentity(database: Database): Promise<Identity | undefined> {
   return record && decodeIdentity(record)
 }
 
-const isSameDirectory = (home: Home, here: Home): boolean => home.path === here.path || home.inode === here.inode
+const isSameDirectory = (origin: Origin, here: Origin): boolean =>
+  origin.path === here.path || origin.inode === here.inode
 
 /**
  * A development node may have been moved, or mounted in a new container. For any other node everything must match,
  * because a disk snapshot keeps its inodes and is often mounted at the same path.
  */
-function isOriginal(home: Home, here: Home): boolean {
-  if (home.dev) return isSameDirectory(home, here)
-  return home.path === here.path && home.inode === here.inode && home.host === here.host
+function isOriginal(origin: Origin, here: Origin): boolean {
+  if (origin.dev) return isSameDirectory(origin, here)
+  return origin.path === here.path && origin.inode === here.inode && origin.host === here.host
 }
 
 /**
- * For a directory that has no recorded home: true if a development node with these options could have founded it.
+ * For a directory that has no recorded origin: true if a development node with these options could have founded it.
  * @param createdAt the directory's birth time, or 0
  */
 export function mayHaveGrown(

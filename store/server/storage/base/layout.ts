@@ -103,8 +103,11 @@ export interface Identity {
   readonly damage?: string
   /** The highest cluster level whose records the directory may contain (rule U5). Absent for the first level. */
   readonly level?: number
-  /** A hint (rule U2), which stored data may lack. Absent if the storage has no directory. */
-  readonly home?: Home
+  /**
+   * The directory's origin, recorded as `home`. A hint (rule U2), which stored data may lack. Absent if the storage has
+   * no directory.
+   */
+  readonly home?: Origin
   /**
    * The wall-clock time at which the directory was checked for undone writes, or 0 if it was created safe (rule D7).
    * A hint (rule U2), which releases up to 0.7.0 drop at every start.
@@ -113,7 +116,7 @@ export interface Identity {
 }
 
 /** Where and how a directory was last used by a member. It tells a copy from the original (rule S23). */
-export interface Home {
+export interface Origin {
   readonly host: string
   readonly path: string
   readonly inode: string
@@ -535,21 +538,21 @@ export function decodeIdentity(record: Uint8Array): Identity {
       ...(value.rolledBack === true ? { rolledBack: true } : {}),
       ...(value.viewChangedAt === undefined ? {} : { viewChangedAt: natural(value.viewChangedAt, 'viewChangedAt') }),
       ...damage,
-      ...(value.home === undefined ? {} : { home: homeOf(value.home as Record<keyof Home, unknown>) }),
+      ...(value.home === undefined ? {} : { home: originOf(value.home as Record<keyof Origin, unknown>) }),
       ...(value.checkedAt === undefined ? {} : { checkedAt: natural(value.checkedAt, 'checkedAt') }),
       ...(value.level === undefined ? {} : { level: natural(value.level, 'level') })
     }
   })
 }
 
-function homeOf({ host, path, inode, dev, copied }: Record<keyof Home, unknown>): Home {
-  const home = { host: String(host), path: String(path), inode: String(inode), dev: dev === true }
-  if (copied === undefined) return home
+function originOf({ host, path, inode, dev, copied }: Record<keyof Origin, unknown>): Origin {
+  const origin = { host: String(host), path: String(path), inode: String(inode), dev: dev === true }
+  if (copied === undefined) return origin
   const stores = (copied as Record<keyof CopiedStore, unknown>[]).map(({ storeId, incarnation }) => ({
     storeId: String(storeId),
     incarnation: natural(incarnation, 'incarnation')
   }))
-  return { ...home, copied: stores }
+  return { ...origin, copied: stores }
 }
 
 /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */

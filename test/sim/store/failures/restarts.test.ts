@@ -130,7 +130,7 @@ test('a new node replaces one absent node at once, and the other still returns f
   )
   await simulation.runFor(10_000)
   const { seats, replicas } = cluster.nodes.get(9)!.status().partitions
-  expect(replicas).toBeGreaterThanOrEqual(state().ownership!.home.partitionsOf(storeId).length)
+  expect(replicas).toBeGreaterThanOrEqual(state().ownership!.ownerPlacement.partitionsOf(storeId).length)
   expect(seats).toBeGreaterThan(replicas)
   await restart([3])
   await cluster.rest()

@@ -8,7 +8,7 @@ import type { ViewChange } from '../../../../membership/index.ts'
 import type { StoreId } from '../../../../membership/model/index.ts'
 import type { PartitionIndex, Placement } from '../../../../ring/index.ts'
 import type { AgreedState } from '../../../../store/protocol/agreed-state.ts'
-import { homeOf } from '../../../../store/protocol/cluster/cluster-change.ts'
+import { ownerPlacementOf } from '../../../../store/protocol/cluster/cluster-change.ts'
 import { forgottenIn, storesAside } from '../../../../store/protocol/cluster/repair-controls.ts'
 
 export type Cause = 'planned change'
@@ -19,7 +19,7 @@ export interface Epoch {
   readonly atMs: number
   readonly state: AgreedState
   readonly placement: Placement
-  readonly home: Placement
+  readonly ownerPlacement: Placement
   /** Why slots may get other owners in this epoch. Undefined if stores have only left and returned. */
   readonly cause: Cause | undefined
   /** For each store that has been a member, its last weight and zone. */
@@ -64,13 +64,25 @@ function nextEpoch(previous: Epoch | undefined, change: SeenChange): Epoch {
   const metadata = new Map([...(previous?.metadata ?? []), ...present])
   const gone = [...metadata.keys()].filter(store => !present.has(store))
   const absent = new Map(gone.map(store => [store, previous?.absent.get(store) ?? { number, atMs }]))
-  const [home, cause] = [homeOf(state)!, causeOf(previous, change, present)]
+  const [ownerPlacement, cause] = [ownerPlacementOf(state)!, causeOf(previous, change, present)]
   const isDismissed = (store: StoreId): boolean =>
     previous!.dismissed.has(store) ||
-    previous!.home.weightOf(store) === 0 ||
-    (cause !== undefined && home.weightOf(store) === 0)
+    previous!.ownerPlacement.weightOf(store) === 0 ||
+    (cause !== undefined && ownerPlacement.weightOf(store) === 0)
   const [dismissed, aside] = [new Set(gone.filter(isDismissed)), storesAside(state.controls)]
-  return { number, atMs, state, placement: state.placement!, home, cause, metadata, absent, dismissed, aside, previous }
+  return {
+    number,
+    atMs,
+    state,
+    placement: state.placement!,
+    ownerPlacement,
+    cause,
+    metadata,
+    absent,
+    dismissed,
+    aside,
+    previous
+  }
 }
 
 function causeOf(

@@ -163,7 +163,7 @@ export class WasteOracle implements ClusterObserver {
 
   #reasonForSlot(offer: Offer, epoch: Epoch, hadReason: HadReason): Reason | undefined {
     const { partition, store } = offer
-    const owns = ({ home }: Epoch): boolean => seatsOf(home, partition).includes(store)
+    const owns = ({ ownerPlacement }: Epoch): boolean => seatsOf(ownerPlacement, partition).includes(store)
     const grant = owns(epoch) ? since(epoch, owns) : undefined
     if (grant?.cause === undefined) return this.#reasonForLoan(offer, epoch)
     const groups = this.#groupsUpTo(offer)
@@ -192,7 +192,7 @@ export class WasteOracle implements ClusterObserver {
     { atMs, partition, store, group: { members }, graceMs }: Offer,
     epoch: Epoch
   ): Reason | undefined {
-    const { absent, dismissed, aside, home } = epoch
+    const { absent, dismissed, aside, ownerPlacement } = epoch
     // The leader's clock may be fast.
     const waitMs = graceMs / (1 + (this.#cluster.options.driftPercent ?? 2) / 200)
     const isOverdue = (other: StoreId): boolean => atMs - (absent.get(other)?.atMs ?? Infinity) >= waitMs
@@ -206,14 +206,14 @@ export class WasteOracle implements ClusterObserver {
       if (missing.length > 1 && spare === 0) return 'several members absent'
     }
     // The slot of an owner that is gone needs only one substitute, and that one has its own grace period.
-    const owners = seatsOf(home, partition)
+    const owners = seatsOf(ownerPlacement, partition)
     const lost = owners.filter(owner => isOverdue(owner) || aside.includes(owner))
     const mayHaveLent = (owner: StoreId): boolean => !lost.includes(owner) && !members.includes(owner)
     const substitutes = members.filter(member => {
       const at = lastAsSubstitute(epoch, partition, member)
       if (at === undefined || member === store || owners.includes(member)) return false
       if (isOverdue(member) || dismissed.has(member)) return false
-      return !seatsOf(at.home, partition).some(owner => isAway(at, owner) && mayHaveLent(owner))
+      return !seatsOf(at.ownerPlacement, partition).some(owner => isAway(at, owner) && mayHaveLent(owner))
     })
     if (lost.length <= substitutes.length) return undefined
     return lost.some(isOverdue) ? 'long absence' : 'store set aside'
@@ -228,7 +228,9 @@ export class WasteOracle implements ClusterObserver {
     const short = (stores: readonly StoreId[]): string => stores.map(other => other.slice(0, 4)).join(' ')
     const history: string[] = []
     for (let past: Epoch | undefined = epoch; past !== undefined && history.length < 16; past = past.previous) {
-      const [slots, owners] = [past.placement, past.home].map(placement => short(seatsOf(placement, partition)))
+      const [slots, owners] = [past.placement, past.ownerPlacement].map(placement =>
+        short(seatsOf(placement, partition))
+      )
       const groups = this.#cluster.oracle.groupsOf(partition).filter(one => one.epoch === past.number)
       history.unshift(
         `  epoch ${past.number} at ${Math.round(past.atMs)} ms: slots ${slots}; owners ${owners}; ` +
@@ -253,7 +255,7 @@ function lastAsSubstitute(epoch: Epoch, partition: number, store: StoreId): Epoc
   const lacksSlot = ({ placement }: Epoch): boolean => !seatsOf(placement, partition).includes(store)
   const loss = lacksSlot(epoch) ? since(epoch, lacksSlot) : undefined
   const last = loss === undefined ? epoch : loss.previous
-  if (last === undefined || seatsOf(last.home, partition).includes(store)) return undefined
+  if (last === undefined || seatsOf(last.ownerPlacement, partition).includes(store)) return undefined
   if (loss === undefined) return last
   if (loss.absent.has(store)) return epoch.absent.has(store) ? last : undefined
   // A store that returns may relieve a substitute, or restore the zones.
