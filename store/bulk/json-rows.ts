@@ -110,11 +110,11 @@ class Splitter {
       at = this.#readObject(text, at)
       if (this.#depth === 0) yield this.#row()
     }
-    this.#setAside()
+    this.#keepAsEarlier()
   }
 
   /** Moves `#object` to `#earlier`. @throws {InputError} if the object cannot be within the limit of a value */
-  #setAside(): void {
+  #keepAsEarlier(): void {
     if (this.#object === '') return
     const piece = Buffer.from(this.#object)
     this.#object = ''
@@ -248,7 +248,7 @@ class Splitter {
   }
 
   #row(): Row {
-    if (this.#earlier.length > 0) this.#setAside()
+    if (this.#earlier.length > 0) this.#keepAsEarlier()
     const json = this.#earlier.length > 0 ? Buffer.concat(this.#earlier.splice(0)).toString() : this.#object
     this.#object = ''
     try {

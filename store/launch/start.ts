@@ -53,7 +53,7 @@ import type { PoolRequest } from '../server/storage/base/pool-monitor.ts'
 
 export type { CoterieNode } from './system-node.ts'
 export { DirectoryLock } from '../server/storage/locks/directory-lock.ts'
-export { setAside } from '../server/storage/directory/quarantine.ts'
+export { quarantine } from '../server/storage/directory/quarantine.ts'
 export { levelStorage }
 
 /** The options that apply only to the built-in transport. */

@@ -31,7 +31,7 @@ import {
   userKeyOf
 } from '../../store/server/storage/base/layout.ts'
 import { isLogSegment, segmentName } from '../../store/server/storage/segments/segment-store.ts'
-import { type CoterieNode, levelStorage, setAside } from '../../store/launch/start.ts'
+import { type CoterieNode, levelStorage, quarantine } from '../../store/launch/start.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { compareReplicas } from '../../store/testing/verify/replica-comparison.ts'
 import { StoppedDirectory } from '../../store/testing/verify/stopped-directory.ts'
@@ -277,7 +277,7 @@ async function expectEqualDisks(third: CoterieNode, thirdDirectory: string): Pro
 /** Replaces the victim with a new store on an empty directory, as `coterie start --repair` does. */
 async function expectRepair(): Promise<void> {
   unchanged = false
-  setAside(directory)
+  quarantine(directory)
   const replaced = await nodes.start({
     directory,
     seeds: survivors.map(({ address }) => address),
@@ -370,7 +370,7 @@ describe('a damaged directory is rejected, serves nothing, and can be replaced b
   test.each(refused)('%s: %s', async (_name, code, damage) => {
     await damage()
     await expectRefusal(code)
-    setAside(directory)
+    quarantine(directory)
     expect(await readdir(directory)).toEqual([])
   })
 

@@ -17,7 +17,7 @@ interface BuiltInEngine {
   readonly title: string
   /** A file that every directory of this engine has. */
   readonly sign: string
-  /** The engine's other files, for `--repair`. Undefined for the default engine, whose files `setAside` knows. */
+  /** The engine's other files, for `--repair`. Undefined for the default engine, whose files `quarantine` knows. */
   readonly otherFiles?: readonly string[]
   readonly load: () => Promise<StorageFactory>
 }

@@ -154,13 +154,13 @@ async function start(given: Arguments, terminal: Terminal): Promise<number> {
       if (storageModuleOf(engine) !== undefined) throw error
       const isReplaceable = error instanceof ReplaceableDamage
       if (!isReplaceable && (!mayRepair || codeOf(error) !== 'STORE_DIRECTORY_DAMAGED')) throw error
-      const { DirectoryLock, setAside } = await loadNode()
+      const { DirectoryLock, quarantine } = await loadNode()
       // Another process may have taken the directory since the node released it.
       const lock = await DirectoryLock.take(options.directory, log)
       try {
         if (isReplaceable) rejoin.write((seeds = error.seeds.slice(0, SEEDS_MAX)))
-        const aside = setAside(options.directory, engineFilesOf(engine))
-        terminal.error(`${formatError(error)}; moved to ${aside}, starting with an empty directory`)
+        const target = quarantine(options.directory, engineFilesOf(engine))
+        terminal.error(`${formatError(error)}; moved to ${target}, starting with an empty directory`)
       } finally {
         await lock.release()
       }

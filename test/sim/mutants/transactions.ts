@@ -85,8 +85,8 @@ const MUTANTS: readonly Mutant[] = [
     name: '2: a locked value never expires',
     rule: 'X3',
     file: `${LEADER}/guards/expiry.ts`,
-    find: "else this.#locked.set(record, 'due') } const setAside",
-    replace: '} const setAside'
+    find: "else this.#locked.set(record, 'due') } const deferred",
+    replace: '} const deferred'
   },
   {
     name: '2: a finish keeps an expiry time that the search has passed',

@@ -41,17 +41,17 @@ function filesOfStore(directory: string, names: readonly string[], engineFiles: 
   return [...engineFiles.filter(name => names.includes(name)), ...own]
 }
 
-/** Creates `aside` and moves the first file into it. On failure, nothing has changed. */
-function beginMove(directory: string, name: string | undefined, aside: string): string {
+/** Creates `target` and moves the first file into it. On failure, nothing has changed. */
+function beginMove(directory: string, name: string | undefined, target: string): string {
   // The files may leave the only directory that keeps other users out.
-  mkdirSync(aside, { mode: modesIn(directory).directory & ~0o007 })
+  mkdirSync(target, { mode: modesIn(directory).directory & ~0o007 })
   try {
-    if (name !== undefined) renameSync(join(directory, name), join(aside, name))
+    if (name !== undefined) renameSync(join(directory, name), join(target, name))
   } catch (error) {
-    rmdirSync(aside)
+    rmdirSync(target)
     throw error
   }
-  return aside
+  return target
 }
 
 /**
@@ -61,20 +61,20 @@ function beginMove(directory: string, name: string | undefined, aside: string): 
  * @returns the new location of the files
  * @throws {StoreError} STORE_DIRECTORY_INVALID if they cannot be moved
  */
-export function setAside(path: string, engineFiles: readonly string[] = []): string {
+export function quarantine(path: string, engineFiles: readonly string[] = []): string {
   const directory = resolve(path)
   try {
     const [first, ...others] = filesOfStore(directory, readdirSync(directory), engineFiles)
-    let aside: string
+    let target: string
     try {
-      aside = beginMove(directory, first, unusedPath(`${directory}.damaged-`))
+      target = beginMove(directory, first, unusedPath(`${directory}.damaged-`))
     } catch {
       // If the parent directory was not the problem, this fails too and reports the real cause.
-      aside = beginMove(directory, first, unusedPath(join(directory, 'damaged-')))
+      target = beginMove(directory, first, unusedPath(join(directory, 'damaged-')))
     }
-    for (const name of others) renameSync(join(directory, name), join(aside, name))
-    for (const changed of new Set([aside, dirname(aside), directory])) syncDirectorySync(changed)
-    return aside
+    for (const name of others) renameSync(join(directory, name), join(target, name))
+    for (const changed of new Set([target, dirname(target), directory])) syncDirectorySync(changed)
+    return target
   } catch (cause) {
     throw new StoreError(
       'STORE_DIRECTORY_INVALID',

@@ -12,7 +12,7 @@
  *
  * No value is missed. The index is searched up to `time` only after every entry logged by then is applied, and later
  * entries expire after `time`. That also holds for a put with `keepTtl`, because an expired value is removed before
- * such a put is logged. A value that a transaction locks is set aside until the lock is released, so that a stuck
+ * such a put is logged. A value that a transaction locks is deferred until the lock is released, so that a stuck
  * transaction does not keep other values from expiring. So is a lease that a skip has extended, until its deadline.
  *
  * **Overdue values** have reached their expiry time, but have not been removed yet. A request that meets one has it
@@ -393,7 +393,7 @@ export class Expiry implements LeaderModule {
     this.#removeCurrent(due, Math.min(search.time, next - 1))
   }
 
-  /** Removes the expired values that are still the current versions of their keys, and sets aside those that must wait. */
+  /** Removes the expired values that are still the current versions of their keys, and defers those that must wait. */
   #removeCurrent(due: readonly ExpiryRecord[], swept: number): void {
     const records = new Map(due.map(record => [deletionOf(record), record]))
     this.#conditions.filterByVersion([...records.keys()], current => {
@@ -408,8 +408,8 @@ export class Expiry implements LeaderModule {
         } else if (this.#locks.isFree || !this.#locks.blocks(Access.of([deletion]))) keys.push(deletion.key)
         else this.#locked.set(record, 'due')
       }
-      const setAside = [...this.#locked.keys(), ...this.#extended.keys()]
-      const upTo = setAside.reduce((min, { expires }) => Math.min(min, expires - 1), swept)
+      const deferred = [...this.#locked.keys(), ...this.#extended.keys()]
+      const upTo = deferred.reduce((min, { expires }) => Math.min(min, expires - 1), swept)
       this.#remove(keys, upTo)
       this.#search = { kind: 'removing', seq: this.#term.data.log.last }
       this.#after = due.at(-1)!

@@ -12,7 +12,7 @@ import { lmdbStorage } from '../../../../../store/engines/lmdb.ts'
 import { loadPeer } from '../../../../../store/engines/peer.ts'
 import { sqliteStorage } from '../../../../../store/engines/sqlite.ts'
 import { levelStorage } from '../../../../../store/server/storage/leveldb/level-storage.ts'
-import { setAside } from '../../../../../store/server/storage/directory/quarantine.ts'
+import { quarantine } from '../../../../../store/server/storage/directory/quarantine.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'coterie-storage-'))
 afterAll(() => {
@@ -68,7 +68,7 @@ test('refuses the directory of another built-in engine, and names the right one'
 
 test('--repair moves the files of a built-in engine, and is refused with a module', () => {
   const directory = folderWith({ 'data.sqlite': '', 'data.sqlite-wal': '', 'STORAGE-PLUGIN': '', 'notes.txt': '' })
-  expect(existsSync(join(setAside(directory, engineFilesOf('sqlite')), 'data.sqlite'))).toBe(true)
+  expect(existsSync(join(quarantine(directory, engineFilesOf('sqlite')), 'data.sqlite'))).toBe(true)
   expect(readdirSync(directory)).toEqual(['notes.txt'])
   expect(() => checkRepair(flags('--repair', '--seed', 'a:1', '--storage', './a.mjs'))).toThrow('built-in')
 })

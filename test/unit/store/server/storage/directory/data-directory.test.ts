@@ -22,7 +22,7 @@ import { afterAll, describe, expect, test, vi } from 'vitest'
 import { ENGINES } from '../../../../../../examples/engines/index.ts'
 import type { Database, StorageFactory } from '../../../../../../membership/environment/environment.ts'
 import { silentLog } from '../../../../../../membership/environment/system.ts'
-import { levelStorage, setAside, startNode } from '../../../../../../store/launch/start.ts'
+import { levelStorage, quarantine, startNode } from '../../../../../../store/launch/start.ts'
 import { ENGINE_MARKER } from '../../../../../../store/server/storage/directory/engine-guard.ts'
 import { syncLevelLogs } from '../../../../../../store/server/storage/directory/power-loss.ts'
 import { SegmentFiles } from '../../../../../../store/server/storage/leveldb/segment-files.ts'
@@ -109,7 +109,7 @@ describe("users' files", () => {
     for (const name of NAMES) writeFileSync(join(directory, name), NOTES)
     const storeId = await run(directory)
     expect(await run(directory)).toBe(storeId)
-    expect(setAside(directory)).toBe(`${directory}.damaged-1`)
+    expect(quarantine(directory)).toBe(`${directory}.damaged-1`)
     expect(readdirSync(directory).sort()).toEqual(NAMES)
     expect(await run(`${directory}.damaged-1`)).toBe(storeId)
     expect(await run(directory)).not.toBe(storeId)
@@ -126,10 +126,10 @@ describe('a repair', () => {
     // With this name, the suffix exceeds the file system's length limit. Unlike permissions, that also stops root.
     const directory = join(newDirectory(), 'v'.repeat(250))
     mkdirSync(join(directory, 'lost+found'), { recursive: true })
-    for (const aside of ['damaged-1', 'damaged-2']) {
+    for (const target of ['damaged-1', 'damaged-2']) {
       fill(directory)
-      expect(setAside(directory)).toBe(join(directory, aside))
-      expect(readdirSync(join(directory, aside))).toHaveLength(3)
+      expect(quarantine(directory)).toBe(join(directory, target))
+      expect(readdirSync(join(directory, target))).toHaveLength(3)
     }
     expect(readdirSync(directory).sort()).toEqual(['damaged-1', 'damaged-2', 'lost+found'])
   })
@@ -138,7 +138,7 @@ describe('a repair', () => {
     const disk = newDirectory()
     fill(disk)
     symlinkSync(disk, `${disk}-link`, 'junction')
-    setAside(`${disk}-link`)
+    quarantine(`${disk}-link`)
     expect(resolve(readlinkSync(`${disk}-link`))).toBe(disk)
     expect(readdirSync(disk)).toEqual([])
   })

@@ -8,7 +8,7 @@ import { RejoinFile } from '../../../../../../store/cli/cluster/rejoin-file.ts'
 import { lmdbStorage } from '../../../../../../store/engines/lmdb.ts'
 import { sqliteStorage } from '../../../../../../store/engines/sqlite.ts'
 import { backup, levelStorage, startNode } from '../../../../../../store/index.ts'
-import { setAside } from '../../../../../../store/server/storage/directory/quarantine.ts'
+import { quarantine } from '../../../../../../store/server/storage/directory/quarantine.ts'
 import { startTestCluster } from '../../../../../../store/testing/index.ts'
 import { POSIX } from '../../../../../platform.ts'
 import { scratchPaths } from '../../../backup/scratch.ts'
@@ -91,7 +91,7 @@ describe.runIf(POSIX)('with the usual umask', () => {
     const directory = sharedDirectory()
     writeFileSync(join(directory, 'CURRENT'), '')
     new RejoinFile(directory).write(['127.0.0.1:1'])
-    expect([modeOf(setAside(directory)), exposedIn(directory)]).toEqual([0o700, []])
+    expect([modeOf(quarantine(directory)), exposedIn(directory)]).toEqual([0o700, []])
   })
 
   test('a backup is private, finished or not, in a new directory or in an existing one', async () => {
