@@ -13,11 +13,11 @@ import { hasTrait } from '../../base/error-traits.ts'
 import { StoreError } from '../../base/errors.ts'
 import type { Call } from './call.ts'
 import type { CallOptions, FilledCoreOptions } from '../base/options.ts'
-import type { Hold, WriteTurn } from './turn.ts'
+import type { Wait, WriteTurn } from './turn.ts'
 
-export type HoldLimits = Pick<FilledCoreOptions, 'deadlineMs' | 'operationsInFlightMax' | 'operationsWaitingMax'>
+export type WaitLimits = Pick<FilledCoreOptions, 'deadlineMs' | 'operationsInFlightMax' | 'operationsWaitingMax'>
 
-export interface HoldHost {
+export interface HeldWritesHost {
   readonly submit: (calls: readonly Call[]) => void
   /** Fails a call that has not been submitted. */
   readonly fail: (call: Call, error: StoreError) => void
@@ -31,11 +31,11 @@ const STILL_WAITING =
 
 export class HeldWrites {
   readonly #clock: Clock
-  readonly #limits: HoldLimits
-  readonly #host: HoldHost
+  readonly #limits: WaitLimits
+  readonly #host: HeldWritesHost
   #size = 0
 
-  constructor(clock: Clock, limits: HoldLimits, host: HoldHost) {
+  constructor(clock: Clock, limits: WaitLimits, host: HeldWritesHost) {
     this.#clock = clock
     this.#limits = limits
     this.#host = host
@@ -56,7 +56,7 @@ export class HeldWrites {
       if (options?.deadlineMs === undefined) call.deadline = since + this.#limits.deadlineMs
       this.#host.submit([call])
     }
-    this.#hold(turn, options, start, error => this.#host.fail(call, error))
+    this.#startWait(turn, options, start, error => this.#host.fail(call, error))
   }
 
   /** Resolves when a turn is started, with the time at which its deadline starts. */
@@ -68,11 +68,11 @@ export class HeldWrites {
     let unlisten: (() => void) | undefined
     try {
       return await new Promise<number>((resolve, reject) => {
-        this.#hold(turn, options, resolve, reject)
+        this.#startWait(turn, options, resolve, reject)
         if (signal === undefined) return
         const abort = (): void => {
           const message = 'the write was aborted before it was sent'
-          this.#unhold(turn)?.fail(new StoreError('STORE_ABORTED', message, { cause: signal.reason }))
+          this.#endWait(turn)?.fail(new StoreError('STORE_ABORTED', message, { cause: signal.reason }))
         }
         if (signal.aborted) abort()
         else unlisten = whenAborted(signal, abort)
@@ -84,45 +84,45 @@ export class HeldWrites {
 
   /** Lets a write proceed, or fails it if its deadline has passed. */
   start(turn: WriteTurn<Call>): void {
-    const hold = this.#unhold(turn)
-    if (hold === undefined) return
+    const wait = this.#endWait(turn)
+    if (wait === undefined) return
     const { call, timeout } = turn
     const now = this.#clock.now()
     // A batch may have timed out because of another partition, which says nothing about this call.
     const isStalled = timeout !== undefined && (call === undefined || timeout.call !== undefined)
     if (!isStalled) turn.timeout = undefined
-    const since = hold.isDefaultDeadline && !isStalled ? now : hold.calledAt
-    if (since + hold.deadlineMs <= now) return hold.fail(this.#deadlineError(turn))
+    const since = wait.isDefaultDeadline && !isStalled ? now : wait.calledAt
+    if (since + wait.deadlineMs <= now) return wait.fail(this.#deadlineError(turn))
     if (call !== undefined) call.lastError = timeout?.call?.lastError
-    hold.start(since)
+    wait.start(since)
   }
 
   /** Records whether a write has timed out, for those that wait for it. */
   settled(turn: WriteTurn<Call>, error: unknown): void {
-    this.#unhold(turn)
+    this.#endWait(turn)
     if (turn.blockers > 0) return
     if (error instanceof StoreError && hasTrait(error, 'timeout')) turn.timeout ??= { error, call: turn.call }
     else turn.timeout = undefined
   }
 
-  #hold(turn: WriteTurn<Call>, options: CallOptions | undefined, start: Hold['start'], fail: Hold['fail']): void {
+  #startWait(turn: WriteTurn<Call>, options: CallOptions | undefined, start: Wait['start'], fail: Wait['fail']): void {
     this.#size++
     const isDefaultDeadline = options?.deadlineMs === undefined
     const deadlineMs = options?.deadlineMs ?? this.#limits.deadlineMs
     const cancelTimer =
       isDefaultDeadline && turn.isBounded
         ? undefined
-        : this.#clock.setTimer(deadlineMs, () => this.#unhold(turn)?.fail(this.#deadlineError(turn)))
-    turn.hold = { calledAt: this.#clock.now(), deadlineMs, isDefaultDeadline, start, fail, cancelTimer }
+        : this.#clock.setTimer(deadlineMs, () => this.#endWait(turn)?.fail(this.#deadlineError(turn)))
+    turn.wait = { calledAt: this.#clock.now(), deadlineMs, isDefaultDeadline, start, fail, cancelTimer }
   }
 
-  #unhold(turn: WriteTurn<Call>): Hold | undefined {
-    const { hold } = turn
-    if (hold === undefined) return undefined
-    turn.hold = undefined
-    hold.cancelTimer?.()
+  #endWait(turn: WriteTurn<Call>): Wait | undefined {
+    const { wait } = turn
+    if (wait === undefined) return undefined
+    turn.wait = undefined
+    wait.cancelTimer?.()
     this.#size--
-    return hold
+    return wait
   }
 
   /** Names an outage of the partition if one is known, because the earlier write is waiting for it too. */

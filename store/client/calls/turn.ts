@@ -4,7 +4,7 @@ import type { StoreError } from '../../base/errors.ts'
 import type { KeySlot } from './key-table.ts'
 
 /** The state of a write while it is held back. */
-export interface Hold {
+export interface Wait {
   readonly calledAt: number
   readonly deadlineMs: number
   readonly isDefaultDeadline: boolean
@@ -35,7 +35,7 @@ export class WriteTurn<Call> {
    * successors still wait for its predecessors.
    */
   unfinished = 1
-  hold: Hold | undefined
+  wait: Wait | undefined
   /** True if it may be waited for without a timer, because no longer deadline than the default is involved. */
   isBounded: boolean
   /** The timeout of this write or, if it never started, of an earlier one. */

@@ -23,12 +23,12 @@ import { StoreError } from '../../base/errors.ts'
 import { isBelow, isWithin, type KeyRange, keyText, sameKey, tagOfRange } from '../../protocol/records/key-range.ts'
 import { RESTORE_UNFINISHED } from '../../protocol/cluster/restore-state.ts'
 import type { Call } from './call.ts'
-import { HeldWrites, type HoldHost, type HoldLimits } from './held-writes.ts'
+import { HeldWrites, type HeldWritesHost, type WaitLimits } from './held-writes.ts'
 import { type KeySlot, KeyTable } from './key-table.ts'
 import { callDeadlineMs, type CallOptions } from '../base/options.ts'
 import { WriteTurn } from './turn.ts'
 
-export interface WriteOrderHost extends HoldHost {
+export interface WriteOrderHost extends HeldWritesHost {
   /** True if a small write that is sent to the call's partition now cannot arrive before the call. */
   readonly isUnderway: (call: Call) => boolean
   /** True if `call` is queued because calls miss their deadlines at a busy node, and `next` would be queued with it. */
@@ -68,7 +68,7 @@ const overloaded = (): StoreError =>
 
 export class WriteOrder {
   readonly #clock: Clock
-  readonly #limits: HoldLimits
+  readonly #limits: WaitLimits
   readonly #host: WriteOrderHost
   readonly #held: HeldWrites
   /** By key, the latest unfinished write. */
@@ -89,7 +89,7 @@ export class WriteOrder {
   readonly #deferred = new Map<string, () => void>()
   #isAdvancing = false
 
-  constructor(clock: Clock, limits: HoldLimits, host: WriteOrderHost) {
+  constructor(clock: Clock, limits: WaitLimits, host: WriteOrderHost) {
     this.#clock = clock
     this.#limits = limits
     this.#host = host
@@ -116,7 +116,7 @@ export class WriteOrder {
       }
       areReady = false
     }
-    const ready = areReady ? calls : calls.filter(({ turn, state }) => turn?.hold === undefined && state !== 'settled')
+    const ready = areReady ? calls : calls.filter(({ turn, state }) => turn?.wait === undefined && state !== 'settled')
     if (ready.length > 0) this.#host.submit(ready)
   }
 

@@ -34,7 +34,8 @@ export async function requestStep(
 }
 
 /**
- * Sends a step whose failure needs no handling: a hold or a pin that is left over expires, and a read reports a loss.
+ * Sends a step whose failure needs no handling: a barrier or a pin that is left over expires, and a read reports a
+ * loss.
  */
 async function notify(runner: Runner, address: Address, step: SnapshotStep, deadlineMs: number): Promise<void> {
   const purpose = step.kind === 'renew' ? 'renewal' : 'application'
@@ -45,7 +46,7 @@ async function notify(runner: Runner, address: Address, step: SnapshotStep, dead
   }
 }
 
-/** Ends holds or pins. */
+/** Ends barriers or pins. */
 export const closeAt = (runner: Runner, address: Address, ids: readonly string[]): Promise<void> =>
   notify(runner, address, { kind: 'close', ids }, CLOSE_MS)
 

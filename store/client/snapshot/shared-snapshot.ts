@@ -1,6 +1,6 @@
 /**
  * Takes the snapshots of one client. While one is being taken, all further requests for the same keys wait and then
- * share the next, so any number of concurrent `db.snapshot()` calls cost two holds and two pins per node.
+ * share the next, so any number of concurrent `db.snapshot()` calls cost two barriers and two pins per node.
  *
  * Owns: each snapshot's pins and its barrier in the write gate.
  */

@@ -85,7 +85,8 @@ export class ClientSnapshot extends LevelSnapshot implements Snapshot {
 }
 
 /**
- * abstract-level ignores options that are not an object, so `snapshot('tag')` would hold the whole cluster.
+ * abstract-level ignores options that are not an object, so `snapshot('tag')` would stop the commits of the whole
+ * cluster.
  * @throws {StoreError} STORE_INVALID_OPTIONS
  */
 export const snapshotOptions = (options: unknown): unknown => optionChecks.record(options ?? {}, 'options')

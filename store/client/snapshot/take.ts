@@ -2,14 +2,14 @@
  * Takes a snapshot (../../docs/internals/snapshots.md). One attempt has three rounds:
  *
  * 1. Locate. Connects to the nodes and checks that every partition has a leader, so that no write waits for either.
- * 2. Hold. The leaders stop committing. The snapshot's moment is when the last of them has responded (rule B1).
- * 3. Release. Each node pins its partitions and resumes. It reports those whose hold lasted (rule B2).
+ * 2. Barrier. The leaders stop committing. The snapshot's moment is when the last of them has responded (rule B1).
+ * 3. Release. Each node pins its partitions and resumes. It reports those whose barrier lasted (rule B2).
  *
  * An attempt that lacks a partition is void, and is repeated until the deadline. A snapshot of one tag needs a single
  * request, unless a transaction has locked one of its keys. The rounds then cover its partition and the homes of those
  * transactions (rule B4).
  *
- * Owns: the holds and pins of the current attempt.
+ * Owns: the barriers and pins of the current attempt.
  */
 import { backoff, jitter, JointSignal, list } from '../../../membership/base/index.ts'
 import { type Address, delay } from '../../../membership/environment/index.ts'
@@ -27,10 +27,10 @@ import { closeAt, PinSet, type RemotePin, requestStep } from './pin-set.ts'
 
 /** How long a round waits for the nodes that it needs. A release includes the confirmation of leaders, and a sync. */
 const ROUND_MS = Object.freeze({ locate: 1500, release: 3000 })
-/** A response is accepted for this long, so that a late hold or pin can be closed. */
+/** A response is accepted for this long, so that a late barrier or pin can be closed. */
 const RESPONSE_MS = 5000
 /** The delays before holding again the partitions that were between two leaders. */
-const HOLD_AGAIN_MS: readonly number[] = Object.freeze([0, 2, 5, 10, 20])
+const RAISE_AGAIN_MS: readonly number[] = Object.freeze([0, 2, 5, 10, 20])
 /** After a void attempt, `locate` waits this long for the nodes that it does not seem to need. */
 const STRAGGLERS_MS = 100
 const BACKOFF_MS = Object.freeze({ start: 10, max: 500 })
@@ -70,7 +70,7 @@ class OutOfReach extends VoidAttempt {
 interface Located {
   /** The nodes that claim to lead a needed partition. */
   readonly leaders: ReadonlySet<Address>
-  /** A duration for the hold that suits the network. */
+  /** A duration for the barrier that suits the network. */
   readonly holdMs: number
 }
 
@@ -131,10 +131,10 @@ class SnapshotAttempt {
   readonly #runner: Runner
   readonly #options: TakeOptions
   readonly #isRetry: boolean
-  /** The partitions that must be held at once. */
+  /** The partitions that must be stopped at once. */
   readonly #needed: Set<number>
-  /** By node, its holds and their partitions. */
-  readonly #holds = new Map<Address, { readonly ids: string[]; readonly partitions: Set<number> }>()
+  /** By node, its barriers and their partitions. */
+  readonly #barriers = new Map<Address, { readonly ids: string[]; readonly partitions: Set<number> }>()
   readonly #decided: DecidedPart[] = []
   #pins: RemotePin[] = []
 
@@ -155,7 +155,7 @@ class SnapshotAttempt {
     const located = await this.#locate()
     if (located instanceof OutOfReach) return located
     if (unlocked !== undefined) return unlocked
-    const problem = await this.#hold(located)
+    const problem = await this.#raiseBarriers(located)
     if (problem !== undefined) return problem
     const takenAt = this.#runner.clock.wallNow()
     await this.#release()
@@ -186,7 +186,7 @@ class SnapshotAttempt {
     const leaders = new Set<Address>()
     const steps = this.#toCandidates(this.#needed, { kind: 'locate' })
     const silent = new Set(steps.keys())
-    let [roundMs, holdAt] = [0, clock.now()]
+    let [roundMs, raiseAt] = [0, clock.now()]
     const locate = (steps: Round['steps'], startedAt = clock.now()): Promise<void> =>
       this.#round({
         steps,
@@ -197,7 +197,7 @@ class SnapshotAttempt {
           for (const partition of result.partitions) unled.delete(partition)
           leaders.add(address)
           roundMs = Math.max(roundMs, clock.now() - startedAt)
-          holdAt = Math.max(holdAt, clock.now() + result.waitMs)
+          raiseAt = Math.max(raiseAt, clock.now() + result.waitMs)
         },
         // A deposed leader may have claimed a partition before its successor has responded.
         patienceMs: () => (unled.size > 0 ? undefined : this.#isRetry ? STRAGGLERS_MS : 0)
@@ -205,20 +205,21 @@ class SnapshotAttempt {
     await locate(steps)
     await findLeaders(runner, [...unled], this.#options)
     if (unled.size > 0 && silent.size > 0) {
-      // The partitions are served now: by new leaders, or through relays. In that case a hold would only delay writes.
+      // The partitions are served now: by new leaders, or through relays. In that case a barrier would only delay
+      // writes.
       const candidates = this.#toCandidates(unled, { kind: 'locate' })
       await locate(new Map([...candidates].filter(([address]) => !silent.has(address))))
       const unreached = [...candidates.keys()].filter(address => silent.has(address))
       if (unled.size > 0 && unreached.length > 0) return new OutOfReach(unreached)
     }
-    if (holdAt - clock.now() >= this.#options.remainingMs()) throw failed(THROTTLED)
-    if (holdAt > clock.now()) await delay(runner.clock, holdAt - clock.now(), this.#options.signal)
+    if (raiseAt - clock.now() >= this.#options.remainingMs()) throw failed(THROTTLED)
+    if (raiseAt > clock.now()) await delay(runner.clock, raiseAt - clock.now(), this.#options.signal)
     const { holdMs, holdMsMax } = SNAPSHOT_LIMITS
     return { leaders, holdMs: Math.min(holdMsMax, Math.max(holdMs, Math.ceil(3 * roundMs))) }
   }
 
-  /** Returns undefined once all needed partitions are held. */
-  async #hold({ leaders, holdMs }: Located): Promise<VoidAttempt | undefined> {
+  /** Returns undefined once all needed partitions have a barrier. */
+  async #raiseBarriers({ leaders, holdMs }: Located): Promise<VoidAttempt | undefined> {
     const { clock } = this.#runner
     const { tag } = this.#options
     const tagPartition = tag === undefined ? undefined : this.#runner.router.partitionOf(tag)
@@ -229,11 +230,11 @@ class SnapshotAttempt {
       if (result.kind !== 'held') return
       isThrottled ||= result.throttled === true
       if (result.hold === undefined) return
-      const holds = this.#holds.get(address) ?? { ids: [], partitions: new Set() }
-      this.#holds.set(address, holds)
-      holds.ids.push(result.hold)
+      const barriers = this.#barriers.get(address) ?? { ids: [], partitions: new Set() }
+      this.#barriers.set(address, barriers)
+      barriers.ids.push(result.hold)
       for (const partition of result.partitions) {
-        holds.partitions.add(partition)
+        barriers.partitions.add(partition)
         unheld.delete(partition)
       }
       for (const part of result.decided) this.#decided.push(part)
@@ -257,7 +258,7 @@ class SnapshotAttempt {
       })
       if (isThrottled) return new VoidAttempt(THROTTLED, [])
       if (unheld.size === 0) return undefined
-      const delayMs = HOLD_AGAIN_MS[round]
+      const delayMs = RAISE_AGAIN_MS[round]
       if (delayMs === undefined || clock.now() + delayMs >= endsAt)
         return new VoidAttempt(`${describe(unheld)} could not be held within ${holdMs} ms`, [...unheld])
       if (delayMs > 0) await delay(this.#runner.clock, delayMs)
@@ -267,11 +268,11 @@ class SnapshotAttempt {
   async #release(): Promise<void> {
     const durable = this.#options.durable === true ? { durable: true as const } : {}
     const steps = new Map<Address, SnapshotStep>()
-    for (const [address, { ids, partitions }] of this.#holds) {
+    for (const [address, { ids, partitions }] of this.#barriers) {
       const decided = this.#decided.filter(({ partition }) => partitions.has(partition))
       steps.set(address, { kind: 'release', holds: ids, decided, ...durable })
     }
-    this.#holds.clear()
+    this.#barriers.clear()
     const unpinned = new Set(this.#needed)
     await this.#round({
       steps,
@@ -298,9 +299,9 @@ class SnapshotAttempt {
     return new PinSet(this.#runner, pins, takenAt)
   }
 
-  /** Ends the holds and pins of an attempt that was void or has failed. */
+  /** Ends the barriers and pins of an attempt that was void or has failed. */
   closeLeftovers(): void {
-    for (const [address, { ids }] of this.#holds) void closeAt(this.#runner, address, ids)
+    for (const [address, { ids }] of this.#barriers) void closeAt(this.#runner, address, ids)
     for (const { address, pin } of this.#pins) void closeAt(this.#runner, address, [pin])
   }
 
@@ -315,7 +316,7 @@ class SnapshotAttempt {
     return new Map(Array.from(addresses, address => [address, step]))
   }
 
-  /** Sends steps in parallel. A hold or a pin that arrives after the round has ended is closed. */
+  /** Sends steps in parallel. A barrier or a pin that arrives after the round has ended is closed. */
   async #round({ steps, timeoutMs, receive, patienceMs }: Round): Promise<void> {
     const runner = this.#runner
     const { signal, remainingMs } = this.#options

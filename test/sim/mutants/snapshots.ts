@@ -8,7 +8,7 @@ const GUARDED = 'test/unit/store/server/storage/leveldb/snapshot-guard.test.ts'
 const GUARD = 'store/server/storage/leveldb/snapshot-guard.ts'
 const UNDO_LOG = 'store/server/storage/reads/undo-log.ts'
 const UNDO_LAYER = 'store/server/storage/reads/undo-layer.ts'
-const HOLDS = 'store/server/partitions/reads/barriers.ts'
+const BARRIERS = 'store/server/partitions/reads/barriers.ts'
 const SERVER = 'store/server/partitions/reads/snapshot-server.ts'
 const PINNED = 'store/server/partitions/reads/pinned-partitions.ts'
 const SHARED = 'store/client/snapshot/shared-snapshot.ts'
@@ -27,19 +27,25 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     'B1',
     'writes are acknowledged between two pins',
     'store/server/replication/leader/leader.ts',
-    '&& !this.hold.stopsCommits',
+    '&& !this.barrier.stopsCommits',
     ''
   ),
-  mutant('B2', 'an expired hold still counts', HOLDS, '() => this.cancel(id)', '() => this.resumeCommits(partitions)'),
-  mutant('B2', 'a hold never expires', HOLDS, '() => this.cancel(id)', '() => {}'),
-  mutant('B2', 'holds have no budget', HOLDS, 'this.#budgetMs < -DEBT_MS_MAX ||', ''),
-  mutant('B2', 'a stall counts as a hold', HOLDS, 'Math.min(now, this.#heldUntil)', 'now'),
+  mutant(
+    'B2',
+    'an expired barrier still counts',
+    BARRIERS,
+    '() => this.cancel(id)',
+    '() => this.resumeCommits(partitions)'
+  ),
+  mutant('B2', 'a barrier never expires', BARRIERS, '() => this.cancel(id)', '() => {}'),
+  mutant('B2', 'barriers have no budget', BARRIERS, 'this.#budgetMs < -DEBT_MS_MAX ||', ''),
+  mutant('B2', 'a stall counts as a barrier', BARRIERS, 'Math.min(now, this.#raisedUntil)', 'now'),
   mutant(
     'B2',
     'a deposed leader is not noticed',
     SERVER,
-    'this.#confirm(held, partitions =>',
-    ';((then: (all: number[]) => void) => then(held.map(({ partition }) => partition)))(partitions =>'
+    'this.#confirm(stopped, partitions =>',
+    ';((then: (all: number[]) => void) => then(stopped.map(({ partition }) => partition)))(partitions =>'
   ),
   mutant('B3', 'a pin lacks unapplied entries', PINNED, 'data.applied < data.commit', 'false'),
   mutant(
@@ -116,7 +122,7 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     '|| seq > this.#context.term.data.commit',
     ''
   ),
-  mutant('B6', "a backup's positions are not synced", SERVER, 'durable && held.some', 'false && held.some'),
+  mutant('B6', "a backup's positions are not synced", SERVER, 'durable && stopped.some', 'false && stopped.some'),
   mutant(
     'B6',
     'a position ignores the transactions that count',

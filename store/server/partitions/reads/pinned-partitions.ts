@@ -16,7 +16,7 @@ import type { LockedPart } from '../../replication/leader/transactions/participa
 import type { ReplicaResponse } from '../../replication/protocol/effects.ts'
 import type { PartitionKey, Pin } from '../../storage/reads/pin.ts'
 import type { Pins } from '../../storage/reads/pins.ts'
-import type { HeldPartition } from './barriers.ts'
+import type { StoppedPartition } from './barriers.ts'
 
 /** A page of a backup ends at this many items or bytes. Encoding a larger page would delay other requests. */
 const BACKUP_PAGE = Object.freeze({ items: 2048, bytes: 1024 * 1024 })
@@ -33,8 +33,8 @@ export class PinnedPartitions {
   readonly #partitions = new Map<number, PinnedPartition>()
 
   /** @param revoked see `Pins.open` */
-  constructor(pins: Pins, now: number, held: readonly HeldPartition[], revoked: (reason: string) => void) {
-    const replicas = held.map(({ partition, leader: { data, expiry } }) => {
+  constructor(pins: Pins, now: number, stopped: readonly StoppedPartition[], revoked: (reason: string) => void) {
+    const replicas = stopped.map(({ partition, leader: { data, expiry } }) => {
       this.#partitions.set(partition, { logIndex: data.commit, time: expiry.timeAt(now), skips: expiry.skips })
       return { partition, dataId: data.id, unapplied: data.applied < data.commit ? data.changesWithin(EVERYTHING) : [] }
     })
@@ -118,12 +118,12 @@ export class PinnedPartitions {
 
 /** Finds the prepared records that `decided` names. */
 export function decidedRecords(
-  held: readonly HeldPartition[],
+  stopped: readonly StoppedPartition[],
   decided: readonly DecidedPart[]
 ): { readonly part: DecidedPart; readonly locked: LockedPart }[] {
   const nameOf = ({ attempt, partition, seq }: DecidedPart): string => `${partition}/${seq}/${attempt}`
   const names = new Set(decided.map(nameOf))
-  return held
+  return stopped
     .flatMap(({ partition, prepared }) =>
       prepared.map(locked => ({ part: { attempt: locked.record.attempt, partition, seq: locked.seq }, locked }))
     )

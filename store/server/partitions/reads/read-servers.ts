@@ -49,7 +49,7 @@ export interface ReadServersComponents {
 export class ReadServers {
   /** Serves the pages of scans. */
   readonly scans: ScanServer
-  /** Holds and pins partitions for snapshots, and serves reads from the pins. */
+  /** Stops and pins partitions for snapshots, and serves reads from the pins. */
   readonly snapshots: SnapshotServer
   /** Verifies for snapshots, watches and progress checks that this node leads a partition. */
   readonly verifier: LeaderVerifier

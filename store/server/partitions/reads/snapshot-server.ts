@@ -1,8 +1,8 @@
 /**
- * A node's side of snapshots (../../../docs/internals/snapshots.md): it holds the partitions that it leads, pins them,
- * and serves reads from the pins until they are closed or expire.
+ * A node's side of snapshots (../../../docs/internals/snapshots.md): it stops the commits of the partitions that it
+ * leads, pins them, and serves reads from the pins until they are closed or expire.
  *
- * Owns: the holds, the pins with their timers, and the queues of their reads.
+ * Owns: the barriers, the pins with their timers, and the queues of their reads.
  */
 import { plainCount } from '../../../../membership/base/index.ts'
 import { type Clock, ioTimeouts, IoTimer, type Random, TimerSet } from '../../../../membership/environment/index.ts'
@@ -25,7 +25,7 @@ import { definiteError } from '../../replication/state/rejections.ts'
 import type { PartitionKey } from '../../storage/reads/pin.ts'
 import type { Pins } from '../../storage/reads/pins.ts'
 import type { LeaderVerifier } from './leader-verifier.ts'
-import { type HeldPartition, Holds } from './barriers.ts'
+import { type StoppedPartition, Barriers } from './barriers.ts'
 import { decidedRecords, PinnedPartitions } from './pinned-partitions.ts'
 import { ReadQueue } from './read-queue.ts'
 
@@ -36,7 +36,7 @@ const KEY_OVERHEAD_BYTES = 150
 /** The number of lost pins whose reasons are remembered for error messages. */
 const REASONS_MAX = 1024
 
-const NOTHING_HELD = Object.freeze({ kind: 'held', partitions: [], decided: [], homes: [] } as const)
+const NOTHING_STOPPED = Object.freeze({ kind: 'held', partitions: [], decided: [], homes: [] } as const)
 const NOTHING_PINNED = Object.freeze({
   kind: 'pinned',
   partitions: [],
@@ -71,7 +71,7 @@ interface OpenPin {
 
 export class SnapshotServer {
   readonly #components: SnapshotServerComponents
-  readonly #holds: Holds
+  readonly #barriers: Barriers
   readonly #pins = new Map<string, OpenPin>()
   /** Why pins were lost, oldest first. */
   readonly #reasons = new Map<string, string>()
@@ -87,7 +87,7 @@ export class SnapshotServer {
     const { clock, runOnDisk, responseCount } = components
     this.#components = components
     this.#confirmTimers = new TimerSet(ioTimeouts(clock))
-    this.#holds = new Holds(components)
+    this.#barriers = new Barriers(components)
     this.#keyReads = new ReadQueue({ clock, runOnDisk }, 4)
     this.#pageReads = new ReadQueue({ clock, runOnDisk }, 2)
     this.#backupReads = new ReadQueue({ clock, runOnDisk, foregroundCount: responseCount }, 2)
@@ -101,10 +101,10 @@ export class SnapshotServer {
     switch (step.kind) {
       case 'locate': {
         const partitions = [...this.#components.replicas].filter(([, replica]) => canPin(replica)).map(([key]) => key)
-        return succeed({ kind: 'located', partitions, waitMs: this.#holds.waitMs })
+        return succeed({ kind: 'located', partitions, waitMs: this.#barriers.waitMs })
       }
       case 'hold':
-        return succeed(this.#hold(step))
+        return succeed(this.#raiseBarrier(step))
       case 'release':
         return this.#release(step, respond)
       case 'pinTag': {
@@ -116,7 +116,7 @@ export class SnapshotServer {
         return this.#use(step.pin) === undefined ? respond(this.#lost(step.pin)) : succeed({ kind: 'ok' })
       case 'close':
         for (const id of step.ids) {
-          this.#holds.cancel(id)
+          this.#barriers.cancel(id)
           this.#close(id)
         }
         return succeed({ kind: 'ok' })
@@ -137,8 +137,8 @@ export class SnapshotServer {
   }
 
   /** The listed partitions that can be pinned, as they are now. */
-  #currentStates(partitions: Iterable<number>): HeldPartition[] {
-    const states: HeldPartition[] = []
+  #currentStates(partitions: Iterable<number>): StoppedPartition[] {
+    const states: StoppedPartition[] = []
     for (const partition of partitions) {
       const replica = this.#components.replicas.get(partition)
       if (replica === undefined || !canPin(replica)) continue
@@ -152,48 +152,50 @@ export class SnapshotServer {
    * Decisions are listed now and not at the release. By then other nodes may have resumed and finished their parts, and
    * the home would have forgotten a decision that their pins need.
    */
-  #hold({ partitions, holdMs, tag }: SnapshotStep & { kind: 'hold' }): SnapshotResult {
-    const held = this.#currentStates(partitions === undefined ? this.#components.replicas.keys() : new Set(partitions))
-    if (held.length === 0) return NOTHING_HELD
-    const hold = this.#holds.start(held, holdMs)
-    if (hold === undefined) return { ...NOTHING_HELD, throttled: true }
+  #raiseBarrier({ partitions, holdMs, tag }: SnapshotStep & { kind: 'hold' }): SnapshotResult {
+    const stopped = this.#currentStates(
+      partitions === undefined ? this.#components.replicas.keys() : new Set(partitions)
+    )
+    if (stopped.length === 0) return NOTHING_STOPPED
+    const barrier = this.#barriers.start(stopped, holdMs)
+    if (barrier === undefined) return { ...NOTHING_STOPPED, throttled: true }
     return {
       kind: 'held',
-      hold,
-      partitions: held.map(({ partition }) => partition),
-      decided: held.flatMap(({ leader }) => leader.transactions.decidedParts()),
-      homes: tag === undefined ? [] : homesOf(held, tag)
+      hold: barrier,
+      partitions: stopped.map(({ partition }) => partition),
+      decided: stopped.flatMap(({ leader }) => leader.transactions.decidedParts()),
+      homes: tag === undefined ? [] : homesOf(stopped, tag)
     }
   }
 
   #release({ holds, decided, durable }: SnapshotStep & { kind: 'release' }, respond: Respond): void {
-    const held = holds.flatMap(id => this.#holds.take(id))
-    const lasting = new Map(held.filter(({ leader }) => !leader.ended).map(state => [state.partition, state]))
+    const stopped = holds.flatMap(id => this.#barriers.take(id))
+    const lasting = new Map(stopped.filter(({ leader }) => !leader.ended).map(state => [state.partition, state]))
     const finish = (response: ReplicaResponse): void => {
       respond(response)
-      this.#holds.resumeHandovers(held)
+      this.#barriers.resumeHandovers(stopped)
     }
     if (this.#isFull) finish(this.#tooManyPins())
     else this.#pin([...lasting.values()], decided, durable === true, result => finish({ kind: 'snapshot', result }))
-    this.#holds.resumeCommits(held)
+    this.#barriers.resumeCommits(stopped)
   }
 
   /** Pins partitions before it returns, and calls `done` once the pin is ready. */
   #pin(
-    held: readonly HeldPartition[],
+    stopped: readonly StoppedPartition[],
     decided: readonly DecidedPart[],
     durable: boolean,
     done: (result: SnapshotResult) => void
   ): void {
-    if (held.length === 0) return done(NOTHING_PINNED)
+    if (stopped.length === 0) return done(NOTHING_PINNED)
     const { clock, random, pins, sync, runOnDisk } = this.#components
     const id = random.id()
-    const state = new PinnedPartitions(pins, clock.now(), held, reason => this.#close(id, reason))
+    const state = new PinnedPartitions(pins, clock.now(), stopped, reason => this.#close(id, reason))
     const timer = new IoTimer(clock, () => this.#expire(id))
     timer.fireBy(clock.now() + SNAPSHOT_LIMITS.pinIdleMs)
     this.#pins.set(id, { state, usedAt: clock.now(), timer })
-    const records = decidedRecords(held, decided)
-    const mustSync = durable && held.some(({ leader }) => leader.members.stableIndex < leader.data.commit)
+    const records = decidedRecords(stopped, decided)
+    const mustSync = durable && stopped.some(({ leader }) => leader.members.stableIndex < leader.data.commit)
     const run = durable ? { run: (this.#run ??= random.id()) } : {}
     const isOpen = (): boolean => this.#pins.has(id)
     const complete = (partitions: readonly number[]): void =>
@@ -206,15 +208,15 @@ export class SnapshotServer {
         const applied = records.map(({ part }) => part)
         done({ kind: 'pinned', pin: id, ...run, partitions, logIndexes, times, applied })
       })
-    this.#confirm(held, partitions => (mustSync ? sync(() => complete(partitions)) : complete(partitions)))
+    this.#confirm(stopped, partitions => (mustSync ? sync(() => complete(partitions)) : complete(partitions)))
   }
 
   /**
    * Finds the partitions in which the same term still leads after this call. No other leader can have committed
    * anything before the pin then (rule B2).
    */
-  #confirm(held: readonly HeldPartition[], done: (partitions: readonly number[]) => void): void {
-    const pending = new Map(held.map(({ partition, leader }) => [partition, leader]))
+  #confirm(stopped: readonly StoppedPartition[], done: (partitions: readonly number[]) => void): void {
+    const pending = new Map(stopped.map(({ partition, leader }) => [partition, leader]))
     const confirmed: number[] = []
     const finish = this.#confirmTimers.setDeadline(CONFIRM_MS_MAX, () => {
       done([...confirmed])
@@ -293,7 +295,7 @@ export class SnapshotServer {
 
   stop(): void {
     this.#stopped = true
-    this.#holds.stop()
+    this.#barriers.stop()
     for (const queue of [this.#keyReads, this.#pageReads, this.#backupReads]) queue.stop()
     this.#confirmTimers.cancelAll()
     for (const id of [...this.#pins.keys()]) this.#close(id)
@@ -308,8 +310,8 @@ const canPin = ({ leader }: Replica): boolean =>
   leader?.serving === true && !leader.handover.mustYield && leader.locks.isLoaded && leader.data.readable
 
 /** The homes of the prepared transactions that write a key with this tag. */
-function homesOf(held: readonly HeldPartition[], tag: Uint8Array): number[] {
-  const records = held.flatMap(({ prepared }) => prepared.map(({ record }) => record))
+function homesOf(stopped: readonly StoppedPartition[], tag: Uint8Array): number[] {
+  const records = stopped.flatMap(({ prepared }) => prepared.map(({ record }) => record))
   const writing = records.filter(({ steps }) =>
     steps.some(step => isWrite(step) && compareKeys(routingKey(step.key), tag) === 0)
   )

@@ -1,12 +1,12 @@
 /**
- * What snapshots require of one leader (../../../docs/internals/snapshots.md). A hold stops its commits until the state
- * is pinned. It also delays a handover until the leadership has been confirmed, because a term that ends before then
- * voids the snapshot, and during a rebalance some term is nearly always about to end.
+ * What snapshots require of one leader (../../../docs/internals/snapshots.md). A barrier stops its commits until the
+ * state is pinned. It also delays a handover until the leadership has been confirmed, because a term that ends before
+ * then voids the snapshot, and during a rebalance some term is nearly always about to end.
  *
  * Pure.
  */
-export class LeaderHold {
-  /** The numbers of the holds that stop commits and that stop a handover. */
+export class CommitBarrier {
+  /** The numbers of the barriers that stop commits and that stop a handover. */
   #commits = 0
   #handover = 0
 

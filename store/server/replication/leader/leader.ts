@@ -36,7 +36,7 @@ import type { ReplicaSlot } from '../transfer/replica-slot.ts'
 import { Conditions } from './guards/conditions.ts'
 import { Expiry } from './guards/expiry.ts'
 import { Followers } from './followers.ts'
-import { LeaderHold } from './commit-barrier.ts'
+import { CommitBarrier } from './commit-barrier.ts'
 import { CommandReads } from './command-reads.ts'
 import { LeadershipCheck } from './leadership-check.ts'
 import { Candidacy } from './candidacy.ts'
@@ -63,7 +63,7 @@ export class Leader implements Term {
   readonly clock: PartitionClock
   readonly expiry: Expiry
   readonly locks: LockTable
-  readonly hold = new LeaderHold()
+  readonly barrier = new CommitBarrier()
   readonly #state: ReplicaState
   readonly #disk: ReplicaDisk
   readonly #out: EffectQueue
@@ -594,7 +594,7 @@ export class Leader implements Term {
   progress(now: number): void {
     if (this.#isElecting) return
     const { data } = this
-    const mayCommit = data.commit < data.log.last && !this.hold.stopsCommits
+    const mayCommit = data.commit < data.log.last && !this.barrier.stopsCommits
     const committed = mayCommit ? Math.min(this.members.committed(), data.log.last) : data.commit
     if (committed > data.commit && committed >= this.#firstOwnIndex && !this.lease.waits(now)) {
       data.advanceCommit(committed)
@@ -612,7 +612,7 @@ export class Leader implements Term {
       if (this.#logsRuns) this.#disk.applyIfDue()
     }
     if (this.#confirmedEpoch < this.#firstEpoch && data.commit >= this.#firstOwnIndex) this.#onFirstCommit(now)
-    if (!this.hold.stopsHandover) this.handover.progress(now)
+    if (!this.barrier.stopsHandover) this.handover.progress(now)
     if (!this.#ended) this.#releases.tick(now)
   }
 

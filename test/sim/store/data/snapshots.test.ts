@@ -100,7 +100,7 @@ async function formed(options: Partial<StoreClusterOptions> = {}) {
 
 const ALL_OLD = KEYS.map(() => 'old')
 
-describe('holds', () => {
+describe('commit barriers', () => {
   /** Delays the release of the second key, while another client writes the first key and then the second. */
   async function raceWithRelease(delayMs: number): Promise<{ seen: unknown[]; wasWritten: boolean }> {
     const { simulation, settle, reader, writer, transport, keys, addressOf, read } = await formed()
@@ -129,19 +129,19 @@ describe('holds', () => {
     expect(await raceWithRelease(100)).toEqual({ seen: ['old', 'old'], wasWritten: false })
   })
 
-  test('a hold expires, which voids the attempt', async () => {
+  test('a barrier expires, which voids the attempt', async () => {
     expect(await raceWithRelease(400)).toEqual({ seen: ['new', 'new'], wasWritten: true })
   })
 
-  test('holds that are never released stop commits for a tenth of the time, and briefly', async () => {
+  test('barriers that are never released stop commits for a tenth of the time, and briefly', async () => {
     const { cluster, simulation, settle, leaderOf, addressOf, runner: createRunner } = await formed()
     const runner = await createRunner()
-    const { hold } = cluster.nodes.get(leaderOf(KEYS[0]!))!.replicas.get(0)!.leader!
+    const { barrier } = cluster.nodes.get(leaderOf(KEYS[0]!))!.replicas.get(0)!.leader!
     let [heldMs, inRowMs, longestMs] = [0, 0, 0]
     for (let ms = 0; ms < 10_000; ms += 10) {
       if (ms % 100 === 0) await settle(requestStep(runner, addressOf(KEYS[0]!), { kind: 'hold', holdMs: 250 }, {}))
       await simulation.runFor(10)
-      inRowMs = hold.stopsCommits ? inRowMs + 10 : 0
+      inRowMs = barrier.stopsCommits ? inRowMs + 10 : 0
       heldMs += Math.min(10, inRowMs)
       longestMs = Math.max(longestMs, inRowMs)
     }
@@ -155,19 +155,22 @@ describe('holds', () => {
     { holdMs: 250, stallMs: 60_000, waitMs: 0 },
     { holdMs: 1000, stallMs: 2000, waitMs: 5500 },
     { holdMs: 1000, stallMs: 60_000, waitMs: 0 }
-  ])('a hold of $holdMs ms costs no more if its node stalls for $stallMs ms', async ({ holdMs, stallMs, waitMs }) => {
-    const { cluster, simulation, settle, addressOf, read, taken, runner: createRunner } = await formed()
-    const [runner, address] = [await createRunner(), addressOf(KEYS[0]!)]
-    // All nodes stall, so that none is removed.
-    const hosts = [...cluster.nodes.keys()].map(index => simulation.host(cluster.addressOf(index)))
-    await settle(requestStep(runner, address, { kind: 'hold', holdMs }, {}))
-    for (const host of hosts) host.pause()
-    await simulation.runFor(stallMs)
-    for (const host of hosts) host.resume()
-    const located = await settle(requestStep(runner, address, { kind: 'locate' }, {}))
-    expect(located.kind === 'located' && located.waitMs).toBeCloseTo(waitMs, -2)
-    expect(await read(await taken())).toEqual(ALL_OLD)
-  })
+  ])(
+    'a barrier of $holdMs ms costs no more if its node stalls for $stallMs ms',
+    async ({ holdMs, stallMs, waitMs }) => {
+      const { cluster, simulation, settle, addressOf, read, taken, runner: createRunner } = await formed()
+      const [runner, address] = [await createRunner(), addressOf(KEYS[0]!)]
+      // All nodes stall, so that none is removed.
+      const hosts = [...cluster.nodes.keys()].map(index => simulation.host(cluster.addressOf(index)))
+      await settle(requestStep(runner, address, { kind: 'hold', holdMs }, {}))
+      for (const host of hosts) host.pause()
+      await simulation.runFor(stallMs)
+      for (const host of hosts) host.resume()
+      const located = await settle(requestStep(runner, address, { kind: 'locate' }, {}))
+      expect(located.kind === 'located' && located.waitMs).toBeCloseTo(waitMs, -2)
+      expect(await read(await taken())).toEqual(ALL_OLD)
+    }
+  )
 
   test.each(['all keys', 'a tag'])('a deposed leader supplies nothing to a snapshot of %s', async scope => {
     const { cluster, simulation, settle, reader, writer, leaderOf, read, taken } = await formed({ size: 5 })
@@ -349,13 +352,13 @@ describe('transactions', () => {
   test('a decision that is logged but not committed does not count', async () => {
     const fixture = await stalledAt('prepare')
     const { cluster, simulation, settle, keys, written, leaderOf, addressOf, resume, committing, read, taken } = fixture
-    const { hold, data } = cluster.nodes.get(leaderOf(keys[0]))!.replicas.get(0)!.leader!
+    const { barrier, data } = cluster.nodes.get(leaderOf(keys[0]))!.replicas.get(0)!.leader!
     await settle(
       requestStep(await fixture.runner(), addressOf(keys[0]), { kind: 'hold', holdMs: 250, partitions: [0] }, {})
     )
     resume()
     await simulation.runFor(60)
-    expect([hold.stopsCommits, data.log.last - data.commit]).toEqual([true, 1])
+    expect([barrier.stopsCommits, data.log.last - data.commit]).toEqual([true, 1])
     expect(await read(await taken(), written)).toEqual(['old', 'old', 'old'])
     await settle(committing)
   })
@@ -480,12 +483,12 @@ describe('an export', () => {
 test.each([
   ['the cluster', false],
   ['a tag', true]
-])('a snapshot of %s names the leaders that only a relay reaches, and holds nothing', async (_, hasTag) => {
+])('a snapshot of %s names the leaders that only a relay reaches, and raises no barrier', async (_, hasTag) => {
   const { transport, reader, keys, addressOf, settle, taken } = await formed()
   const cutOff = addressOf(keys[0])
-  let holds = 0
+  let barriers = 0
   const reconnect = keepBack(transport, (to, { step }) => {
-    if (step?.kind === 'hold') holds++
+    if (step?.kind === 'hold') barriers++
     return to === cutOff
   })
   expect(await settle(reader.get(keys[0]))).toBe('old')
@@ -494,7 +497,7 @@ test.each([
     code: 'SNAPSHOT_FAILED',
     message: expect.stringContaining(`this client cannot reach ${cutOff}, although other nodes can`) as string
   })
-  expect(holds).toBe(0)
+  expect(barriers).toBe(0)
   reconnect()
   await taken(tag)
 })
