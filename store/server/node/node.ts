@@ -55,7 +55,7 @@ const { decode: checkOrder } = wire.codec(
 )
 
 /** How long a closing node waits for other nodes to take over the partitions that it leads. */
-const HANDOVER_MS_MAX = 1000
+const YIELD_MS_MAX = 1000
 
 /**
  * A node of a cluster: one port, one data directory, and a share of the data.
@@ -640,7 +640,7 @@ export class StoreNode extends EventEmitter<NodeEvents> {
       this.#isHandingOver = true
       const check = this.#running && new CloseCheck(this.#environment.clock.now(), this.#running.host)
       if (this.#services.isInUse) await this.#services.closeServices(true)
-      await this.#running?.host.handOver(HANDOVER_MS_MAX)
+      await this.#running?.host.yieldLeaderships(YIELD_MS_MAX)
       if (check !== undefined && !this.#wasKilled) this.#running?.warnAboutClose(check)
       this.#isHandingOver = false
       this.#state = 'closed'

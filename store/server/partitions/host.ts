@@ -137,8 +137,8 @@ export class PartitionHost {
   readonly #blockReceiver: BlockReceiver
   /** This process's incarnation in the latest configuration that included it. */
   #incarnation = 0
-  /** Set during `handOver`, and called at the end of each turn to check whether it has finished. */
-  #checkHandOver: (() => void) | undefined
+  /** Set during `yieldLeaderships`, and called at the end of each turn to check whether it has finished. */
+  #checkYielded: (() => void) | undefined
   readonly #bodies: BodyBytes
   #scheduled = false
   readonly #waker: TransferWaker
@@ -271,7 +271,7 @@ export class PartitionHost {
       resume: partition => this.#resume(partition),
       crashed: partition => this.apply(partition, { kind: 'crashed' }),
       disconnected: () => {
-        if (this.#checkHandOver === undefined) return
+        if (this.#checkYielded === undefined) return
         this.liveness.roster.writeOff()
         this.#onClosingChanged()
       }
@@ -854,7 +854,7 @@ export class PartitionHost {
     this.#writer.flush()
     this.space.flush()
     this.#logMemory.evict()
-    this.#checkHandOver?.()
+    this.#checkYielded?.()
   }
 
   /** Returns false if no replica needs the next tick. */
@@ -883,14 +883,14 @@ export class PartitionHost {
   /** Ticks every leader, so that it checks whether to transfer leadership. */
   #onClosingChanged(): void {
     for (const [partition, { isLeading }] of this.#replicas) if (isLeading) this.apply(partition, { kind: 'tick' })
-    this.#checkHandOver?.()
+    this.#checkYielded?.()
   }
 
   /**
    * Transfers leadership to other stores before this node closes. Resolves when no partition is left that another
    * member can take over, or after `limitMs`.
    */
-  async handOver(limitMs: number): Promise<void> {
+  async yieldLeaderships(limitMs: number): Promise<void> {
     const { clock } = this.#components.environment
     if (this.#stopped || this.#partitions === 0) return
     this.liveness.roster.writeOff()
@@ -899,14 +899,14 @@ export class PartitionHost {
     await new Promise<void>(resolve => {
       const end = (): void => {
         cancel()
-        this.#checkHandOver = undefined
+        this.#checkYielded = undefined
         resolve()
       }
       const cancel = clock.setTimer(limitMs, end)
-      this.#checkHandOver = () => {
+      this.#checkYielded = () => {
         if (this.#stopped || ![...this.#replicas.values()].some(delaysClose)) end()
       }
-      this.#checkHandOver()
+      this.#checkYielded()
     })
     // Messages are sent at the end of the turn. Closing the transport before then could lose them.
     await new Promise<void>(resolve => {
@@ -938,7 +938,7 @@ export class PartitionHost {
     this.liveness.stop()
     this.reads.stop()
     this.space.stop()
-    this.#checkHandOver?.()
+    this.#checkYielded?.()
     this.#wakes.cancelAll()
     await Promise.all([
       this.#diskTasks.stop(),

@@ -9,7 +9,7 @@
  *     relief      can the group do without this store?    never    never    never  only if the rest are a majority
  *     stranded    a store that reaches no majority        never    -        last   only those that it cannot reach
  *     damage      a leader that knows of damaged data     never    -        last   only intact stores
- *     transfer    a leader that is about to hand over     never    -        -      not soon after a silence
+ *     transfer    a leader that is about to yield         never    -        -      not soon after a silence
  *
  * Pure.
  */

@@ -27,7 +27,7 @@ const WATCH_MS = 1000
 /** The longest undisturbed operation. */
 const UNDISTURBED_MS_MAX = 10
 /** Limits for the gap during a planned leader change: for each run, and for the mean over runs. */
-const HANDOVER_MS_MAX = 20
+const YIELD_MS_MAX = 20
 const HANDOVER_MEAN_MS_MAX = 9.5
 /** The limit for the gap after a leader is killed, on top of the lease. It needs no view change. */
 const TAKEOVER_MS_MAX = 40
@@ -132,7 +132,7 @@ test('while stores join and drain, keys that change leader wait no longer than o
     for (const seed of SEEDS) {
       const { affected, others } = await gapsOf(await watched(seed, KEYS), happens)
       handovers.push(longest(affected))
-      expect(longest(affected), `${name}, seed ${seed}, affected`).toBeLessThan(HANDOVER_MS_MAX)
+      expect(longest(affected), `${name}, seed ${seed}, affected`).toBeLessThan(YIELD_MS_MAX)
       expect(longest(others), `${name}, seed ${seed}, others`).toBeLessThan(UNDISTURBED_MS_MAX)
     }
   }
@@ -166,7 +166,7 @@ test('a rolling restart keeps no key waiting for leases', async () => {
     }
     await simulation.runFor(WATCH_MS)
     await meter.stop()
-    expect(longest(meter.gaps), `seed ${seed}`).toBeLessThan(HANDOVER_MS_MAX)
+    expect(longest(meter.gaps), `seed ${seed}`).toBeLessThan(YIELD_MS_MAX)
   }
 })
 
