@@ -39,7 +39,7 @@ const tooLarge = (what: string): HttpError =>
 
 const disconnected = (): StoreError => new StoreError('STORE_ABORTED', 'the connection was closed')
 
-export class Transfer implements Holder {
+export class BodyStream implements Holder {
   readonly request: IncomingMessage
   readonly response: ServerResponse
   readonly signal: AbortSignal

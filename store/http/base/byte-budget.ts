@@ -1,7 +1,7 @@
 /**
- * Caps the total memory held by one kind of HTTP transfer, regardless of the number of connections.
+ * Caps the total memory held by one kind of HTTP body stream, regardless of the number of connections.
  *
- * A transfer reserves bytes before it buffers them. Large reservations queue in FIFO order and may use 7/8 of the
+ * A body stream reserves bytes before it buffers them. Large reservations queue in FIFO order and may use 7/8 of the
  * budget, which leaves room for small ones. Stalled clients are disconnected only when a reservation does not fit;
  * otherwise a client may be arbitrarily slow.
  *
@@ -15,18 +15,18 @@ import { LoadGate } from './load-gate.ts'
 /** Reservations up to this size count as small. */
 export const SMALL_BYTES = 64 * 1024
 const LARGE_SHARE = 7 / 8
-/** A transfer has stalled when it has been blocked on its client for this long. */
+/** A body stream has stalled when it has been blocked on its client for this long. */
 export const STALLED_MS = 5000
 /** Maximum time that a reservation waits. */
 export const WAIT_MS_MAX = 10_000
 /** Maximum queue length. Node.js buffers about 64 KiB of each queued request. */
 export const WAITING_MAX = 256
 const CHECK_MS = 250
-/** Maximum number of attempts in `withLoaded`, for a value that keeps growing while its transfer waits. */
+/** Maximum number of attempts in `withLoaded`, for a value that keeps growing while its body stream waits. */
 const LOADS_MAX = 4
 
 export interface Holder {
-  /** When the transfer became blocked on its client, or Infinity if it is not blocked. */
+  /** When the body stream became blocked on its client, or Infinity if it is not blocked. */
   readonly blockedSinceMs: number
   /** Aborted when the connection has closed. */
   readonly signal: AbortSignal
@@ -107,7 +107,7 @@ export class ByteBudget {
 
   /**
    * Loads a value of unknown size and calls `use` while holding a reservation for it. If the value does not fit, it is
-   * dropped and reloaded once there is room, so a waiting transfer holds no memory.
+   * dropped and reloaded once there is room, so a waiting body stream holds no memory.
    * @param loadSmall loads the value only if it is small, and otherwise returns undefined. It is tried first and
    * bypasses the `LoadGate`, so that reads of an unavailable partition delay no other reads.
    * @throws the errors of `reserve`, `load` and `use`

@@ -10,7 +10,7 @@ import { respond, HttpError, isTransient, bytesParameter, requireParameters, wri
 import type { RequireAccess } from '../base/access.ts'
 import { ByteBudget } from '../base/byte-budget.ts'
 import { EventStream } from './event-stream.ts'
-import type { Transfer } from '../base/body-stream.ts'
+import type { BodyStream } from '../base/body-stream.ts'
 
 /** Maximum number of open streams. Each holds up to 256 KiB of changes outside the shared budget. */
 export const STREAMS_MAX = 64
@@ -56,8 +56,8 @@ export class ChangeRoutes {
   }
 
   /** Responds to a GET or HEAD request. */
-  async serve(query: URLSearchParams, transfer: Transfer, requireAccess: RequireAccess): Promise<void> {
-    const { request, response } = transfer
+  async serve(query: URLSearchParams, bodyStream: BodyStream, requireAccess: RequireAccess): Promise<void> {
+    const { request, response } = bodyStream
     requireParameters(query, ['prefix', 'since', 'initial'], {
       hint: '. Write %26 for an & that is part of the prefix.'
     })
@@ -66,7 +66,7 @@ export class ChangeRoutes {
     // An EventSource reconnects to its original URL, so its header is newer than the parameter.
     const since = nonEmpty(request.headers['last-event-id']) ?? nonEmpty(query.get('since'))
     try {
-      await this.#stream({ prefix, since, initial: isInitial(query) }, transfer)
+      await this.#stream({ prefix, since, initial: isInitial(query) }, bodyStream)
     } catch (error) {
       if (response.headersSent || !isTransient(error) || !isReconnecting(request)) throw error
       // An EventSource gives up for good after any status but 200, and retries after a stream that ends. The ID keeps
@@ -75,7 +75,10 @@ export class ChangeRoutes {
     }
   }
 
-  async #stream(watch: Pick<WatchSourceOptions, 'prefix' | 'since' | 'initial'>, transfer: Transfer): Promise<void> {
+  async #stream(
+    watch: Pick<WatchSourceOptions, 'prefix' | 'since' | 'initial'>,
+    bodyStream: BodyStream
+  ): Promise<void> {
     if (this.#streams >= STREAMS_MAX) {
       throw new HttpError(
         503,
@@ -90,10 +93,10 @@ export class ChangeRoutes {
     try {
       const client = await connect()
       const createSource = (options: WatchSourceOptions): WatchSource => client[WATCH_SOURCE](options)
-      stream = new EventStream({ createSource, transfer, budget: this.#budget, clock, closing }, watch)
+      stream = new EventStream({ createSource, bodyStream, budget: this.#budget, clock, closing }, watch)
       await stream.start()
-      writeHead(transfer.response, 200, HEADERS)
-      if (transfer.request.method === 'HEAD') transfer.response.end()
+      writeHead(bodyStream.response, 200, HEADERS)
+      if (bodyStream.request.method === 'HEAD') bodyStream.response.end()
       else await stream.run()
     } finally {
       stream?.close()

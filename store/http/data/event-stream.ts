@@ -13,7 +13,7 @@ import type { SourceEvent, WatchSource, WatchSourceOptions } from '../../client/
 import { StoreError } from '../../base/errors.ts'
 import type { ByteBudget } from '../base/byte-budget.ts'
 import { objectWithValue } from '../base/json-values.ts'
-import { CHUNK_BYTES, type Transfer } from '../base/body-stream.ts'
+import { CHUNK_BYTES, type BodyStream } from '../base/body-stream.ts'
 
 /** Interval between the heartbeats of an idle stream, so that proxies keep it open. */
 export const HEARTBEAT_MS = 15_000
@@ -40,7 +40,7 @@ function* dataLine(event: SourceEvent): Generator<string> {
 
 export interface EventStreamComponents {
   readonly createSource: (options: WatchSourceOptions) => WatchSource
-  readonly transfer: Transfer
+  readonly bodyStream: BodyStream
   /** Limits the large entries that all streams together have received and not sent. */
   readonly budget: ByteBudget
   readonly clock: Clock
@@ -61,7 +61,7 @@ export class EventStream {
 
   /** @throws {StoreError} STORE_INVALID_KEY; STORE_CLOSED */
   constructor(components: EventStreamComponents, watch: Pick<WatchSourceOptions, 'prefix' | 'since' | 'initial'>) {
-    const { createSource, transfer, closing } = components
+    const { createSource, bodyStream, closing } = components
     this.#components = components
     this.#since = watch.since
     this.#source = createSource({
@@ -82,7 +82,7 @@ export class EventStream {
       return whenAborted(signal, abort)
     }
     this.#unlisten = [
-      abortOn(transfer.signal, 'STORE_ABORTED', 'the connection was closed'),
+      abortOn(bodyStream.signal, 'STORE_ABORTED', 'the connection was closed'),
       abortOn(closing, 'STORE_CLOSED', 'the node is closing')
     ]
   }
@@ -101,16 +101,16 @@ export class EventStream {
    * @throws {StoreError} WATCH_TOO_OLD if the client reads too slowly; STORE_ABORTED when it disconnects
    */
   async run(): Promise<void> {
-    const { transfer, closing } = this.#components
-    await transfer.write(`${this.#idLine()}\n`)
+    const { bodyStream, closing } = this.#components
+    await bodyStream.write(`${this.#idLine()}\n`)
     while (!closing.aborted) {
       const wakes = this.#wakes
       // A wake-up during the `await` has found nothing to resume, so look again.
       if ((await this.#writeEvents()) || wakes !== this.#wakes) continue
-      if (this.#idDueInMs() <= 0) await transfer.write(`${this.#idLine()}\n`)
+      if (this.#idDueInMs() <= 0) await bodyStream.write(`${this.#idLine()}\n`)
       else await this.#sleep()
     }
-    await transfer.end(Buffer.from(`${this.#idLine()}\n`))
+    await bodyStream.end(Buffer.from(`${this.#idLine()}\n`))
   }
 
   close(): void {
@@ -120,7 +120,7 @@ export class EventStream {
 
   /** Writes about one chunk of events. Returns false if there were none. */
   async #writeEvents(): Promise<boolean> {
-    const { transfer, closing } = this.#components
+    const { bodyStream, closing } = this.#components
     let text = ''
     let hasWritten = false
     while (text.length < CHUNK_BYTES) {
@@ -129,14 +129,14 @@ export class EventStream {
         event = this.#source.peek()
       } catch (error) {
         // With the final ID, a client that reconnects gets 410 instead of the same events and the same failure.
-        await transfer.write(`${text}${this.#idLine()}\n`)
+        await bodyStream.write(`${text}${this.#idLine()}\n`)
         if (closing.aborted) return true
         throw error
       }
       if (event === undefined) break
       for (const piece of dataLine(event)) {
         if (text.length >= CHUNK_BYTES) {
-          await transfer.write(text)
+          await bodyStream.write(text)
           text = ''
         }
         text += piece
@@ -145,7 +145,7 @@ export class EventStream {
       hasWritten = this.#hasAdvanced = true
       text += typeof event === 'string' || this.#idDueInMs() <= 0 ? `${this.#idLine()}\n` : '\n'
     }
-    if (hasWritten) await transfer.write(text)
+    if (hasWritten) await bodyStream.write(text)
     return hasWritten
   }
 
@@ -172,16 +172,16 @@ export class EventStream {
 
   /** Waits for as long as it takes, since the changes stay in the log meanwhile. */
   async #reserve(bytes: number): Promise<() => void> {
-    const { budget, transfer, clock } = this.#components
+    const { budget, bodyStream, clock } = this.#components
     for (;;) {
       try {
-        const reservation = await budget.reserve(bytes, transfer)
+        const reservation = await budget.reserve(bytes, bodyStream)
         return () => {
           reservation.release()
         }
       } catch (error) {
         if (!(error instanceof StoreError && error.code === 'STORE_OVERLOADED')) throw error
-        await delay(clock, RETRY_MS, transfer.signal)
+        await delay(clock, RETRY_MS, bodyStream.signal)
       }
     }
   }

@@ -36,7 +36,7 @@ import { type JsonEntryList, listJson, sizeOfList } from './entry-lists.ts'
 import { refuseBody } from '../base/json-body.ts'
 import { describeKey, type KeyQuery, listKeys } from './key-browser.ts'
 import { SharedReads } from './shared-reads.ts'
-import { type BodyOptions, CHUNK_BYTES, type Transfer } from '../base/body-stream.ts'
+import { type BodyOptions, CHUNK_BYTES, type BodyStream } from '../base/body-stream.ts'
 
 export const KEY_METHODS = Object.freeze(['GET', 'HEAD', 'PUT', 'DELETE'])
 /** Writes must carry this header as CSRF protection: forms cannot send it, and other origins need a CORS preflight. */
@@ -113,33 +113,33 @@ export class KeyRoutes {
   async serve(
     encoded: string,
     query: URLSearchParams,
-    transfer: Transfer,
+    bodyStream: BodyStream,
     requireAccess: RequireAccess
   ): Promise<void> {
-    const { method } = transfer.request
+    const { method } = bodyStream.request
     const key = percentDecoded(encoded, 'key')
     if (key.length === 0) throw new HttpError(400, 'STORE_INVALID_KEY', 'The key is missing. Use /kv/<key>.')
     requireAccess({ kind: method === 'PUT' || method === 'DELETE' ? 'httpWrite' : 'httpRead', key })
     requireParameters(query, ['ttl'], { hint: '. Encode a ? in the key as %3F.' })
     if (query.has('ttl') && method !== 'PUT')
       throw new HttpError(400, 'STORE_INVALID_OPTIONS', 'ttl is only valid for PUT.')
-    if (method === 'PUT') await this.#put(key, query, transfer)
-    else if (method === 'DELETE') await this.#delete(key, transfer)
-    else await this.#get(key, transfer)
+    if (method === 'PUT') await this.#put(key, query, bodyStream)
+    else if (method === 'DELETE') await this.#delete(key, bodyStream)
+    else await this.#get(key, bodyStream)
   }
 
-  async #get(key: Buffer, transfer: Transfer): Promise<void> {
+  async #get(key: Buffer, bodyStream: BodyStream): Promise<void> {
     await this.#downloads.withLoaded(
-      transfer,
-      () => this.#read(key, transfer, false),
+      bodyStream,
+      () => this.#read(key, bodyStream, false),
       sizeOf,
       async ({ status, headers, body }) => {
-        writeHead(transfer.response, status, headers)
-        if (body === undefined) transfer.response.end()
-        else await transfer.end(body)
+        writeHead(bodyStream.response, status, headers)
+        if (body === undefined) bodyStream.response.end()
+        else await bodyStream.end(body)
       },
       () =>
-        this.#read(key, transfer, true).catch((error: unknown) => {
+        this.#read(key, bodyStream, true).catch((error: unknown) => {
           if (error instanceof StoreError && error.code === 'STORE_INVALID_VALUE') return undefined
           throw error
         })
@@ -149,7 +149,7 @@ export class KeyRoutes {
   /** @param isSmall if true, a value above `SMALL_BYTES` is not transferred, and causes STORE_INVALID_VALUE */
   async #read(
     key: Buffer,
-    { request: { method, headers }, signal }: Transfer,
+    { request: { method, headers }, signal }: BodyStream,
     isSmall: boolean
   ): Promise<Representation> {
     if (signal.aborted) throw new StoreError('STORE_ABORTED', 'the connection was closed')
@@ -185,8 +185,8 @@ export class KeyRoutes {
     return { status: 206, headers: part, body: Buffer.from(value.subarray(start, end)) }
   }
 
-  async #put(key: Buffer, query: URLSearchParams, transfer: Transfer): Promise<void> {
-    const { request, response, signal } = transfer
+  async #put(key: Buffer, query: URLSearchParams, bodyStream: BodyStream): Promise<void> {
+    const { request, response, signal } = bodyStream
     requireWriteHeader(request)
     requireWholeValue(request)
     checkKey(key)
@@ -200,7 +200,7 @@ export class KeyRoutes {
         'ttl must be a duration such as 500ms, 30s, 10m, 12h or 7d, or a number of seconds.'
       )
     }
-    const version = await this.#withUpload(transfer, { what: 'Values' }, value =>
+    const version = await this.#withUpload(bodyStream, { what: 'Values' }, value =>
       this.#conditionally(key, preconditions, signal, (client, expected) => {
         const condition = expected === undefined ? {} : expected === 0 ? { ifAbsent: true } : { ifVersion: expected }
         return client.putEntry(key, value, { ...condition, ...(ttlMs === undefined ? {} : { ttlMs }), signal })
@@ -210,53 +210,56 @@ export class KeyRoutes {
   }
 
   /** Serves `GET /keys`. */
-  async serveList(query: KeyQuery, transfer: Transfer): Promise<void> {
-    await this.#sendJson(transfer, async client => ({ json: await listKeys(client, query, transfer.signal), bytes: 0 }))
+  async serveList(query: KeyQuery, bodyStream: BodyStream): Promise<void> {
+    await this.#sendJson(bodyStream, async client => ({
+      json: await listKeys(client, query, bodyStream.signal),
+      bytes: 0
+    }))
   }
 
   /** Serves `GET /entry`. */
-  async serveEntry(key: Buffer, transfer: Transfer): Promise<void> {
-    await this.#sendJson(transfer, async client => {
-      const json = await describeKey(client, key, transfer.signal)
+  async serveEntry(key: Buffer, bodyStream: BodyStream): Promise<void> {
+    await this.#sendJson(bodyStream, async client => {
+      const json = await describeKey(client, key, bodyStream.signal)
       return { json, bytes: json.bytes }
     })
   }
 
   /** Sends JSON within the download budget. `bytes` is the size of the value that was read to produce it. */
   async #sendJson(
-    transfer: Transfer,
+    bodyStream: BodyStream,
     load: (client: ByteClient) => Promise<{ readonly json: object; readonly bytes: number }>
   ): Promise<void> {
     await this.#downloads.withLoaded(
-      transfer,
+      bodyStream,
       async () => {
         const { json, bytes } = await load(await this.#connect())
         return { body: jsonBody(json), bytes }
       },
       ({ body, bytes }) => Math.max(body.length, bytes),
       async ({ body }) => {
-        writeHead(transfer.response, 200, { 'content-type': JSON_TYPE, 'content-length': body.length })
-        await transfer.end(body)
+        writeHead(bodyStream.response, 200, { 'content-type': JSON_TYPE, 'content-length': body.length })
+        await bodyStream.end(body)
       }
     )
   }
 
   /** Serves `GET /scan` and `GET /values`. The JSON is sent in chunks, as it can be far larger than the values. */
-  async serveEntries(transfer: Transfer, load: (client: ByteClient) => Promise<JsonEntryList>): Promise<void> {
+  async serveEntries(bodyStream: BodyStream, load: (client: ByteClient) => Promise<JsonEntryList>): Promise<void> {
     await this.#downloads.withLoaded(
-      transfer,
+      bodyStream,
       async () => await load(await this.#connect()),
       sizeOfList,
       async list => {
-        writeHead(transfer.response, 200, { 'content-type': JSON_TYPE })
+        writeHead(bodyStream.response, 200, { 'content-type': JSON_TYPE })
         let text = ''
         for (const piece of listJson(list)) {
           text += piece
           if (text.length < CHUNK_BYTES) continue
-          await transfer.write(text)
+          await bodyStream.write(text)
           text = ''
         }
-        await transfer.end(Buffer.from(text))
+        await bodyStream.end(Buffer.from(text))
       }
     )
   }
@@ -265,36 +268,40 @@ export class KeyRoutes {
   async serveCall(
     call: HttpCall,
     query: URLSearchParams,
-    transfer: Transfer,
+    bodyStream: BodyStream,
     requireAccess: RequireAccess
   ): Promise<void> {
-    const { request, response, signal } = transfer
+    const { request, response, signal } = bodyStream
     requireAccess(call.access)
     if (query.size > 0) refuseBody(`Send the arguments in the body, such as ${call.example}. Encode a ? as %3F.`)
     requireWriteHeader(request)
     requireWholeValue(request)
     if (!new Preconditions(request.headers, 'write').isEmpty) refuseBody('This route takes no conditional headers.')
     const scanner = new CallScanner()
-    await this.#withUpload(transfer, { what: 'Request bodies', inspect: chunk => scanner.scan(chunk) }, async body => {
-      // This includes room for the result, which cannot be refused once the call has had its effect.
-      const reservation = await this.#operations.reserve(
-        Math.max(SMALL_BYTES, scanner.values * JSON_VALUE_BYTES),
-        transfer
-      )
-      try {
-        const fields = parseFields(body, call)
-        const result = jsonBody(await call.perform(await this.#connect(), fields, signal))
-        writeHead(response, 200, { 'content-type': JSON_TYPE, 'content-length': result.length })
-        await transfer.end(result)
-      } finally {
-        reservation.release()
+    await this.#withUpload(
+      bodyStream,
+      { what: 'Request bodies', inspect: chunk => scanner.scan(chunk) },
+      async body => {
+        // This includes room for the result, which cannot be refused once the call has had its effect.
+        const reservation = await this.#operations.reserve(
+          Math.max(SMALL_BYTES, scanner.values * JSON_VALUE_BYTES),
+          bodyStream
+        )
+        try {
+          const fields = parseFields(body, call)
+          const result = jsonBody(await call.perform(await this.#connect(), fields, signal))
+          writeHead(response, 200, { 'content-type': JSON_TYPE, 'content-length': result.length })
+          await bodyStream.end(result)
+        } finally {
+          reservation.release()
+        }
       }
-    })
+    )
   }
 
   /** Serves `POST /batch`. */
-  async serveBatch(query: URLSearchParams, transfer: Transfer, requireAccess: RequireAccess): Promise<void> {
-    const { request } = transfer
+  async serveBatch(query: URLSearchParams, bodyStream: BodyStream, requireAccess: RequireAccess): Promise<void> {
+    const { request } = bodyStream
     requireAccess({ kind: 'httpAnyKey' })
     requireParameters(query, [])
     requireWriteHeader(request)
@@ -306,18 +313,18 @@ export class KeyRoutes {
         'Put the conditions of a batch into its operations, not into headers.'
       )
     const scanner = new BatchScanner()
-    await this.#withUpload(transfer, { what: 'Batches', inspect: chunk => scanner.scan(chunk) }, async body => {
-      const reservation = await this.#operations.reserve(scanner.operations * OPERATION_BYTES, transfer)
+    await this.#withUpload(bodyStream, { what: 'Batches', inspect: chunk => scanner.scan(chunk) }, async body => {
+      const reservation = await this.#operations.reserve(scanner.operations * OPERATION_BYTES, bodyStream)
       try {
-        await this.#applyBatch(body, transfer, requireAccess)
+        await this.#applyBatch(body, bodyStream, requireAccess)
       } finally {
         reservation.release()
       }
     })
   }
 
-  async #applyBatch(body: Buffer, transfer: Transfer, requireAccess: RequireAccess): Promise<void> {
-    const { response, signal } = transfer
+  async #applyBatch(body: Buffer, bodyStream: BodyStream, requireAccess: RequireAccess): Promise<void> {
+    const { response, signal } = bodyStream
     const operations = parseBatch(body)
     for (const { type, key } of operations) requireAccess({ kind: type === 'check' ? 'httpRead' : 'httpWrite', key })
     const client = await this.#connect()
@@ -332,17 +339,17 @@ export class KeyRoutes {
     // The reservation of the request's body covers the response, which is smaller.
     const result = jsonBody({ versions })
     writeHead(response, 200, { 'content-type': JSON_TYPE, 'content-length': result.length })
-    await transfer.end(result)
+    await bodyStream.end(result)
   }
 
   /** Reads the body within the upload budget. An incomplete upload is disconnected when the node closes. */
-  async #withUpload<T>(transfer: Transfer, options: BodyOptions, use: (body: Buffer) => Promise<T>): Promise<T> {
+  async #withUpload<T>(bodyStream: BodyStream, options: BodyOptions, use: (body: Buffer) => Promise<T>): Promise<T> {
     if (this.#closing.aborted) throw new StoreError('STORE_CLOSED', 'the node is closed')
     const unlisten = whenAborted(this.#closing, () => {
-      transfer.disconnect()
+      bodyStream.disconnect()
     })
     try {
-      return await transfer.withBody(this.#uploads, options, body => {
+      return await bodyStream.withBody(this.#uploads, options, body => {
         unlisten()
         return use(body)
       })
@@ -351,7 +358,7 @@ export class KeyRoutes {
     }
   }
 
-  async #delete(key: Buffer, { request, response, signal }: Transfer): Promise<void> {
+  async #delete(key: Buffer, { request, response, signal }: BodyStream): Promise<void> {
     requireWriteHeader(request)
     await this.#conditionally(key, new Preconditions(request.headers, 'write'), signal, async (client, expected) => {
       if (expected !== 0)

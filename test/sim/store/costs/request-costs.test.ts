@@ -5,7 +5,7 @@ import { CoterieRateLimitStore } from '../../../../store/adapters/express-rate-l
 import { scanPage } from '../../../../store/http/data/entry-lists.ts'
 import { listKeys } from '../../../../store/http/data/key-browser.ts'
 import { type ByteClient, KeyRoutes } from '../../../../store/http/data/keys.ts'
-import type { Transfer } from '../../../../store/http/base/body-stream.ts'
+import type { BodyStream } from '../../../../store/http/base/body-stream.ts'
 import type { Client } from '../../../../store/index.ts'
 import { createTestWorld, type TestWorld } from '../../../../store/testing/index.ts'
 import { SimulatedNetwork } from '../../../../store/testing/world/network.ts'
@@ -109,14 +109,14 @@ test('100 watchers lag at most 20 ms at 100 puts a second, and cost at most 7.5 
 /** Serves a request for the key `large` as a node does, and returns what it responds. */
 async function serve(routes: KeyRoutes, method: string): Promise<{ status: number; headers: object; bytes: number }> {
   const reply = { status: 0, headers: {}, bytes: 0 }
-  const transfer = {
+  const bodyStream = {
     request: { method, headers: {} },
     response: { writeHead: (status: number, headers: object) => Object.assign(reply, { status, headers }), end() {} },
     signal: new AbortController().signal,
     blockedSinceMs: Infinity,
     end: (body: Buffer) => (reply.bytes = body.length)
   }
-  await routes.serve('large', new URLSearchParams(), transfer as unknown as Transfer, () => {})
+  await routes.serve('large', new URLSearchParams(), bodyStream as unknown as BodyStream, () => {})
   return reply
 }
 

@@ -7,7 +7,7 @@ import { WAIT_MS_MAX } from '../../../../store/http/base/byte-budget.ts'
 import { CALLS } from '../../../../store/http/data/calls.ts'
 import { type ByteClient, KeyRoutes } from '../../../../store/http/data/keys.ts'
 import { errorResponse } from '../../../../store/http/base/responses.ts'
-import { Transfer } from '../../../../store/http/base/body-stream.ts'
+import { BodyStream } from '../../../../store/http/base/body-stream.ts'
 import { ManualClock } from '../client/fixture.ts'
 import { eventually } from '../server/access/cluster.ts'
 
@@ -26,10 +26,10 @@ test.each([
     { uploadBytesMax: MIB, operationBytesMax: MIB, downloadBytesMax: MIB }
   )
   const server = createServer((request, response) => {
-    const transfer = new Transfer(request, response, clock)
-    const given = [new URLSearchParams(), transfer, () => {}] as const
+    const bodyStream = new BodyStream(request, response, clock)
+    const given = [new URLSearchParams(), bodyStream, () => {}] as const
     const served = kind === 'batch' ? routes.serveBatch(...given) : routes.serveCall(CALLS['/run/']('c'), ...given)
-    served.catch((error: unknown) => transfer.refuse(errorResponse(error)))
+    served.catch((error: unknown) => bodyStream.refuse(errorResponse(error)))
   })
   onTestFinished(() => server.close().closeAllConnections())
   await once(server.listen(0, '127.0.0.1'), 'listening')

@@ -15,7 +15,7 @@ import { StoreError } from '../../../../store/base/errors.ts'
 import { errorResponse } from '../../../../store/http/base/responses.ts'
 import { ChangeRoutes, STREAMS_MAX } from '../../../../store/http/data/changes.ts'
 import { CURSOR_CHECK_MS, HEARTBEAT_MS, ID_EVERY_MS } from '../../../../store/http/data/event-stream.ts'
-import { Transfer } from '../../../../store/http/base/body-stream.ts'
+import { BodyStream } from '../../../../store/http/base/body-stream.ts'
 import { type CoterieNode, startNode } from '../../../../store/launch/start.ts'
 import { FakeCluster, Fixture, ManualClock } from '../client/fixture.ts'
 import { ScriptedStream } from '../client/watch/scripted-stream.ts'
@@ -56,11 +56,11 @@ beforeEach(async () => {
   // The header limit is that of nginx.
   server = createServer({ maxHeaderSize: 8192 }, (request, response) => {
     const query = new URL(request.url!, 'http://node').searchParams
-    const transfer = new Transfer(request, response, clock)
+    const bodyStream = new BodyStream(request, response, clock)
     routes
-      .serve(query, transfer, () => {})
+      .serve(query, bodyStream, () => {})
       .catch((error: unknown) => {
-        transfer.refuse(errorResponse(error))
+        bodyStream.refuse(errorResponse(error))
       })
   })
   await new Promise<void>(resolve => {

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { WATCH_SOURCE } from '../../../../../store/client/watch/source.ts'
 import { ByteBudget, WAITING_MAX } from '../../../../../store/http/base/byte-budget.ts'
 import { EventStream, RETRY_MS } from '../../../../../store/http/data/event-stream.ts'
-import type { Transfer } from '../../../../../store/http/base/body-stream.ts'
+import type { BodyStream } from '../../../../../store/http/base/body-stream.ts'
 import { Fixture, ManualClock, watch } from '../../client/fixture.ts'
 import { packEntries, ScriptedStream } from '../../client/watch/scripted-stream.ts'
 
@@ -37,7 +37,7 @@ async function startStream(clock: ManualClock, budget: ByteBudget) {
   const events = new EventStream(
     {
       createSource: options => fixture.client[WATCH_SOURCE](options),
-      transfer: reader as unknown as Transfer,
+      bodyStream: reader as unknown as BodyStream,
       budget,
       clock,
       closing: reader.signal
