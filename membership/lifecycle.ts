@@ -26,7 +26,7 @@ import {
   type StoreId
 } from './model/configuration.ts'
 import type { Fold } from './model/fold.ts'
-import { fencedError, isFenced } from './model/recovery.ts'
+import { abandonedError, isAbandoned } from './model/recovery.ts'
 import type { ResolvedOptions } from './model/options.ts'
 import type { StoredState, MembershipStatus } from './protocol/effects.ts'
 import { clusterToJoin } from './protocol/messages.ts'
@@ -224,13 +224,15 @@ export class Lifecycle<State> {
     this.#join(clusterId, { seeds: [...seeds], delayMs }, timeoutMs, stored, stored ?? (last && keptOf(last)))
   }
 
-  /** @throws {MembershipError} MEMBERSHIP_STORAGE_FAILED; MEMBERSHIP_JOIN_REFUSED if this store is fenced (rule M17) */
+  /**
+   * @throws {MembershipError} MEMBERSHIP_STORAGE_FAILED; MEMBERSHIP_JOIN_REFUSED if this store is abandoned (rule M17)
+   */
   async #load(): Promise<StoredState<State> | undefined> {
     const stored = await this.#read(async () => this.#components.storage?.load())
     if (stored === undefined) return undefined
     const { storeId } = this.#options
-    if (storeId !== undefined && isFenced(stored.configuration, storeId))
-      throw fencedError(stored.configuration, storeId)
+    if (storeId !== undefined && isAbandoned(stored.configuration, storeId))
+      throw abandonedError(stored.configuration, storeId)
     this.#host.loaded(stored)
     return stored
   }

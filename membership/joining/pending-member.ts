@@ -40,7 +40,7 @@ import {
 } from '../protocol/messages.ts'
 import { JoinProtocol } from './join-protocol.ts'
 import type { SinceProgressMs } from './join-requests.ts'
-import { fencedError, isFenced } from '../model/recovery.ts'
+import { abandonedError, isAbandoned } from '../model/recovery.ts'
 import { NOWHERE } from '../model/position.ts'
 import { RemovalNotice } from './removal-notice.ts'
 import { CopyGuard } from '../restart/copy-guard.ts'
@@ -458,7 +458,7 @@ export class PendingMember<State> {
     )
       return
     if (this.#restart === undefined) {
-      if (isFenced(configuration, self.storeId)) return this.#fail(fencedError(configuration, self.storeId))
+      if (isAbandoned(configuration, self.storeId)) return this.#fail(abandonedError(configuration, self.storeId))
       const holder = membersAndAbsent(configuration).find(({ storeId }) => storeId === self.storeId)
       if (holder === undefined || holder.incarnation >= self.incarnation) return
       if (this.#vote !== undefined) this.#endVote(now)
@@ -508,7 +508,7 @@ export class PendingMember<State> {
       },
       released: kept => {
         const { storeId } = this.#components.self
-        if (isFenced(kept.configuration, storeId)) this.#fail(fencedError(kept.configuration, storeId))
+        if (isAbandoned(kept.configuration, storeId)) this.#fail(abandonedError(kept.configuration, storeId))
         this.#restart = undefined
         this.#knownEpoch = kept.configuration.epoch
         this.#startRemovalNotice(kept)

@@ -36,7 +36,7 @@ import {
 import { unpackAlerts } from '../protocol/packed-messages.ts'
 import type { CatchUp } from '../view-change/catch-up.ts'
 import type { Confirmation } from '../view-change/confirmation.ts'
-import type { Fence } from '../view-change/abandoned-stores.ts'
+import type { AbandonedStores } from '../view-change/abandoned-stores.ts'
 import type { ConfigurationHistory } from '../view-change/history.ts'
 import type { ViewChanger } from '../view-change/view-changer.ts'
 
@@ -51,7 +51,7 @@ export interface Recipients<State> {
   readonly viewChanger: ViewChanger<State>
   readonly departure: Departure<State>
   readonly confirmation: Confirmation
-  readonly fence: Fence
+  readonly abandonedStores: AbandonedStores
   /** Whether this member's last reported status was `isolated`. */
   readonly isIsolated: () => boolean
 }
@@ -223,9 +223,9 @@ export class Inbox<State> {
   }
 
   #probeAnswered(peer: Peer, reply: ProbeReply): void {
-    const { alerting, fence, monitor, joinHandler } = this.#to
+    const { alerting, abandonedStores, monitor, joinHandler } = this.#to
     joinHandler.guard.replied(this.#now, reply)
-    if (reply.to === this.#view.self.id && reply.member.id !== reply.to) return fence.replied(peer, reply)
+    if (reply.to === this.#view.self.id && reply.member.id !== reply.to) return abandonedStores.replied(peer, reply)
     const member = this.#view.member(reply.to)
     if (member !== undefined) {
       if (reply.member.id === reply.to && joinHandler.guard.reinstate(member)) monitor.reinstate(this.#now, member.id)

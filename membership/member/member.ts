@@ -32,7 +32,7 @@ import type { ConsensusEnvelope, DecisionRecord, MembershipMessage } from '../pr
 import { packMessage } from '../protocol/packed-messages.ts'
 import { CatchUp } from '../view-change/catch-up.ts'
 import { Confirmation } from '../view-change/confirmation.ts'
-import { Fence } from '../view-change/abandoned-stores.ts'
+import { AbandonedStores } from '../view-change/abandoned-stores.ts'
 import { ConfigurationHistory } from '../view-change/history.ts'
 import { ViewChanger, type PendingView } from '../view-change/view-changer.ts'
 import { Inbox } from './inbox.ts'
@@ -61,7 +61,7 @@ export class ActiveMember<State> {
   readonly #updates: MetadataUpdates
   readonly #departure: Departure<State>
   readonly #confirmation: Confirmation
-  readonly #fence: Fence
+  readonly #abandonedStores: AbandonedStores
   readonly #inbox: Inbox<State>
   #view!: View
   /** Undefined for an agent, which has no vote (rule M13). */
@@ -145,7 +145,7 @@ export class ActiveMember<State> {
     })
     this.#departure = new Departure(options, out, this.#history)
     this.#confirmation = new Confirmation(out, () => this.#consensus?.isOpen === true)
-    this.#fence = new Fence(out, () => this.#history.snapshot())
+    this.#abandonedStores = new AbandonedStores(out, () => this.#history.snapshot())
     this.#inbox = new Inbox(
       {
         out,
@@ -157,7 +157,7 @@ export class ActiveMember<State> {
         viewChanger: this.#viewChanger,
         departure: this.#departure,
         confirmation: this.#confirmation,
-        fence: this.#fence,
+        abandonedStores: this.#abandonedStores,
         isIsolated: () => this.#isIsolated
       },
       options.batchWindowMs
@@ -252,7 +252,7 @@ export class ActiveMember<State> {
     }
     this.#joinHandler.advance(now)
     this.#confirmation.advance(now)
-    this.#fence.advance(now)
+    this.#abandonedStores.advance(now)
     if (!this.#viewChanger.isPending) {
       this.#updates.advance(now)
       if (this.#alerting.advance(now))
@@ -267,7 +267,14 @@ export class ActiveMember<State> {
     const leaving = this.#departure.nextAtMs
     if (this.#departure.stage !== 'staying') return leaving
     const consensus = this.#consensus === undefined ? [] : [this.#consensus]
-    const parts = [...consensus, this.#broadcaster, this.#monitor, this.#joinHandler, this.#confirmation, this.#fence]
+    const parts = [
+      ...consensus,
+      this.#broadcaster,
+      this.#monitor,
+      this.#joinHandler,
+      this.#confirmation,
+      this.#abandonedStores
+    ]
     const waiting = this.#viewChanger.isPending ? [] : [this.#updates, this.#alerting, this.#catchUp]
     return Math.min(leaving, ...[...parts, ...waiting].map(part => part.nextAtMs))
   }
@@ -380,7 +387,7 @@ export class ActiveMember<State> {
     this.#joinHandler.enter(this.#now, view)
     this.#updates.enter(this.#now, view)
     this.#confirmation.enter(this.#now, view)
-    this.#fence.enter(view)
+    this.#abandonedStores.enter(view)
     if (configuration.recovery?.epoch === configuration.epoch) this.#announceRecovery(view)
     if (before === undefined && !this.#departure.isRequested) this.#status('member')
     this.#departure.enter(this.#now, before, view)

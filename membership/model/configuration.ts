@@ -105,7 +105,7 @@ export function settingsMismatch(fixed: Settings, given: Settings): string | und
     : `the setting ${key} ${REFUSAL_PHRASES.fixedSetting} ${String(fixed[key])}, the joiner has ${given[key]!}`
 }
 
-/** A store that a forced recovery has excluded from the cluster forever. */
+/** An abandoned store: a forced recovery has excluded it from the cluster forever. `recovery.fenced` lists them. */
 export interface FencedStore {
   /** The ID of its data directory. */
   readonly storeId: StoreId

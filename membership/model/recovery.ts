@@ -23,8 +23,8 @@ import {
   withoutAbsent
 } from './configuration.ts'
 
-/** Maximum number of fenced stores that a configuration lists. The stores of the latest recoveries are kept. */
-export const FENCED_MAX = 1024
+/** Maximum number of abandoned stores that a configuration lists. The stores of the latest recoveries are kept. */
+export const ABANDONED_MAX = 1024
 
 /** If no voter survives, up to this many agents become voters. */
 const PROMOTED_MAX = 3
@@ -51,7 +51,7 @@ export function withVoters(survivors: readonly Member[]): Member[] {
 }
 
 /**
- * Builds the recovered configuration. Every member of `base` whose store has no survivor is fenced, and so is every
+ * Builds the recovered configuration. Every member of `base` whose store has no survivor is abandoned, and so is every
  * abandoned absent voter. Any other absent voter without a survivor is listed as silent. The store refuses such
  * an order, but configurations that 0.7.0 has stored may have that list.
  */
@@ -63,26 +63,26 @@ export function recoveredConfiguration(base: Configuration, order: RecoveryOrder
   const absent = missing(base.absent ?? [])
   const lost = [...missing(base.members), ...absent.filter(({ storeId }) => abandoned.includes(storeId))]
   const silent = absent.filter(({ storeId }) => !abandoned.includes(storeId))
-  const fenced = [...(base.recovery?.fenced ?? []), ...lost].slice(-FENCED_MAX)
+  const excluded = [...(base.recovery?.fenced ?? []), ...lost].slice(-ABANDONED_MAX)
   const sorted = withVoters(members)
   const hash = createHash('sha256').update(JSON.stringify([base.id, epoch, sorted, context]))
   const id = hash.digest('hex').slice(0, 32) as ConfigurationId
-  const recovery = { epoch, fenced, ...(silent.length > 0 && { silent }) }
+  const recovery = { epoch, fenced: excluded, ...(silent.length > 0 && { silent }) }
   return { ...withoutAbsent(base), epoch, id, members: sorted, recovery }
 }
 
-export const isFenced = ({ recovery }: Configuration, store: StoreId): boolean =>
+export const isAbandoned = ({ recovery }: Configuration, store: StoreId): boolean =>
   recovery?.fenced.some(({ storeId }) => storeId === store) === true
 
 /**
- * True if `other` has a member that `own` has fenced. It then continues the history that the recovery ended, whatever
- * its epoch. Its epoch can be the higher one if an operator has forced both sides of a network partition.
+ * True if `other` has a member that `own` has abandoned. It then continues the history that the recovery ended,
+ * whatever its epoch. Its epoch can be the higher one if an operator has forced both sides of a network partition.
  */
 export const isRival = (own: Configuration, other: Configuration): boolean =>
-  own.recovery !== undefined && other.members.some(({ storeId }) => isFenced(own, storeId))
+  own.recovery !== undefined && other.members.some(({ storeId }) => isAbandoned(own, storeId))
 
-/** The error with which a process stops when it learns that its store is fenced. */
-export function fencedError({ members }: Configuration, store: StoreId): MembershipError {
+/** The error with which a process stops when it learns that its store is abandoned. */
+export function abandonedError({ members }: Configuration, store: StoreId): MembershipError {
   return new MembershipError(
     'MEMBERSHIP_JOIN_REFUSED',
     `Store ${store} was ${REFUSAL_PHRASES.abandonedStore}, and the cluster has continued without it at ` +

@@ -27,7 +27,7 @@ import {
   type StoreId,
   type Update
 } from '../model/configuration.ts'
-import { FENCED_MAX } from '../model/recovery.ts'
+import { ABANDONED_MAX } from '../model/recovery.ts'
 
 /** Maximum number of members in a configuration. */
 export const MEMBERS_MAX = 100_000
@@ -116,7 +116,7 @@ export const cut: wire.Schema<Cut> = refine(
   'a cut is empty'
 )
 
-const stores = list(object({ storeId: id<StoreId>(), address }), FENCED_MAX)
+const stores = list(object({ storeId: id<StoreId>(), address }), ABANDONED_MAX)
 
 export const configuration: wire.Schema<Configuration> = object({
   clusterId: id<ClusterId>(),

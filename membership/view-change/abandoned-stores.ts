@@ -1,17 +1,17 @@
 /**
- * Looks for fenced stores that have come back, and sends them the configuration, which makes them stop (rule M17).
+ * Looks for abandoned stores that have come back, and sends them the configuration, which makes them stop (rule M17).
  *
  * A returning process normally contacts the survivors by itself. It does not if the survivors have moved, or if the
  * lost members have formed their old majority behind a network partition and have removed the survivors. So one member
- * keeps probing the addresses of the fenced stores. It also probes the absent voters (rule M19) that were silent during
- * the recovery, because they may have continued the cluster with a lost member. They see the later epoch in the probe,
- * and rejoin.
+ * keeps probing the addresses of the abandoned stores. It also probes the absent voters (rule M19) that were silent
+ * during the recovery, because they may have continued the cluster with a lost member. They see the later epoch in the
+ * probe, and rejoin.
  *
  * Pure: time is an argument.
  */
 import { backoff } from '../base/backoff.ts'
 import type { Address } from '../environment/environment.ts'
-import { isFenced } from '../model/recovery.ts'
+import { isAbandoned } from '../model/recovery.ts'
 import type { View } from '../model/view.ts'
 import type { Mailbox, Peer } from '../protocol/effects.ts'
 import type { ConfigurationSnapshot, ProbeReply } from '../protocol/messages.ts'
@@ -20,7 +20,7 @@ import type { ConfigurationSnapshot, ProbeReply } from '../protocol/messages.ts'
 const PROBE_DELAY_MS = 1000
 const PROBE_DELAY_MAX_MS = 15_000
 
-export class Fence {
+export class AbandonedStores {
   readonly #out: Mailbox
   readonly #snapshot: () => ConfigurationSnapshot
   #view!: View
@@ -61,6 +61,6 @@ export class Fence {
 
   /** Handles the response to a probe of `advance`. */
   replied(peer: Peer, { member }: ProbeReply): void {
-    if (isFenced(this.#view.configuration, member.storeId)) this.#out.reply(peer, this.#snapshot())
+    if (isAbandoned(this.#view.configuration, member.storeId)) this.#out.reply(peer, this.#snapshot())
   }
 }

@@ -211,7 +211,7 @@ function canContinue(reported: readonly ReportedRow[], latest: SurveyRow, lost: 
   const ofLatest = new Map(
     reported.filter(({ row }) => compareGroups(row, latest) === 0).map(({ from, row }) => [from, row])
   )
-  // A fenced group never serves again, however many of its members are left.
+  // A superseded group never serves again, however many of its members are left.
   for (const { forcedTo } of ofLatest.values()) if (forcedTo !== undefined && lost.has(forcedTo)) return false
   const left = latest.members.filter(member => !lost.has(member))
   if (left.length < majorityOf(latest.members.length)) return false

@@ -117,7 +117,7 @@ export function awaitedQuorum(
 }
 
 export function conditionOf(replica: Replica): ReplicaCondition {
-  if (!replica.isMember || replica.state.fenced) return 'none'
+  if (!replica.isMember || replica.state.superseded) return 'none'
   if (replica.leader?.serving === true) return 'leading'
   if (!replica.hasBase) return 'empty'
   if (replica.state.mayLackEntries) return 'doubted'
@@ -131,8 +131,8 @@ export function summarizeReplicas(replicas: ReadonlyMap<number, Replica>): Repli
   const entries: ReplicaSummaryEntry[] = []
   for (const [partition, replica] of replicas) {
     const { group, state } = replica
-    // A fenced group has been superseded by a forced recovery.
-    if (group === undefined || state.fenced) continue
+    // A forced recovery has ended a superseded group.
+    if (group === undefined || state.superseded) continue
     const condition = conditionOf(replica)
     const followers = condition === 'leading' ? replica.leader!.members : undefined
     const { forced = 0, generation, members } = group
@@ -172,11 +172,11 @@ export function surveyRows(
     const partition = index as PartitionIndex
     const replica = replicas.get(partition)
     const [group, force] = [replica?.group, forced.get(partition)]
-    const isFenced = group !== undefined && force !== undefined && force.epoch > (group.forced ?? 0)
+    const isSuperseded = group !== undefined && force !== undefined && force.epoch > (group.forced ?? 0)
     return {
       partition,
       ...(replica === undefined ? { generation: -1, forced: 0, members: [], copy: null } : replicaFields(replica)),
-      ...(isFenced && { forcedTo: force.store }),
+      ...(isSuperseded && { forcedTo: force.store }),
       seats: placement.seats(partition),
       former: placement.formerHolders(partition),
       formerEpochs: [...lostEpochs.subarray(offsets[partition], offsets[partition + 1])]

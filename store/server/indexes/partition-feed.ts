@@ -52,7 +52,7 @@ const hex = (key: Uint8Array): string => asBuffer(key).toString('hex')
 /** Returns the data of a replica, unless a forced recovery or damage has made it worthless. */
 export function usableData(host: FeedSource['host'], partition: number): ReplicaData | undefined {
   const state = host.replica(partition)?.state
-  return state?.view === undefined || state.fenced || state.isDamaged ? undefined : state.data
+  return state?.view === undefined || state.superseded || state.isDamaged ? undefined : state.data
 }
 
 export class PartitionFeed {

@@ -89,9 +89,9 @@ export class Election {
 
   /** Returns the presumed leader: the owner of the highest ballot if it is live, otherwise the best member to ask. */
   expected(): StoreId | undefined {
-    const { group, view, highestBallot, fenced } = this.#state
+    const { group, view, highestBallot, superseded } = this.#state
     if (group === undefined || view === undefined) return undefined
-    if (fenced) return view.live.has(view.forced!.store) ? view.forced!.store : undefined
+    if (superseded) return view.live.has(view.forced!.store) ? view.forced!.store : undefined
     const best =
       this.#hasLeader && !this.#declines ? highestBallot.store : whoMayLead(this.#state, { kind: 'request' })[0]
     return best === this.#state.self ? (this.#heir ?? best) : best
@@ -152,7 +152,7 @@ export class Election {
     const state = this.#state
     const { view, highestBallot, self } = state
     if (state.closing.stores.has(self)) return
-    if (state.fenced || this.#host.isLeading || !state.isMember) return
+    if (state.superseded || this.#host.isLeading || !state.isMember) return
     if (!force && this.expected() !== self) return
     if (view === undefined || state.missingMajority() !== undefined || this.isStranded) return
     const epoch = Math.max(view.epoch, highestBallot.epoch)
@@ -252,8 +252,8 @@ export class Election {
    * generation is ending. A poll would most likely bring no news.
    */
   #awaitsTransfers(now: number): boolean {
-    const { data, group, highestBallot, isMember, fenced, options, slowdown } = this.#state
-    if (fenced || !this.#hasLeader || this.#declines || this.#request.kind === 'unanswered') return false
+    const { data, group, highestBallot, isMember, superseded, options, slowdown } = this.#state
+    if (superseded || !this.#hasLeader || this.#declines || this.#request.kind === 'unanswered') return false
     const seen = this.#leader
     const retryMs = options.retryMs * slowdown.factor
     if (seen.kind === 'none' || now - seen.at >= POLL_RETRIES.transferring * retryMs) return false
@@ -299,16 +299,16 @@ export class Election {
    */
   sendRequest(now: number): void {
     if (!this.#needsRequest || this.#awaitsTransfers(now)) return
-    const { group, fenced } = this.#state
-    if (group === undefined || fenced) this.#askSlotHolders(now)
+    const { group, superseded } = this.#state
+    if (group === undefined || superseded) this.#askSlotHolders(now)
     else this.#requestLeader(now, this.#surplus.present ? this.#surplus.ask() : 0)
   }
 
   /** True if no leader is known, the group does not match the latest placement yet, or this replica may be surplus. */
   get #needsRequest(): boolean {
-    const { group, view, highestBallot, self, fenced } = this.#state
+    const { group, view, highestBallot, self, superseded } = this.#state
     if (view === undefined || this.#host.isLeading || !view.live.has(self)) return false
-    if (fenced) return true
+    if (superseded) return true
     // A store has no group if it lost its slot during a transfer, before it learned of any group.
     const isSurplus = this.#surplus.present
     if (isSurplus || group === undefined) return isSurplus
@@ -325,8 +325,8 @@ export class Election {
 
   /** True if a tick would at most poll a live leader for lost news, which can wait. */
   get canDeferTick(): boolean {
-    const { view, fenced, highestBallot, self } = this.#state
-    const isFollowing = view !== undefined && this.#hasLeader && highestBallot.store !== self && !fenced
+    const { view, superseded, highestBallot, self } = this.#state
+    const isFollowing = view !== undefined && this.#hasLeader && highestBallot.store !== self && !superseded
     return (isFollowing && this.#request.kind === 'none' && this.#reliefRank < 0) || this.idle
   }
 
@@ -337,9 +337,9 @@ export class Election {
 
   /** @param releaseId the release id if this store asks whether it may delete its replica, otherwise 0 */
   #requestLeader(now: number, releaseId: number): void {
-    const { highestBallot, self, fenced } = this.#state
+    const { highestBallot, self, superseded } = this.#state
     const to = this.expected()
-    if (to === undefined || to === self || fenced) {
+    if (to === undefined || to === self || superseded) {
       this.#askSlotHolders(now)
       return
     }

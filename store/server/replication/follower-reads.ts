@@ -29,8 +29,8 @@ export class FollowerReads {
   /** Returns false if this replica cannot serve the read. */
   request(request: ReadRequest): boolean {
     if (request.after === undefined) return false
-    const { data, isMember, hasBase, fenced, isDamaged } = this.#state
-    if (fenced || isDamaged || data?.readable !== true || !isMember || !hasBase || data.commit < request.after)
+    const { data, isMember, hasBase, superseded, isDamaged } = this.#state
+    if (superseded || isDamaged || data?.readable !== true || !isMember || !hasBase || data.commit < request.after)
       return false
     const { self, slow } = this.#state
     if (slow.hasSlowDisk === true && whoMayLead(this.#state, { kind: 'relief', of: self }).length > 0) return false

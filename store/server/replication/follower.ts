@@ -62,8 +62,8 @@ export class Follower {
    * or generation may have invalidated them.
    */
   #follows(generation: number, ballot: Ballot): boolean {
-    const { group, promised, fenced } = this.#state
-    return !fenced && group?.generation === generation && compareBallots(promised, ballot) === 0
+    const { group, promised, superseded } = this.#state
+    return !superseded && group?.generation === generation && compareBallots(promised, ballot) === 0
   }
 
   /**

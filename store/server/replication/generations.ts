@@ -13,12 +13,12 @@
  * of a lost write is never confused with a later one. The new log has no operation ids, so a retry of an earlier write
  * fails with an unknown outcome.
  *
- * Every other replica is *fenced*: it does not serve, follow or lead until it learns of a group that descends from the
- * force. It then discards its uncommitted entries and needs a full transfer, because no delta spans the gap in the
+ * Every other replica is *superseded*: it does not serve, follow or lead until it learns of a group that descends from
+ * the force. It then discards its uncommitted entries and needs a full transfer, because no delta spans the gap in the
  * indexes. Its old data stays on disk, unread, until the transfer replaces it. If the chosen store is lost before then,
  * another force can choose this replica.
  *
- * **Restore.** A restore fences all replicas in the same way, but its group has all of the partition's slots. Each
+ * **Restore.** A restore supersedes all replicas in the same way, but its group has all of the partition's slots. Each
  * member discards its data and enters that group independently, as at genesis (rule B8).
  *
  * Pure.
@@ -98,7 +98,7 @@ export class Generations {
     // The whole log is about to count as committed and become readable. Sync it first, or a restart could lose data
     // that was read.
     this.#disk.persist([], () => {
-      if (this.#state.fenced && this.#state.view!.forced!.epoch === force.epoch) this.#continueAlone(now, force)
+      if (this.#state.superseded && this.#state.view!.forced!.epoch === force.epoch) this.#continueAlone(now, force)
     })
   }
 

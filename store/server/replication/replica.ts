@@ -343,7 +343,7 @@ export class Replica implements ReplicaHost {
     }
     if (this.#slot.changeView(view)) changed = true
     if (this.#slot.dataChanged()) changed = true
-    if (state.fenced) this.#generations.applyForce(now, view.forced!, view.genesis)
+    if (state.superseded) this.#generations.applyForce(now, view.forced!, view.genesis)
     this.receiver.viewChanged(view)
     if (changed || disk.hasDeletions) disk.persist([])
     this.#election.leaderChanged()
@@ -436,7 +436,7 @@ export class Replica implements ReplicaHost {
       default:
     }
     const generation = group?.generation ?? -1
-    if (state.fenced && message.generation <= generation) return
+    if (state.superseded && message.generation <= generation) return
     if (message.generation > generation) {
       out.send(from, { kind: 'groupRequest', generation })
       return

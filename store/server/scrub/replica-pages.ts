@@ -202,7 +202,7 @@ export class ReplicaPages {
     const notReady = { kind: 'declined', request, reason: 'is catching up', isFinal: false } as const
     const state = host.replica(partition)?.state
     const data = state?.data
-    const isCurrent = state?.group?.generation === message.generation && state.hasBase && !state.fenced
+    const isCurrent = state?.group?.generation === message.generation && state.hasBase && !state.superseded
     if (!isCurrent || data === undefined || data.commit < message.commit) return notReady
     // A busy receiver always has a batch in flight. Later batches change only keys that the leader tracks.
     if (!data.readable) await host.sync(signal)

@@ -143,7 +143,7 @@ export const ABSENT_VOTER_MUTANTS: readonly Mutant[] = [
     test: STORE
   },
   {
-    name: 'a forced recovery does not fence an abandoned absent voter',
+    name: 'a forced recovery does not exclude an abandoned absent voter',
     rule: 'M19',
     file: 'membership/model/recovery.ts',
     find: ', ...absent.filter(({ storeId }) => abandoned.includes(storeId))]',

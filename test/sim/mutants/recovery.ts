@@ -35,11 +35,11 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
     test: 'test/sim/store/failures/lost-quorum.test.ts'
   },
   {
-    name: 'a fenced node forgets the recovery when it restarts',
+    name: 'an abandoned node forgets the recovery when it restarts',
     rule: 'M17',
     file: 'membership/lifecycle.ts',
-    find: 'storeId !== undefined && isFenced(stored.configuration, storeId)',
-    replace: 'storeId !== undefined && isFenced(stored.configuration, storeId) && stored.configuration.epoch < 0',
+    find: 'storeId !== undefined && isAbandoned(stored.configuration, storeId)',
+    replace: 'storeId !== undefined && isAbandoned(stored.configuration, storeId) && stored.configuration.epoch < 0',
     test: 'test/sim/store/failures/lost-quorum.test.ts'
   },
   {

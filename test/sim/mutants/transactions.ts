@@ -390,7 +390,7 @@ const MUTANTS: readonly Mutant[] = [
     name: 'new locks overtake a waiting scan',
     rule: 'X10',
     file: LOCKS,
-    find: 'if (fence.access.conflictsWith(access)) return true',
+    find: 'if (cordon.access.conflictsWith(access)) return true',
     replace: ';',
     test: SCANS
   },

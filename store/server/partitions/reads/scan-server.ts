@@ -11,7 +11,7 @@
  *    (storage/reads/page-reader.ts).
  *
  * A page cannot cover a partition while a transaction has a write lock in its range, because the transaction may have
- * committed elsewhere (rule X3). A scan that meets a lock fences off its range in all its partitions, which keeps new
+ * committed elsewhere (rule X3). A scan that meets a lock cordons off its range in all its partitions, which keeps new
  * locks out, and returns to the queue once the current locks are gone. It does so once, and never for a stuck lock.
  *
  * A page never shows an overdue value. If the read finds some, their leaders remove them, and the same part of the
@@ -69,7 +69,7 @@ export interface ScanServerComponents {
   readonly requestLease: (peer: StoreId) => void
   /** Gives a replica a read of no keys, which first removes `overdue`. Its response must be passed to `probed`. */
   readonly probe: (partition: number, ticket: Ticket, overdue?: readonly Uint8Array[]) => void
-  /** Gives a replica a tick, so that it handles the requests that a fence held back. */
+  /** Gives a replica a tick, so that it handles the requests that a cordon held back. */
   readonly resume: (partition: number) => void
   readonly readPage: (scan: ScanSpec, source: PageSource) => Promise<PageResult>
   /** Runs disk work, and runs it again after a transient error. Any other error stops the node. */
@@ -104,8 +104,8 @@ interface Scan {
   readonly deadline: number
   /** The range, in the form that lock tables compare. Created when a partition has locks. */
   access?: Access
-  /** By partition, the function that removes the fence. Set once the scan has met a lock. */
-  fences?: Map<number, () => boolean> | undefined
+  /** By partition, the function that removes the cordon. Set once the scan has met a lock. */
+  cordons?: Map<number, () => boolean> | undefined
 }
 
 export class ScanServer {
@@ -309,7 +309,7 @@ export class ScanServer {
       const leader = this.#confirmedLeader(scan, partition)
       return leader !== undefined && isLocked(scan, leader)
     }
-    if (scan.fences !== undefined || !scan.spec.partitions.some(isInTheWay)) return false
+    if (scan.cordons !== undefined || !scan.spec.partitions.some(isInTheWay)) return false
     const leaders = new Map<number, Leader>()
     for (const partition of scan.spec.partitions) {
       const leader = this.#confirmedLeader(scan, partition)
@@ -324,12 +324,12 @@ export class ScanServer {
     const onFree = (): void => {
       if (--awaited === 0) inMicrotask(() => this.#requeue(scan))
     }
-    scan.fences = new Map()
-    for (const [partition, { locks }] of leaders) scan.fences.set(partition, locks.fence(scan.access!, onFree))
+    scan.cordons = new Map()
+    for (const [partition, { locks }] of leaders) scan.cordons.set(partition, locks.cordon(scan.access!, onFree))
     return true
   }
 
-  /** Puts a scan at the front of the queue, because its fences hold back transactions. */
+  /** Puts a scan at the front of the queue, because its cordons hold back transactions. */
   #requeue(scan: Scan): void {
     if (!this.#locked.delete(scan)) return
     scan.cancelTimer?.()
@@ -338,10 +338,10 @@ export class ScanServer {
     this.#startReads(this.#components.clock.now())
   }
 
-  #removeFences({ fences }: Scan): void {
-    if (fences === undefined) return
-    for (const [partition, remove] of fences) if (remove()) this.#components.resume(partition)
-    fences.clear()
+  #removeCordons({ cordons }: Scan): void {
+    if (cordons === undefined) return
+    for (const [partition, remove] of cordons) if (remove()) this.#components.resume(partition)
+    cordons.clear()
   }
 
   async #read(scan: Scan): Promise<void> {
@@ -381,7 +381,7 @@ export class ScanServer {
     const remainingMs = (partition: number, expires: number): number =>
       leaders[partition]!.expiry.remainingMs(expires, now)
     const result = this.#components.readPage(spec, { partitions, dataIds, unapplied, overdueTimes, skips, remainingMs })
-    this.#removeFences(scan)
+    this.#removeCordons(scan)
     const page = await result.catch((error: unknown) => this.#onReadError(scan, error))
     if (page === undefined) return
     const { overdue, ...contents } = page
@@ -403,7 +403,7 @@ export class ScanServer {
     const removing = (scan.removing = new Set(keys.keys()))
     scan.spec = { ...scan.spec, ...upTo(scan.spec, scan.spec.reverse, next) }
     scan.end = next
-    scan.fences = undefined
+    scan.cordons = undefined
     scan.phase = 'removing'
     this.#locked.add(scan)
     scan.cancelTimer = this.#components.clock.setTimer(STUCK_MS, () => {
@@ -430,7 +430,7 @@ export class ScanServer {
 
   #respond(scan: Scan, response: ReplicaResponse): void {
     this.#endConfirming(scan)
-    this.#removeFences(scan)
+    this.#removeCordons(scan)
     this.#waiting.delete(scan.ticket)
     scan.phase = 'done'
     if (!this.#stopped) this.#components.respond(scan.ticket, scan.anchor, response)

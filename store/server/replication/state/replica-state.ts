@@ -408,7 +408,7 @@ export class ReplicaState implements ReplicaContext {
    * True if the partition was forced and this store does not know the resulting group yet. Its data is no longer part
    * of the history, so it does not serve, follow or lead.
    */
-  get fenced(): boolean {
+  get superseded(): boolean {
     return (this.#view?.forced?.epoch ?? 0) > (this.#group?.forced ?? 0)
   }
 

@@ -37,7 +37,7 @@ async function untilRecovered(disaster: Disaster, survivors: readonly number[]):
   })
 }
 
-async function expectFenced(disaster: Disaster, lost: readonly number[]): Promise<void> {
+async function expectAbandoned(disaster: Disaster, lost: readonly number[]): Promise<void> {
   await disaster.until('the lost nodes have stopped', () => lost.every(index => disaster.stopped.has(index)))
   for (const index of lost) {
     expect(disaster.stopped.get(index)).toMatchObject({
@@ -131,7 +131,7 @@ describe('after a random loss of the quorum', () => {
       if (isPartitioned) await simulation.runFor(random.between(0, 25_000))
       await disaster.writeAll()
       network.faults.heal()
-      await expectFenced(disaster, abandoned)
+      await expectAbandoned(disaster, abandoned)
       expect(cluster.nodes.get(survivors[0]!)!.status().configurationId).toBe(configurationId)
       expect(await disaster.rounds()).toEqual(KEYS.map(() => disaster.round))
 
@@ -199,12 +199,12 @@ describe('the lost nodes', () => {
     for (const client of [disaster.client, late]) await disaster.writeAll(client)
 
     simulation.network.faults.heal()
-    await expectFenced(disaster, [1, 2])
+    await expectAbandoned(disaster, [1, 2])
     expect(await disaster.rounds(stray)).toEqual(KEYS.map(() => disaster.round))
     // They remember why, even if no survivor can be reached.
     simulation.network.faults.partition([survivor!], lost)
     for (const index of [1, 2]) disaster.startUnobserved(index)
-    await expectFenced(disaster, [1, 2])
+    await expectAbandoned(disaster, [1, 2])
   })
 
   test.each([
@@ -251,7 +251,7 @@ describe('the lost nodes', () => {
     await simulation.settle(disaster.apply(await disaster.followAdvice(0)))
     expect(disaster.nodes.get(0)!.status().epoch).toBeGreaterThan(epoch + 1000)
     disaster.startUnobserved(1)
-    await expectFenced(disaster, [1])
+    await expectAbandoned(disaster, [1])
     await disaster.writeAll()
   })
 })

@@ -144,7 +144,7 @@ interface LockWaiter {
 }
 
 /** Keeps transactions from locking a range for writing until a scan has taken its page. */
-interface ScanFence {
+interface ScanCordon {
   readonly access: Access
   /** Undefined once it has been called. */
   onFree: (() => void) | undefined
@@ -155,8 +155,8 @@ export class LockTable implements LeaderModule {
   readonly #held = new Set<TransactionLock>()
   readonly #readLocks = new Set<ReadLock>()
   readonly #waiters = new Set<LockWaiter>()
-  readonly #fences = new Set<ScanFence>()
-  /** True if a fence was removed since the last tick. */
+  readonly #cordons = new Set<ScanCordon>()
+  /** True if a cordon was removed since the last tick. */
   #mustResume = false
   #isLoaded = false
   /** The entries up to this index have been compared with the read locks. */
@@ -275,7 +275,7 @@ export class LockTable implements LeaderModule {
 
   /** True if a scan or an older request is waiting for some of these keys. */
   #isAwaited(access: Access, age: number): boolean {
-    for (const fence of this.#fences) if (fence.access.conflictsWith(access)) return true
+    for (const cordon of this.#cordons) if (cordon.access.conflictsWith(access)) return true
     for (const { claim } of this.#waiters)
       if (claim.age < age && claim.access.conflictsWith(access) && !this.isStuck(claim.access)) return true
     return false
@@ -284,15 +284,15 @@ export class LockTable implements LeaderModule {
   /**
    * Grants no new locks that conflict with `access`. Calls `onFree` once the current ones are gone, possibly before it
    * returns, or when the leader drops its waiters. Unlike `wait`, this may be called between the replica's inputs.
-   * @returns a function that removes the fence. If it returns true, requests are waiting and the replica needs a
+   * @returns a function that removes the cordon. If it returns true, requests are waiting and the replica needs a
    * tick.
    */
-  fence(access: Access, onFree: () => void): () => boolean {
-    const fence: ScanFence = { access, onFree }
-    this.#fences.add(fence)
-    if (!this.blocks(access)) notify(fence)
+  cordon(access: Access, onFree: () => void): () => boolean {
+    const cordon: ScanCordon = { access, onFree }
+    this.#cordons.add(cordon)
+    if (!this.blocks(access)) notify(cordon)
     return () => {
-      if (this.#fences.delete(fence) && this.#waiters.size > 0) this.#mustResume = true
+      if (this.#cordons.delete(cordon) && this.#waiters.size > 0) this.#mustResume = true
       return this.#mustResume
     }
   }
@@ -308,7 +308,7 @@ export class LockTable implements LeaderModule {
 
   /** Resumes the oldest first. Waiters that hold locks are always resumed, because they may have to back off now. */
   #resumeWaiters(): void {
-    for (const fence of this.#fences) if (!this.blocks(fence.access)) notify(fence)
+    for (const cordon of this.#cordons) if (!this.blocks(cordon.access)) notify(cordon)
     if (this.#waiters.size === 0 || !this.#isLoaded) return
     for (const waiter of [...this.#waiters].sort((a, b) => a.claim.age - b.claim.age)) {
       const { claim, resume } = waiter
@@ -341,12 +341,12 @@ export class LockTable implements LeaderModule {
   /** Drops all waiters silently. The modules that own their requests hand them back. */
   clear(): void {
     this.#waiters.clear()
-    for (const fence of this.#fences) notify(fence)
+    for (const cordon of this.#cordons) notify(cordon)
   }
 }
 
-function notify(fence: ScanFence): void {
-  const { onFree } = fence
-  fence.onFree = undefined
+function notify(cordon: ScanCordon): void {
+  const { onFree } = cordon
+  cordon.onFree = undefined
   onFree?.()
 }
