@@ -148,7 +148,7 @@ export class ResendBuffer {
   move(received: number, resentFrom: number): Uint8Array[] {
     const duplicates = (this.#received - resentFrom) >>> 0
     if (duplicates > DISTANCE_MAX || this.#acknowledge(received) === undefined)
-      throw new TypeError('reports impossible frame counts for a migration')
+      throw new TypeError('reports impossible frame counts for a socket switch')
     this.#duplicates = duplicates
     this.#lastAckSent = resentFrom
     return Array.from({ length: this.#unackedCount }, () => {

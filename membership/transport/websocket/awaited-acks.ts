@@ -36,7 +36,9 @@ export class AwaitedAcks {
     if (!mayBeResponse) this.#isPeerWaiting = true
   }
 
-  /** Records that all received frames were acknowledged outside a frame: by a pong, or by the hello of a migration. */
+  /**
+   * Records that all received frames were acknowledged outside a frame: by a pong, or by the hello of a socket switch.
+   */
   acknowledged(): void {
     this.#isPeerWaiting = false
   }

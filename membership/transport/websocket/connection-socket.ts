@@ -1,6 +1,6 @@
 /**
  * One WebSocket of a connection. Its events go to a replaceable receiver, so that a stalled connection can take over
- * the WebSocket of a migration attempt (socket-switch.ts).
+ * the WebSocket of a socket switch attempt (socket-switch.ts).
  *
  * Owns the WebSocket.
  */

@@ -3,8 +3,8 @@
  * each direction, messages, and the close.
  *
  * A connection uses one WebSocket at a time (connection-socket.ts). If that stalls, the connection can move to another
- * WebSocket without losing or duplicating a frame (frame-exchange.ts). socket-switch.ts decides when to move, and explains
- * why the connection is not simply closed. peers.ts decides which connection serves which peer.
+ * WebSocket without losing or duplicating a frame (frame-exchange.ts). socket-switch.ts decides when to move, and
+ * explains why the connection is not simply closed. peers.ts decides which connection serves which peer.
  *
  * Owns the socket and the hello timeout.
  */
@@ -135,8 +135,8 @@ export interface ConnectionOrigin {
   readonly dialled?: Address
   /** On the dialling side: the key of a new connection. */
   readonly key?: string
-  /** On the dialling side: the stalled connection, if this is an attempt to migrate it. */
-  readonly migrates?: Connection
+  /** On the dialling side: the stalled connection, if this is an attempt to switch it. */
+  readonly switches?: Connection
   /** Set on the accepting side. */
   readonly accepted?: AcceptedFrom
 }
@@ -154,8 +154,8 @@ export class Connection {
 
   /** A random ID that only the two sides of the connection know. */
   key: string | undefined
-  /** Set if this is only an attempt to migrate that connection. */
-  migrates: Connection | undefined
+  /** Set if this is only an attempt to switch that connection. */
+  switches: Connection | undefined
   /** All addresses that are routed to this connection: the address in the hello, and any aliases that were dialled. */
   readonly addresses = new Set<Address>()
   /** The number of consecutive sweeps without received data. Any received data resets it. */
@@ -204,11 +204,11 @@ export class Connection {
   /** A WebSocket that has closed while messages from it are still waiting. */
   #closedSocket: ConnectionSocket | undefined
 
-  constructor(id: number, owner: ConnectionOwner, { dialled, key, migrates, accepted }: ConnectionOrigin = {}) {
+  constructor(id: number, owner: ConnectionOwner, { dialled, key, switches, accepted }: ConnectionOrigin = {}) {
     this.id = id
     this.dialled = dialled
     this.key = key
-    this.migrates = migrates
+    this.switches = switches
     this.#owner = owner
     this.#accepted = accepted
     this.#frames = new FrameExchange(owner, {
@@ -358,7 +358,7 @@ export class Connection {
   /** The dialling side sends its hello once the peer is authenticated, and the accepting side sends it in response. */
   sendHello(): void {
     this.#hasSentHello = true
-    if (this.migrates !== undefined) this.migrates.#frames.onAcknowledged()
+    if (this.switches !== undefined) this.switches.#frames.onAcknowledged()
     this.#sendHandshakeFrame(encodeHello(this.#owner.hello(this)))
   }
 
@@ -368,7 +368,7 @@ export class Connection {
     this.#socket?.send(frame)
   }
 
-  /** Takes the peer's hello from an attempt to migrate this connection, because the original hello is delayed. */
+  /** Takes the peer's hello from an attempt to switch this connection, because the original hello is delayed. */
   adoptHello(hello: Hello): void {
     this.#skipsHello = true
     this.#onHello(hello)
@@ -544,7 +544,7 @@ export class Connection {
       this.#owner.received.count(0, data.length)
       this.#receiveBeforeHello(data)
     } else {
-      if (this.migrates === undefined) throw new TypeError('sent a message before the handshake was complete')
+      if (this.switches === undefined) throw new TypeError('sent a message before the handshake was complete')
       const move = decodeMove(data)
       this.#owner.received.count(0, data.length)
       this.#owner.onMove(this, move)
@@ -580,7 +580,7 @@ export class Connection {
     else this.#socket?.resume()
   }
 
-  // Stalls and migration
+  // Stalls and socket switch
 
   /** See `FrameExchange.checkStall`. */
   checkStall(now: number, pingsWhenIdle: boolean): boolean {
@@ -642,7 +642,7 @@ export class Connection {
 
   // Closing
 
-  /** Rejects an attempt to migrate an unknown connection. A hello without a frame count tells the peer so. */
+  /** Rejects an attempt to switch an unknown connection. A hello without a frame count tells the peer so. */
   sendHelloAndClose(): void {
     this.sendHello()
     this.#socket?.close()

@@ -232,7 +232,7 @@ export class FrameExchange {
     const awaitedAck = this.#awaitsAck
     const frame = this.#resend.receive(data)
     if (frame === undefined) return []
-    // A client cannot rely on its peer to migrate the connection, and a node must free its replies to idle clients.
+    // A client cannot rely on its peer to switch the connection, and a node must free its replies to idle clients.
     if (isMember && this.#context.address !== undefined) this.#awaited.received(awaitedAck && frame.hasNewAck)
     if (frame.hasNewAck) this.#onAck()
     if (this.#window.received(data.length)) this.#flushRest()
@@ -272,7 +272,7 @@ export class FrameExchange {
     return hasCompleted
   }
 
-  // Stalls and migration
+  // Stalls and socket switch
 
   /**
    * Checks for a stall, and pings the peer if necessary. Must be called again within `ticksUntilCheck`.

@@ -42,7 +42,7 @@ import type { Hello, MoveFrame } from './hello.ts'
 import { type Link, LinkTable } from './link-table.ts'
 import { linger } from './linger.ts'
 import { SendQueue } from '../framing/send-queue.ts'
-import { Migrations } from './socket-switch.ts'
+import { SocketSwitch } from './socket-switch.ts'
 import { TrafficCounter } from './traffic.ts'
 import { setIoTimeout } from '../../environment/io-timeout.ts'
 import type { WebSocketSettings } from './options.ts'
@@ -105,7 +105,7 @@ export class Peers implements ConnectionOwner {
   /** See `Transport.onWork`. */
   onWork: (() => void) | undefined
   readonly #flushes = new FlushSchedule()
-  readonly #migrations: Migrations
+  readonly #socketSwitch: SocketSwitch
   #dialledSockets = 0
   #mismatches = { logged: new Set<string>(), endMs: -Infinity }
   #closed = false
@@ -131,9 +131,9 @@ export class Peers implements ConnectionOwner {
       if (!this.#closed && this.#links.get(address)?.waiting !== undefined) this.#dial(address)
     })
     this.#run = settings.random.id()
-    this.#migrations = new Migrations({
+    this.#socketSwitch = new SocketSwitch({
       address: () => host.address(),
-      dial: (connection, to) => this.#attempt(to, { dialled: to, migrates: connection }),
+      dial: (connection, to) => this.#attempt(to, { dialled: to, switches: connection }),
       forget: attempt => {
         this.#connections.delete(attempt)
       }
@@ -152,7 +152,7 @@ export class Peers implements ConnectionOwner {
 
   /**
    * Closes the connections whose credentials have lapsed. After a change of the secrets, connections between nodes are
-   * migrated, so that they are proved with the new secret before the old secret is removed.
+   * switched, so that they are proved with the new secret before the old secret is removed.
    */
   #audit(): void {
     const { authenticator } = this
@@ -166,7 +166,7 @@ export class Peers implements ConnectionOwner {
           `closed a connection: ${lapse.reason}`
         )
         connection.terminate()
-      } else if (this.#hasOldProof(connection)) this.#migrations.onStalled(connection)
+      } else if (this.#hasOldProof(connection)) this.#socketSwitch.onStalled(connection)
     }
   }
 
@@ -254,7 +254,7 @@ export class Peers implements ConnectionOwner {
   #attempt(to: Address, origin: ConnectionOrigin): Connection {
     const { clock, connectTimeoutMs, frameBytesMax, tls } = this.#settings
     const connection = this.#track(origin)
-    const role = this.#host.address() !== undefined ? 'member' : origin.migrates !== undefined ? 'migration' : 'client'
+    const role = this.#host.address() !== undefined ? 'member' : origin.switches !== undefined ? 'migration' : 'client'
     const handshakeTimeoutMs = connectTimeoutMs * this.#dials.timeoutFactor(to)
     const options: DialOptions = {
       clock,
@@ -281,7 +281,7 @@ export class Peers implements ConnectionOwner {
   }
 
   /**
-   * Checks for stalled connections, and starts migrating them.
+   * Checks for stalled connections, and starts switching them.
    * @returns the maximum number of ticks until the next check
    */
   checkStalls(): number {
@@ -290,11 +290,11 @@ export class Peers implements ConnectionOwner {
     let ticksUntilCheck = PING_TICKS
     for (const connection of this.#checked) if (!connection.needsChecks) this.#checked.delete(connection)
     for (const connection of pingsWhenIdle ? this.#connections : this.#checked) {
-      if (connection.checkStall(now, pingsWhenIdle)) this.#migrations.onStalled(connection)
+      if (connection.checkStall(now, pingsWhenIdle)) this.#socketSwitch.onStalled(connection)
       ticksUntilCheck = Math.min(ticksUntilCheck, connection.ticksUntilCheck(now, pingsWhenIdle))
     }
-    this.#migrations.tick()
-    return this.#migrations.isIdle ? ticksUntilCheck : 1
+    this.#socketSwitch.tick()
+    return this.#socketSwitch.isIdle ? ticksUntilCheck : 1
   }
 
   /** Pings idle connections, and closes connections that have been silent for too long. */
@@ -390,7 +390,7 @@ export class Peers implements ConnectionOwner {
     }
     this.#expected.delete(to)
     const connection = this.#attempt(to, { dialled: to, key: this.#settings.random.id() })
-    this.#migrations.add(connection)
+    this.#socketSwitch.add(connection)
     const link = this.#links.getOrCreate(to)
     link.dial = connection
     link.waiting?.drainInto(connection.queue)
@@ -407,9 +407,9 @@ export class Peers implements ConnectionOwner {
 
   // Connection events
 
-  hello({ dialled, key, migrates }: Connection): Hello {
-    const connection = dialled === undefined ? undefined : (migrates?.key ?? key)
-    return { address: this.#host.address(), run: this.#run, connection, received: migrates?.received }
+  hello({ dialled, key, switches }: Connection): Hello {
+    const connection = dialled === undefined ? undefined : (switches?.key ?? key)
+    return { address: this.#host.address(), run: this.#run, connection, received: switches?.received }
   }
 
   onHello(connection: Connection, hello: Hello): void {
@@ -419,17 +419,17 @@ export class Peers implements ConnectionOwner {
         if (dial.dialled !== undefined && dial.key === hello.connection) dial.isToSelf = true
       return connection.terminate()
     }
-    if (connection.migrates !== undefined) return this.#migrations.onResponse(connection, hello)
+    if (connection.switches !== undefined) return this.#socketSwitch.onResponse(connection, hello)
     const dialled = connection.dialled
     if (dialled === undefined) {
-      if (hello.received !== undefined) return this.#migrations.onOffer(connection, hello)
+      if (hello.received !== undefined) return this.#socketSwitch.onOffer(connection, hello)
       connection.key = hello.connection
     }
     this.#dialEnded(connection)
     if (dialled === undefined && hello.address === undefined) {
       connection.sendHello()
       connection.open()
-      this.#migrations.add(connection)
+      this.#socketSwitch.add(connection)
       this.#clients.add(connection)
       this.#host.emit({ kind: 'opened', address: clientName(connection), connectionId: connection.id })
       return
@@ -468,7 +468,7 @@ export class Peers implements ConnectionOwner {
     superseded?.queue.drainInto(connection.queue)
     if (connection.dialled === undefined) connection.sendHello()
     connection.open()
-    this.#migrations.add(connection)
+    this.#socketSwitch.add(connection)
     this.#addToLink(this.#links.getOrCreate(address), superseded ?? connection, connection)
     if (connection.dialled !== undefined && connection.dialled !== address)
       this.#addToLink(this.#links.getOrCreate(connection.dialled), connection, connection)
@@ -505,15 +505,15 @@ export class Peers implements ConnectionOwner {
   }
 
   onMove(connection: Connection, move: MoveFrame): void {
-    this.#migrations.onMove(connection, move)
+    this.#socketSwitch.onMove(connection, move)
   }
 
   onRecovered(connection: Connection): void {
-    this.#migrations.onRecovered(connection)
+    this.#socketSwitch.onRecovered(connection)
   }
 
   mayMove(connection: Connection): boolean {
-    return !this.#closed && this.#migrations.mayMove(connection)
+    return !this.#closed && this.#socketSwitch.mayMove(connection)
   }
 
   onMessage(connection: Connection, channel: Channel, message: unknown): void {
@@ -533,8 +533,8 @@ export class Peers implements ConnectionOwner {
     this.#connections.delete(connection)
     if (this.#lingering.delete(connection) && this.#lingering.size === 0) this.#onLingerEnd()
     if (this.#closed) return
-    this.#migrations.onEnd(connection)
-    if (connection.migrates !== undefined) return
+    this.#socketSwitch.onEnd(connection)
+    if (connection.switches !== undefined) return
     this.#dialEnded(connection)
     if (connection.isStranger && end.isFailure && !end.isOtherVersion) {
       this.authenticator.refusals.add(

@@ -1,5 +1,5 @@
 /**
- * Migrates stalled connections: opens a second WebSocket beside the stalled socket, and continues on whichever responds
+ * Switches stalled connections: opens a second WebSocket beside the stalled socket, and continues on whichever responds
  * first.
  *
  * When a connection stalls (stall-detector.ts), this side dials the peer again and sends the connection's key. The peer
@@ -19,10 +19,10 @@
  * A stalled connection has one attempt at a time. If the TCP connection opens but gets no response, the peer is
  * suspended or busy, not disconnected, so each further attempt gets a longer timeout.
  *
- * An attempt is authenticated like a new connection, and must turn out to be the same peer. So a migration also lets
- * two nodes prove a new secret to each other without closing their connection.
+ * An attempt is authenticated like a new connection, and must turn out to be the same peer. So a socket switch also
+ * lets two nodes prove a new secret to each other without closing their connection.
  *
- * Owns the attempts, and the keys of the connections that can be migrated.
+ * Owns the attempts, and the keys of the connections that can be switched.
  */
 import type { Address } from '../../environment/environment.ts'
 import { isSamePeer } from '../access/authenticator.ts'
@@ -47,16 +47,16 @@ const OFFERS_MAX = 8
 /** After waiting this many ticks for a move, this side starts its own attempt too. */
 const OWN_ATTEMPT_TICKS = 12
 
-export interface MigrationsHost {
+export interface SocketSwitchHost {
   /** This transport's own address; undefined if it does not listen. */
   address(): Address | undefined
   /** Starts an attempt to reach the peer of a connection. */
   dial(connection: Connection, to: Address): Connection
-  /** The attempt's WebSocket now belongs to the migrated connection. The attempt emits no further events. */
+  /** The attempt's WebSocket now belongs to the switched connection. The attempt emits no further events. */
   forget(attempt: Connection): void
 }
 
-interface MigrationAttempt {
+interface SwitchAttempt {
   /**
    * The connection object of the attempt. It never opens: its WebSocket is taken over by the stalled connection, or
    * closed.
@@ -66,18 +66,18 @@ interface MigrationAttempt {
   ticks: number
 }
 
-export class Migrations {
-  readonly #host: MigrationsHost
+export class SocketSwitch {
+  readonly #host: SocketSwitchHost
   /** The connections that are open or being dialled, by their key. */
   readonly #byKey = new Map<string, Connection>()
-  /** The attempts that this side dialled, by the connection that they migrate. */
-  readonly #dialled = new Map<Connection, MigrationAttempt>()
+  /** The attempts that this side dialled, by the connection that they switch. */
+  readonly #dialled = new Map<Connection, SwitchAttempt>()
   /**
-   * The attempts that the peer dialled and this side accepted, oldest first, by the connection that they migrate. The
+   * The attempts that the peer dialled and this side accepted, oldest first, by the connection that they switch. The
    * newest need not be the one that the peer uses: the hello of an attempt that it has abandoned may arrive last.
    * Invariant: no list is empty.
    */
-  readonly #offered = new Map<Connection, readonly MigrationAttempt[]>()
+  readonly #offered = new Map<Connection, readonly SwitchAttempt[]>()
   /** The timeout of the next attempt in ticks, for connections whose last attempt got no response. */
   readonly #responseTicks = new WeakMap<Connection, number>()
   /**
@@ -86,7 +86,7 @@ export class Migrations {
    */
   readonly #behindSharedAddress = new WeakSet<Connection>()
 
-  constructor(host: MigrationsHost) {
+  constructor(host: SocketSwitchHost) {
     this.#host = host
   }
 
@@ -142,7 +142,7 @@ export class Migrations {
 
   /** Handles the peer's response to an attempt that this side dialled. */
   onResponse(attempt: Connection, hello: Hello): void {
-    const connection = attempt.migrates!
+    const connection = attempt.switches!
     // A closing connection must not get a new WebSocket, or its end would never be reported.
     if (this.#dialled.get(connection)?.carrier !== attempt || !connection.isOpen) return attempt.terminate()
     if (hello.run !== connection.hello?.run && hello.address !== connection.hello?.address) {
@@ -170,7 +170,7 @@ export class Migrations {
     this.#endOffers(connection)
   }
 
-  #setOffers(connection: Connection, offers: readonly MigrationAttempt[]): void {
+  #setOffers(connection: Connection, offers: readonly SwitchAttempt[]): void {
     if (offers.length === 0) this.#offered.delete(connection)
     else this.#offered.set(connection, offers)
   }
@@ -201,7 +201,7 @@ export class Migrations {
       return
     }
     const offers = [...(this.#offered.get(connection) ?? []), { carrier: attempt, ticks: MOVE_TICKS }]
-    attempt.migrates = connection
+    attempt.switches = connection
     this.#offered.set(connection, offers.slice(-OFFERS_MAX))
     this.#dialled.delete(connection)
     own?.carrier.terminate()
@@ -214,7 +214,7 @@ export class Migrations {
    * @throws {TypeError} if its counts do not fit the connection
    */
   onMove(attempt: Connection, move: MoveFrame): void {
-    const connection = attempt.migrates!
+    const connection = attempt.switches!
     const offers = this.#offered.get(connection) ?? []
     const position = offers.findIndex(({ carrier }) => carrier === attempt)
     if (position < 0 || !connection.isOpen) return attempt.terminate()
@@ -230,14 +230,14 @@ export class Migrations {
 
   /** Cleans up after a connection or an attempt has closed. */
   onEnd(connection: Connection): void {
-    const { migrates, key } = connection
-    if (migrates !== undefined) {
-      const offers = this.#offered.get(migrates) ?? []
+    const { switches, key } = connection
+    if (switches !== undefined) {
+      const offers = this.#offered.get(switches) ?? []
       const others = offers.filter(({ carrier }) => carrier !== connection)
-      if (this.#dialled.get(migrates)?.carrier === connection) this.#dialled.delete(migrates)
-      else if (others.length < offers.length) this.#setOffers(migrates, others)
+      if (this.#dialled.get(switches)?.carrier === connection) this.#dialled.delete(switches)
+      else if (others.length < offers.length) this.#setOffers(switches, others)
       else return
-      if (!this.mayMove(migrates)) migrates.closeIfDetached()
+      if (!this.mayMove(switches)) switches.closeIfDetached()
       return
     }
     if (key !== undefined && this.#byKey.get(key) === connection) this.#byKey.delete(key)

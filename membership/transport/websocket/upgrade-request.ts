@@ -3,8 +3,8 @@
 /** The only path at which WebSockets are accepted. */
 export const TRANSPORT_PATH = '/transport'
 /**
- * The header that identifies the dialler as a member, a client, or a client that migrates its connection. Near the
+ * The header that identifies the dialler as a member, a client, or a client that switches its connection. Near the
  * connection limit, it decides which sockets are accepted. A dialler without the header counts as a client.
  */
 export const ROLE_HEADER = 'coterie-role'
-export type DialRole = 'member' | 'client' | 'migration'
+export type DialRole = 'member' | 'client' | 'migration' // The wire name of a socket switch.

@@ -182,7 +182,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     name: 'nodes do not prove a new secret on their open connections',
     rule: 'A5',
     file: 'membership/transport/websocket/peers.ts',
-    find: 'if (this.#hasOldProof(connection)) this.#migrations.onStalled(connection)',
+    find: 'if (this.#hasOldProof(connection)) this.#socketSwitch.onStalled(connection)',
     replace: 'connection.authentication = { ...authentication, secrets: authenticator.settings.keyring!.secrets }',
     test: 'test/unit/store/server/access/rotation.test.ts'
   }

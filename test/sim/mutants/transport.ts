@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 
 export const TRANSPORT_MUTANTS: readonly Mutant[] = [
   {
-    name: 'duplicate frames are delivered after a migration',
+    name: 'duplicate frames are delivered after a socket switch',
     rule: 'wire',
     file: 'membership/transport/framing/resend-buffer.ts',
     find: 'this.#duplicates = duplicates\n',
@@ -11,7 +11,7 @@ export const TRANSPORT_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/membership/transport/websocket/socket-switch-races.test.ts'
   },
   {
-    name: 'unacknowledged frames are not resent after a migration',
+    name: 'unacknowledged frames are not resent after a socket switch',
     rule: 'wire',
     file: 'membership/transport/websocket/connection.ts',
     find: 'this.#takeSocket(attempt, this.#frames.move(received, from))',
@@ -83,7 +83,7 @@ export const TRANSPORT_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/membership/transport/websocket/awaited-acks.test.ts'
   },
   {
-    name: 'slow link: the send window stays full after a migration',
+    name: 'slow link: the send window stays full after a socket switch',
     rule: 'wire',
     file: 'membership/transport/websocket/frame-exchange.ts',
     find: 'this.#window = new SendWindow()',

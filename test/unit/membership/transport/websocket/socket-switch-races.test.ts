@@ -1,6 +1,6 @@
 /**
- * The migration of a connection, step by step, against a scripted peer. Its frames are late, duplicated or invalid, or
- * arrive just after the connection has closed.
+ * The socket switch of a connection, step by step, against a scripted peer. Its frames are late, duplicated or invalid,
+ * or arrive just after the connection has closed.
  *
  * Mutations caught: duplicate frames are not skipped; frames are not resent; an attempt continues after the old
  * WebSocket has recovered; both sides move; a hello is mistaken for a frame; a connection closes although the peer may
@@ -303,7 +303,7 @@ test("dials the peer's own address if an attempt reaches another process behind 
   expect(self.links).toEqual(['opened', 'opened'])
 })
 
-test('sends the role of a member, or of a migrating client, with an attempt', async () => {
+test('sends the role of a member, or of a switching client, with an attempt', async () => {
   for (const [options, roles] of [
     [{}, ['member', 'member']],
     [{ listen: undefined as never }, ['client', 'migration']]

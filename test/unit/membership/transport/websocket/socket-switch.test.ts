@@ -89,7 +89,7 @@ describe('a stalled connection', () => {
 
   const numbers = (count: number): number[] => Array.from({ length: count }, (_, index) => index)
 
-  test('migrates without a link event, and delivers every message once and in order', async () => {
+  test('switches without a link event, and delivers every message once and in order', async () => {
     const [a, b] = [await side(), await side()]
     a.transport.send(b.address, CHANNELS.store, 0)
     await until(() => b.received.get(CHANNELS.store)!.length === 1)
@@ -112,7 +112,7 @@ describe('a stalled connection', () => {
     expect(b.links).toEqual([{ kind: 'opened', address: a.address }])
   })
 
-  test('of a client migrates too, and keeps its connection ID', async () => {
+  test('of a client switches too, and keeps its connection ID', async () => {
     const server = await side()
     const user = await client()
     const connections = new Set<number>()
@@ -134,7 +134,7 @@ describe('a stalled connection', () => {
     expect([connections.size, user.links.length, server.links.length]).toEqual([1, 1, 1])
   })
 
-  test('of an idle client migrates, although the node cannot dial the client', async () => {
+  test('of an idle client switches, although the node cannot dial the client', async () => {
     const server = await side()
     const user = await client()
     let push = (): void => {}
@@ -187,7 +187,7 @@ describe('a stalled connection', () => {
   test('delivers each message once and in stream order, under random outages', {
     timeout: 120_000
   }, async () => {
-    let migrations = 0
+    let switches = 0
     for (const seed of seedsToRun(6)) {
       const random = new SeededRandom(seed)
       const [a, b] = [await side(), await side()]
@@ -254,9 +254,9 @@ describe('a stalled connection', () => {
           `seed ${seed}`
         ).toEqual(numbers(sent.get(key)!).map(number => `${key} ${number}`))
       }
-      migrations += a.relay.accepted + b.relay.accepted - user.links.length - 1
+      switches += a.relay.accepted + b.relay.accepted - user.links.length - 1
       for (const resource of open.splice(0)) await resource.close()
     }
-    expect(migrations, 'at least one migration must have happened').toBeGreaterThan(0)
+    expect(switches, 'at least one socket switch must have happened').toBeGreaterThan(0)
   })
 })

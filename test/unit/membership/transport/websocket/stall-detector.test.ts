@@ -61,7 +61,7 @@ describe('StallDetector', () => {
     ])
   })
 
-  test('doubles its timeout for a minute after a migration', () => {
+  test('doubles its timeout for a minute after a socket switch', () => {
     const detector = new StallDetector(0)
     detector.moved(0)
     expect(runChecks(detector, 0, 2 * STALL_TICKS, true)).toEqual([
