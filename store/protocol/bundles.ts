@@ -26,7 +26,7 @@ const WRITES = 5
 const RESPONSES = 6
 const DELETION = -1
 
-/** Maximum size of a bundle of writes. Transports split messages above 128 KiB into segments. */
+/** Maximum size of a bundle of writes. Transports split messages above 128 KiB into fragments. */
 const BUNDLE_BYTES_MAX = 120 * 1024
 /** Maximum size of a load with several writes. A node is silent while it receives one, which must not take long. */
 export const LOAD_BYTES_MAX = 1024 * 1024

@@ -1,8 +1,8 @@
 /**
- * Splits the large messages of one channel into segments, and queues the messages that must wait behind them.
+ * Splits the large messages of one channel into fragments, and queues the messages that must wait behind them.
  *
  * Messages of one stream keep their order, so later messages of that stream wait while other streams overtake them.
- * Several large messages are interleaved segment by segment, up to the number of slots in which the peer reassembles
+ * Several large messages are interleaved fragment by fragment, up to the number of slots in which the peer reassembles
  * them (fragments.ts). Further streams wait for a slot. After each large message a stream goes to the back of that
  * queue, so no stream starves.
  *
@@ -10,9 +10,9 @@
  */
 import { Fifo } from '../../base/fifo.ts'
 import type { FramePart, QueuedMessage } from './frame-codec.ts'
-import { SEGMENT_BYTES, SLOTS, UNSEGMENTED_BYTES_MAX } from './fragments.ts'
+import { FRAGMENT_BYTES, SLOTS, UNFRAGMENTED_BYTES_MAX } from './fragments.ts'
 
-export const isLarge = (message: QueuedMessage): boolean => message.bytes.length > UNSEGMENTED_BYTES_MAX
+export const isLarge = (message: QueuedMessage): boolean => message.bytes.length > UNFRAGMENTED_BYTES_MAX
 
 interface Stream {
   readonly id: number
@@ -25,7 +25,7 @@ interface Stream {
   sent: number
 }
 
-export class Segmenter {
+export class Fragmenter {
   readonly #messageBytesMax: number
   /** Invariant: each stream has queued or announced messages. */
   readonly #streams = new Map<number, Stream>()
@@ -80,7 +80,7 @@ export class Segmenter {
   }
 
   /**
-   * Returns the next segment, or a whole message that waited behind a large message. Undefined if there is nothing to
+   * Returns the next fragment, or a whole message that waited behind a large message. Undefined if there is nothing to
    * send.
    */
   next(): FramePart | undefined {
@@ -92,11 +92,11 @@ export class Segmenter {
     let part: FramePart = message
     if (isLarge(message)) {
       const { slot, sent: offset } = stream
-      stream.sent = Math.min(offset + SEGMENT_BYTES, total)
+      stream.sent = Math.min(offset + FRAGMENT_BYTES, total)
       part = {
         channel: message.channel,
         bytes: message.bytes.subarray(offset, stream.sent),
-        segment: { slot, total, offset }
+        fragment: { slot, total, offset }
       }
       if (stream.sent < total) {
         this.#turn = (this.#turn + 1) % this.#active.length

@@ -1,41 +1,41 @@
 /**
- * The format and reassembly of segments. Large messages are sent in segments, so that more urgent messages can be sent
- * in between.
+ * The format and reassembly of fragments. Large messages are sent in fragments, so that more urgent messages can be
+ * sent in between.
  *
- * A segment consists of a marked channel byte, the slot in which the message is reassembled, the size of the whole
- * message, the offset of the segment, and its bytes. Each channel can have a few large messages in flight, each in its
+ * A fragment consists of a marked channel byte, the slot in which the message is reassembled, the size of the whole
+ * message, the offset of the fragment, and its bytes. Each channel can have a few large messages in flight, each in its
  * own slot. Incomplete messages are lost when the connection closes.
  *
- * Owns the received segments of incomplete messages. Invariant: each channel has at most SLOTS incomplete messages,
+ * Owns the received fragments of incomplete messages. Invariant: each channel has at most SLOTS incomplete messages,
  * with a total size of at most `messageBytesMax`.
  */
 
-/** The bit of the channel byte that marks a part of a frame as a segment. */
-export const SEGMENT = 0x40
+/** The bit of the channel byte that marks a part of a frame as a fragment. */
+export const FRAGMENT = 0x40
 /** Maximum size of a message that is sent whole. */
-export const UNSEGMENTED_BYTES_MAX = 128 * 1024
-/** The number of message bytes in each segment except the last. */
-export const SEGMENT_BYTES = 64 * 1024
-/** The size of a segment's header: the channel byte, the slot, the size of the message and the offset. */
-export const SEGMENT_HEADER_BYTES = 10
+export const UNFRAGMENTED_BYTES_MAX = 128 * 1024
+/** The number of message bytes in each fragment except the last. */
+export const FRAGMENT_BYTES = 64 * 1024
+/** The size of a fragment's header: the channel byte, the slot, the size of the message and the offset. */
+export const FRAGMENT_HEADER_BYTES = 10
 /** Maximum number of large messages in flight per channel. */
 export const SLOTS = 4
 
-/** The header of a segment. */
-export interface SegmentHeader {
+/** The header of a fragment. */
+export interface FragmentHeader {
   readonly slot: number
   readonly total: number
   readonly offset: number
 }
 
-/** Writes the header of a segment, and returns the offset after it. */
-export function writeSegmentHeader(
+/** Writes the header of a fragment, and returns the offset after it. */
+export function writeFragmentHeader(
   frame: Buffer,
   position: number,
   channel: number,
-  { slot, total, offset }: SegmentHeader
+  { slot, total, offset }: FragmentHeader
 ): number {
-  frame[position] = channel | SEGMENT
+  frame[position] = channel | FRAGMENT
   frame[position + 1] = slot
   frame.writeUInt32BE(total, position + 2)
   return frame.writeUInt32BE(offset, position + 6)
@@ -73,28 +73,28 @@ export class Reassembler {
   }
 
   /**
-   * Reads the segment that starts at `start`, and copies its bytes.
+   * Reads the fragment that starts at `start`, and copies its bytes.
    * @param isMember true if the sender is a member. Its message gets all of its memory at once, and is never moved
-   * @returns the offset after it, and the message if this was its last segment
-   * @throws {TypeError} if the segment is invalid, or is not the next segment of the message in its slot
+   * @returns the offset after it, and the message if this was its last fragment
+   * @throws {TypeError} if the fragment is invalid, or is not the next fragment of the message in its slot
    */
   read(
     frame: Uint8Array,
     start: number,
     isMember = false
   ): { readonly end: number; readonly message: Buffer | undefined } {
-    const dataStart = start + SEGMENT_HEADER_BYTES
-    if (dataStart > frame.length) throw new TypeError('a segment header is truncated')
+    const dataStart = start + FRAGMENT_HEADER_BYTES
+    if (dataStart > frame.length) throw new TypeError('a fragment header is truncated')
     const slot = frame[start + 1]!
     const total = readUInt32(frame, start + 2)
     const offset = readUInt32(frame, start + 6)
-    if (slot >= SLOTS) throw new TypeError(`a segment names slot ${slot}, but there are only ${SLOTS}`)
-    const end = dataStart + Math.min(SEGMENT_BYTES, total - offset)
-    if (end > frame.length) throw new TypeError('a segment is truncated')
+    if (slot >= SLOTS) throw new TypeError(`a fragment names slot ${slot}, but there are only ${SLOTS}`)
+    const end = dataStart + Math.min(FRAGMENT_BYTES, total - offset)
+    if (end > frame.length) throw new TypeError('a fragment is truncated')
     const incomplete = offset === 0 ? this.#startMessage(slot, total) : this.#slots[slot]
-    if (incomplete === undefined) throw new TypeError('a segment belongs to a message that has not started')
+    if (incomplete === undefined) throw new TypeError('a fragment belongs to a message that has not started')
     if (incomplete.total !== total || incomplete.received !== offset)
-      throw new TypeError('a segment does not continue the message in its slot')
+      throw new TypeError('a fragment does not continue the message in its slot')
     incomplete.received += end - dataStart
     if (incomplete.received > incomplete.bytes.length)
       grow(incomplete, isMember ? total : Math.min(total, 2 * incomplete.received))
@@ -107,9 +107,9 @@ export class Reassembler {
 
   #startMessage(slot: number, total: number): IncompleteMessage {
     if (this.#slots[slot] !== undefined) throw new TypeError('a message starts in an occupied slot')
-    if (total <= UNSEGMENTED_BYTES_MAX || this.#bytes + total > this.#messageBytesMax) {
+    if (total <= UNFRAGMENTED_BYTES_MAX || this.#bytes + total > this.#messageBytesMax) {
       throw new TypeError(
-        `a segmented message of ${total} bytes is too small, or too large with ${this.#bytes} bytes already in flight`
+        `a fragmented message of ${total} bytes is too small, or too large with ${this.#bytes} bytes already in flight`
       )
     }
     this.#bytes += total

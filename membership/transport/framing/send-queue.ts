@@ -2,8 +2,8 @@
  * The send queue of a connection. It has one queue per channel, and fills size-limited frames from them in channel
  * order. The renewals of leases have a queue of their own, ahead of the rest of the client channel.
  *
- * Large messages are sent in segments (fragmenter.ts), after the small messages of all channels. Segments, bulk messages
- * and medium messages also wait for the send window (send-window.ts).
+ * Large messages are sent in fragments (fragmenter.ts), after the small messages of all channels. Fragments, bulk
+ * messages and medium messages also wait for the send window (send-window.ts).
  *
  * Pure.
  */
@@ -11,8 +11,8 @@ import { CHANNELS, type Channel, RENEWAL_STREAM } from '../../environment/enviro
 import { Fifo } from '../../base/fifo.ts'
 import { DeferredMessages } from './deferred-messages.ts'
 import type { FramePart, QueuedMessage } from './frame-codec.ts'
-import { Segmenter } from './fragmenter.ts'
-import { SEGMENT_HEADER_BYTES, UNSEGMENTED_BYTES_MAX } from './fragments.ts'
+import { Fragmenter } from './fragmenter.ts'
+import { FRAGMENT_HEADER_BYTES, UNFRAGMENTED_BYTES_MAX } from './fragments.ts'
 import { LARGE_FRAME_BYTES } from './send-window.ts'
 
 /** A frame is not filled beyond this size, so that urgent messages do not wait behind a large frame. */
@@ -29,31 +29,31 @@ const SOCKET_BYTES_MARKS: Readonly<Record<Channel, number>> = Object.freeze({
   [CHANNELS.bulk]: 256 * 1024
 })
 
-/** The same limit for segments, so that the small messages of the next turn do not wait behind many segments. */
-const SEGMENTS_MARK = 256 * 1024
+/** The same limit for fragments, so that the small messages of the next turn do not wait behind many fragments. */
+const FRAGMENTS_MARK = 256 * 1024
 
 const CHANNEL_ORDER: readonly Channel[] = Object.values(CHANNELS).sort((a, b) => a - b)
 
-/** The orders in which channels get segments, frame by frame. Each comes first at times, so that none starves. */
-const SEGMENT_ORDERS = [CHANNELS.client, CHANNELS.client, CHANNELS.store, CHANNELS.bulk].map(first => [
+/** The orders in which channels get fragments, frame by frame. Each comes first at times, so that none starves. */
+const FRAGMENT_ORDERS = [CHANNELS.client, CHANNELS.client, CHANNELS.store, CHANNELS.bulk].map(first => [
   ...new Set([CHANNELS.membership, first, ...CHANNEL_ORDER])
 ])
 
 /** True for a message that is sent whole, but paced. Stream 0 is exempt, because it carries most small messages. */
 const isMedium = ({ channel, stream, bytes: { length } }: QueuedMessage): boolean =>
   length > LARGE_FRAME_BYTES &&
-  length <= UNSEGMENTED_BYTES_MAX &&
+  length <= UNFRAGMENTED_BYTES_MAX &&
   stream !== 0 &&
   stream !== RENEWAL_STREAM &&
   (channel === CHANNELS.client || channel === CHANNELS.store)
 
 export interface FrameContents {
   readonly parts: readonly FramePart[]
-  /** The size of the frame, including the channel bytes and segment headers. */
+  /** The size of the frame, including the channel bytes and fragment headers. */
   readonly bytes: number
-  /** The bytes of the segments, and of the small messages that waited behind large messages. */
-  readonly segmentBytes: number
-  /** The bytes that count against the send window: `segmentBytes`, and bulk and medium messages. */
+  /** The bytes of the fragments, and of the small messages that waited behind large messages. */
+  readonly fragmentBytes: number
+  /** The bytes that count against the send window: `fragmentBytes`, and bulk and medium messages. */
   readonly pacedBytes: number
   /** The number of messages that this frame completes. */
   readonly completed: number
@@ -63,10 +63,10 @@ export interface FrameContents {
 interface FrameDraft {
   readonly parts: FramePart[]
   bytes: number
-  segmentBytes: number
+  fragmentBytes: number
   pacedBytes: number
   completed: number
-  /** True once the frame contains the last segment of a message. Nothing may follow that segment. */
+  /** True once the frame contains the last fragment of a message. Nothing may follow that fragment. */
   isClosed: boolean
 }
 
@@ -82,7 +82,7 @@ export class SendQueue {
       : []),
     { channel, queue: this.#queues[channel]! }
   ])
-  readonly #segmenters: Segmenter[]
+  readonly #fragmenters: Fragmenter[]
   readonly #bytesMax: number
   readonly #messageBytesMax: number
   /** Invariant: the unsent bytes of all queued messages, plus one channel byte each; at most bytesMax. */
@@ -93,17 +93,17 @@ export class SendQueue {
   constructor(bytesMax: number, messageBytesMax: number) {
     this.#bytesMax = bytesMax
     this.#messageBytesMax = messageBytesMax
-    this.#segmenters = CHANNEL_ORDER.map(() => new Segmenter(messageBytesMax))
+    this.#fragmenters = CHANNEL_ORDER.map(() => new Fragmenter(messageBytesMax))
   }
 
   get bytes(): number {
     return this.#bytes
   }
 
-  /** Like `bytes`, but a large message counts in full until its last segment is sent. */
+  /** Like `bytes`, but a large message counts in full until its last fragment is sent. */
   get heldBytes(): number {
-    return this.#segmenters.reduce(
-      (sum, segmenter) => (segmenter.hasMessages ? sum + segmenter.sentBytes : sum),
+    return this.#fragmenters.reduce(
+      (sum, fragmenter) => (fragmenter.hasMessages ? sum + fragmenter.sentBytes : sum),
       this.#bytes
     )
   }
@@ -116,35 +116,35 @@ export class SendQueue {
     queue.push(message)
     if (isMedium(message)) this.#deferred[channel]!.announce(stream)
     this.#bytes += bytes.length + 1
-    if (bytes.length > UNSEGMENTED_BYTES_MAX) this.#segmenters[channel]!.announce(stream)
+    if (bytes.length > UNFRAGMENTED_BYTES_MAX) this.#fragmenters[channel]!.announce(stream)
     return true
   }
 
   /** True while a large or medium message of a stream is in flight, which other streams may overtake. */
   isBusy(channel: Channel, stream: number): boolean {
-    return this.#segmenters[channel]!.has(stream) || this.#deferred[channel]!.isBusy(stream)
+    return this.#fragmenters[channel]!.has(stream) || this.#deferred[channel]!.isBusy(stream)
   }
 
   /**
    * Removes and returns the contents of the next frame; undefined if nothing may be sent now.
    * @param socketBytes the number of bytes that the socket still has to write
-   * @param segmentBytesMax no more segments are added once the frame has this many bytes of them
-   * @param roomBytes the room in the send window. The whole messages of each channel, and the segments, may each use
+   * @param fragmentBytesMax no more fragments are added once the frame has this many bytes of them
+   * @param roomBytes the room in the send window. The whole messages of each channel, and the fragments, may each use
    * it, so that none of them starves. Membership messages ignore it.
    */
-  take(socketBytes: number, segmentBytesMax = Infinity, roomBytes = Infinity): FrameContents | undefined {
+  take(socketBytes: number, fragmentBytesMax = Infinity, roomBytes = Infinity): FrameContents | undefined {
     if (this.#bytes === 0) return undefined
-    const draft: FrameDraft = { parts: [], bytes: 0, segmentBytes: 0, pacedBytes: 0, completed: 0, isClosed: false }
+    const draft: FrameDraft = { parts: [], bytes: 0, fragmentBytes: 0, pacedBytes: 0, completed: 0, isClosed: false }
     const isFull = this.#takeSmall(draft, socketBytes, roomBytes)
     this.#bytes -= draft.bytes
-    if (segmentBytesMax > 0 && this.#bytes > 0) {
-      for (const channel of SEGMENT_ORDERS[this.#turn]!) {
-        if (!this.#segmenters[channel]!.hasMessages || draft.isClosed) continue
-        const bytesMax = channel === CHANNELS.membership ? segmentBytesMax : Math.min(segmentBytesMax, roomBytes)
-        this.#takeSegments(draft, channel, socketBytes, bytesMax, isFull)
+    if (fragmentBytesMax > 0 && this.#bytes > 0) {
+      for (const channel of FRAGMENT_ORDERS[this.#turn]!) {
+        if (!this.#fragmenters[channel]!.hasMessages || draft.isClosed) continue
+        const bytesMax = channel === CHANNELS.membership ? fragmentBytesMax : Math.min(fragmentBytesMax, roomBytes)
+        this.#takeFragments(draft, channel, socketBytes, bytesMax, isFull)
       }
     }
-    if (draft.segmentBytes > 0) this.#turn = (this.#turn + 1) % SEGMENT_ORDERS.length
+    if (draft.fragmentBytes > 0) this.#turn = (this.#turn + 1) % FRAGMENT_ORDERS.length
     return draft.bytes === 0 ? undefined : draft
   }
 
@@ -156,7 +156,7 @@ export class SendQueue {
     for (const { channel, queue } of this.#order) {
       // No message is left in the later queues.
       if (draft.bytes === this.#bytes) break
-      const segmenter = this.#segmenters[channel]!
+      const fragmenter = this.#fragmenters[channel]!
       const deferred = this.#deferred[channel]!
       const pacedBytesMax = draft.pacedBytes + roomBytes
       for (let message = queue.peek(); message !== undefined; message = queue.peek()) {
@@ -168,7 +168,7 @@ export class SendQueue {
           deferred.push(queue.shift()!)
           continue
         }
-        if (!(segmenter.hasMessages && segmenter.offer(message))) {
+        if (!(fragmenter.hasMessages && fragmenter.offer(message))) {
           const isPaced = medium || channel === CHANNELS.bulk
           if (isPaced && !hasRoom) break
           const size = message.bytes.length + 1
@@ -186,36 +186,36 @@ export class SendQueue {
   }
 
   /**
-   * Adds segments. Even a full frame gets one segment, so that a steady flow of small messages cannot starve large
-   * messages. The last segment of a message ends the frame, so that the peer decodes only one large message at a time.
+   * Adds fragments. Even a full frame gets one fragment, so that a steady flow of small messages cannot starve large
+   * messages. The last fragment of a message ends the frame, so that the peer decodes only one large message at a time.
    */
-  #takeSegments(
+  #takeFragments(
     draft: FrameDraft,
     channel: Channel,
     socketBytes: number,
-    segmentBytesMax: number,
+    fragmentBytesMax: number,
     isFull: boolean
   ): void {
     const ownMark = SOCKET_BYTES_MARKS[channel]
-    const mark = ownMark === Infinity ? ownMark : Math.min(ownMark, SEGMENTS_MARK)
-    while (!draft.isClosed && draft.segmentBytes < segmentBytesMax) {
-      const isGuaranteed = isFull && draft.segmentBytes === 0
+    const mark = ownMark === Infinity ? ownMark : Math.min(ownMark, FRAGMENTS_MARK)
+    while (!draft.isClosed && draft.fragmentBytes < fragmentBytesMax) {
+      const isGuaranteed = isFull && draft.fragmentBytes === 0
       if (socketBytes + draft.bytes > (isGuaranteed ? ownMark : mark)) return
       if (draft.bytes >= FRAME_BYTES_TARGET && !isGuaranteed) return
-      const part = this.#segmenters[channel]!.next()
+      const part = this.#fragmenters[channel]!.next()
       if (part === undefined) return
       const {
         bytes: { length },
-        segment
+        fragment
       } = part
       draft.parts.push(part)
-      const size = length + (segment === undefined ? 1 : SEGMENT_HEADER_BYTES)
+      const size = length + (fragment === undefined ? 1 : FRAGMENT_HEADER_BYTES)
       draft.bytes += size
-      draft.segmentBytes += size
+      draft.fragmentBytes += size
       draft.pacedBytes += size
       this.#bytes -= length
-      if (segment !== undefined && segment.offset + length < segment.total) continue
-      draft.isClosed = segment !== undefined
+      if (fragment !== undefined && fragment.offset + length < fragment.total) continue
+      draft.isClosed = fragment !== undefined
       this.#bytes--
       draft.completed++
     }
@@ -235,9 +235,9 @@ export class SendQueue {
 
   #drain(take: (message: QueuedMessage) => void): void {
     for (const { channel, queue } of this.#order) {
-      // The segmenter has the older messages of each stream, so they go first.
-      for (const message of this.#segmenters[channel]!.drain()) take(message)
-      this.#segmenters[channel] = new Segmenter(this.#messageBytesMax)
+      // The fragmenter has the older messages of each stream, so they go first.
+      for (const message of this.#fragmenters[channel]!.drain()) take(message)
+      this.#fragmenters[channel] = new Fragmenter(this.#messageBytesMax)
       for (let message = queue.shift(); message !== undefined; message = queue.shift()) take(message)
     }
     for (const deferred of this.#deferred) deferred.forgetAnnounced()

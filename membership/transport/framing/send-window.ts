@@ -16,7 +16,7 @@
  * Pure: time is an argument.
  */
 import { Fifo } from '../../base/fifo.ts'
-import { SEGMENT_BYTES } from './fragments.ts'
+import { FRAGMENT_BYTES } from './fragments.ts'
 
 /** A frame of this size counts as progress. Smaller frames share a ping. */
 export const LARGE_FRAME_BYTES = 16 * 1024
@@ -31,7 +31,7 @@ const BUSY_QUEUE_MS = 1000
 const BATCH_MS = 10
 /** The window is at most this multiple of the bytes that were seen in flight, or in a batch. */
 const GROWTH_MAX = 4
-/** The fraction of time for which a link may idle between segments, before another segment is queued to fill it. */
+/** The fraction of time for which a link may idle between fragments, before another fragment is queued to fill it. */
 const IDLE_SHARE = 1 / 8
 /** A frame is acknowledged as a whole. With few frames in flight, the link would idle between them. */
 const FRAMES_PER_WINDOW = 8
@@ -39,14 +39,14 @@ const FRAMES_PER_WINDOW = 8
 const FAST_PING_BYTES = 1024 * 1024
 /** After a pause of this length the link may have changed, so the window is at most RESTART_BYTES. */
 const PAUSE_MS = 1000
-const RESTART_BYTES = 4 * SEGMENT_BYTES
+const RESTART_BYTES = 4 * FRAGMENT_BYTES
 /** After this time, the shortest round trip is measured again, in case the route has changed. */
 const BASE_AGE_MS = 5000
 /** A new measurement includes the queues of other connections, so it raises the round trip no further than this. */
 const RAISED_BASE_MS_MAX = 300
 /** A peer that paces its data sends a pong after at most this much of it. */
-const PACED_BYTES = 2 * SEGMENT_BYTES
-const CREDIT_BYTES_MAX = 16 * SEGMENT_BYTES
+const PACED_BYTES = 2 * FRAGMENT_BYTES
+const CREDIT_BYTES_MAX = 16 * FRAGMENT_BYTES
 
 interface Ping {
   /** The number of frames before it. It has 32 bits and wraps around. */
@@ -59,8 +59,8 @@ interface Ping {
 
 export class SendWindow {
   readonly #pings = new Fifo<Ping>()
-  /** Invariant: at least SEGMENT_BYTES. */
-  #limitBytes = SEGMENT_BYTES
+  /** Invariant: at least FRAGMENT_BYTES. */
+  #limitBytes = FRAGMENT_BYTES
   /** Invariant: the bytes of all pings, plus `#unpingedBytes`. */
   #inFlightBytes = 0
   /** Invariant: less than FAST_PING_BYTES. They take no room, because no pong would free it. */
@@ -76,7 +76,7 @@ export class SendWindow {
   /** The bytes that have arrived while the next pong was awaited. */
   #receivedBytes = 0
 
-  /** The room for the next frame. Its last segment or message may exceed it. */
+  /** The room for the next frame. Its last fragment or message may exceed it. */
   get roomBytes(): number {
     const creditBytes = Math.max(0, Math.min(CREDIT_BYTES_MAX, this.#receivedBytes - PACED_BYTES))
     const freeBytes = this.#limitBytes + creditBytes - this.#inFlightBytes + this.#unpingedBytes
@@ -156,8 +156,8 @@ export class SendWindow {
   #resize(roundTripMs: number, inFlightBytes: number, ackedBytes: number): void {
     const baseMs = this.#baseMs
     const bytesPerMs = (this.#bytesPerMs = inFlightBytes / roundTripMs)
-    // A segment counts as in flight until all of it has arrived.
-    const spareBytes = Math.min(SEGMENT_BYTES, (bytesPerMs * baseMs) / IDLE_SHARE)
+    // A fragment counts as in flight until all of it has arrived.
+    const spareBytes = Math.min(FRAGMENT_BYTES, (bytesPerMs * baseMs) / IDLE_SHARE)
     const linkBytes = bytesPerMs * (baseMs + QUEUE_MS) + spareBytes
     const busyBytes = Math.min(GROWTH_MAX * this.#batchBytes, bytesPerMs * (baseMs + BUSY_QUEUE_MS))
     // While there is hardly a queue, the window doubles per round trip, as TCP's does.
@@ -166,6 +166,6 @@ export class SendWindow {
     // A low rate without a delay only shows that there was little to send. A delay may come from one lost packet, so
     // the window at most halves per round trip.
     const keptShare = roundTripMs > baseMs + QUEUE_MS ? 1 - ackedBytes / inFlightBytes / 2 : 1
-    this.#limitBytes = Math.max(bytes, keptShare * this.#limitBytes, SEGMENT_BYTES)
+    this.#limitBytes = Math.max(bytes, keptShare * this.#limitBytes, FRAGMENT_BYTES)
   }
 }

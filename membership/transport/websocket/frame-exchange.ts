@@ -22,7 +22,7 @@ import { StallDetector } from './stall-detector.ts'
 import type { TrafficCounter } from './traffic.ts'
 
 /** Approximate maximum bytes of large messages that a connection sends per event loop turn. */
-const SEGMENT_BYTES_PER_TURN = 256 * 1024
+const FRAGMENT_BYTES_PER_TURN = 256 * 1024
 /**
  * After sending this many bytes, a connection pings for an ack, in case the peer sends no frames that would carry one.
  */
@@ -48,7 +48,7 @@ export interface FrameContext {
   readonly clock: Pick<Clock, 'now'>
   readonly stallClock: StallClock
   readonly queueBytesMax: number
-  /** Maximum size of a message, whether it is segmented or not. */
+  /** Maximum size of a message, whether it is fragmented or not. */
   readonly frameBytesMax: number
   readonly sent: TrafficCounter
   readonly received: TrafficCounter
@@ -108,15 +108,15 @@ export class FrameExchange {
    */
   flush(socket: ConnectionSocket, isClosing = false): void {
     const { clock, stallClock, sent, queueBytesMax, frameBytesMax } = this.#context
-    let segmentBytes = SEGMENT_BYTES_PER_TURN
+    let fragmentBytes = FRAGMENT_BYTES_PER_TURN
     for (;;) {
       const contents = this.queue.take(
         socket.bufferedBytes,
-        segmentBytes,
+        fragmentBytes,
         isClosing ? Infinity : this.#window.roomBytes
       )
       if (contents === undefined) break
-      segmentBytes -= contents.segmentBytes
+      fragmentBytes -= contents.fragmentBytes
       const { pacedBytes } = contents
       if (pacedBytes > 0 && this.#window.start(clock.now(), pacedBytes, this.#resend.sent)) this.ping(socket)
       const ackBytes = this.#resend.owesAck ? ACK_BYTES : 0
@@ -140,7 +140,7 @@ export class FrameExchange {
       if (this.#resend.unackedBytes > queueBytesMax + frameBytesMax)
         this.#events.onViolation('does not acknowledge the frames that it reads')
     }
-    if (segmentBytes <= 0) this.#flushRest()
+    if (fragmentBytes <= 0) this.#flushRest()
   }
 
   /**

@@ -2,7 +2,7 @@
  * A change feed: merges the streams of one watch into a queue that has each committed change once, in log order within
  * each partition. Watchers, the HTTP change stream and lock waiters all read from a feed.
  *
- * The guarantee rests on one rule: a segment is accepted only if it starts exactly where the previous segment of its
+ * The guarantee rests on one rule: a span is accepted only if it starts exactly where the previous span of its
  * partition ended. Which node sent it does not matter, because all replicas have the same committed log.
  *
  * Memory is bounded by credit. Streams get more as the consumer takes changes, and none while a full window is queued.
@@ -13,7 +13,7 @@
 import { asBuffer, Fifo } from '../../../membership/base/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import { areEntriesValid, ChangeReader, type CommittedChange } from '../../protocol/packed-changes.ts'
-import { FROM_NOW, SEGMENT_NUMBERS, type Wake, type WatchBatch } from '../../protocol/watch-messages.ts'
+import { FROM_NOW, SPAN_NUMBERS, type Wake, type WatchBatch } from '../../protocol/watch-messages.ts'
 import { type CursorMark, type WatchPlace, WatchProgress, type WatchScope } from './cursor.ts'
 import type { WatchLinks } from '../calls/links.ts'
 import type { ReserveMemory } from './source.ts'
@@ -39,13 +39,13 @@ export interface WakeListener {
   unsubscribed(partitions: readonly number[]): void
 }
 
-interface Segment {
+interface Span {
   readonly index: number
   readonly reader: ChangeReader
   readonly stream: ClientStream
   readonly bytes: number
   readonly loan: Loan | undefined
-  /** Rises if later segments of the partition have no changes. */
+  /** Rises if later spans of the partition have no changes. */
   upTo: number
 }
 
@@ -65,14 +65,14 @@ export class ChangeFeed implements SubscriptionsOwner {
   readonly #subscriptions: Subscriptions
   /** The index of a partition in the scope. */
   readonly #indexOf: (partition: number) => number
-  /** By index in the scope: the position up to which segments have arrived, or FROM_NOW before the first. */
+  /** By index in the scope: the position up to which spans have arrived, or FROM_NOW before the first. */
   readonly #received: Float64Array
   readonly #progress: WatchProgress
   /** Partitions that no node has confirmed yet. */
   readonly #unconfirmed: Set<number>
-  readonly #queue = new Fifo<Segment>()
-  /** By index: the last queued segment. */
-  readonly #lastQueued = new Map<number, Segment>()
+  readonly #queue = new Fifo<Span>()
+  /** By index: the last queued span. */
+  readonly #lastQueued = new Map<number, Span>()
   #queuedBytes = 0
   /** The change that `peek` has returned and `consume` has not taken yet. */
   #head: CommittedChange | undefined
@@ -156,16 +156,16 @@ export class ChangeFeed implements SubscriptionsOwner {
    */
   peek(): CommittedChange | undefined {
     while (this.#head === undefined) {
-      const segment = this.#queue.peek()
-      if (segment === undefined) {
+      const span = this.#queue.peek()
+      if (span === undefined) {
         if (this.#failure !== undefined) throw this.#failure
         return undefined
       }
-      const change = segment.reader.next()
+      const change = span.reader.next()
       // A cursor can point into the middle of an entry.
-      const isNew = segment.reader.readOfEntry > this.#progress.skipOf(segment.index)
+      const isNew = span.reader.readOfEntry > this.#progress.skipOf(span.index)
       if (isNew && this.#isInScope(change.key)) this.#head = change
-      else if (isNew || segment.reader.isEntryComplete) this.#advance(segment, change.seq)
+      else if (isNew || span.reader.isEntryComplete) this.#advance(span, change.seq)
     }
     return this.#head
   }
@@ -182,22 +182,22 @@ export class ChangeFeed implements SubscriptionsOwner {
     this.#advance(this.#queue.peek()!, seq)
   }
 
-  #advance(segment: Segment, seq: number): void {
-    const { index, reader } = segment
+  #advance(span: Span, seq: number): void {
+    const { index, reader } = span
     if (!reader.isEntryComplete) return this.#progress.advance(index, seq - 1, reader.readOfEntry)
-    this.#progress.advance(index, reader.done ? segment.upTo : seq)
-    if (reader.done) this.#dequeue(segment)
+    this.#progress.advance(index, reader.done ? span.upTo : seq)
+    if (reader.done) this.#dequeue(span)
   }
 
-  #dequeue(segment: Segment): void {
+  #dequeue(span: Span): void {
     const hadRoom = this.hasRoom()
     this.#queue.shift()
-    if (this.#lastQueued.get(segment.index) === segment) this.#lastQueued.delete(segment.index)
-    this.#queuedBytes -= segment.bytes
-    segment.stream.consumedBytes += segment.bytes
-    if (segment.loan !== undefined) this.#endLoan(segment.loan)
+    if (this.#lastQueued.get(span.index) === span) this.#lastQueued.delete(span.index)
+    this.#queuedBytes -= span.bytes
+    span.stream.consumedBytes += span.bytes
+    if (span.loan !== undefined) this.#endLoan(span.loan)
     if (!this.hasRoom()) return
-    for (const stream of hadRoom ? [segment.stream] : this.#subscriptions.streams) stream.refill()
+    for (const stream of hadRoom ? [span.stream] : this.#subscriptions.streams) stream.refill()
   }
 
   /** Marks the place after the last consumed change. */
@@ -227,8 +227,8 @@ export class ChangeFeed implements SubscriptionsOwner {
     this.close(failure)
     this.#head = undefined
     this.#lastQueued.clear()
-    for (let segment = this.#queue.shift(); segment !== undefined; segment = this.#queue.shift())
-      if (segment.loan !== undefined) this.#endLoan(segment.loan)
+    for (let span = this.#queue.shift(); span !== undefined; span = this.#queue.shift())
+      if (span.loan !== undefined) this.#endLoan(span.loan)
   }
 
   // Called by the subscriptions
@@ -254,7 +254,7 @@ export class ChangeFeed implements SubscriptionsOwner {
   }
 
   received(stream: ClientStream, batch: WatchBatch): boolean {
-    const isValid = this.#acceptSegments(stream, batch)
+    const isValid = this.#acceptSpans(stream, batch)
     if (isValid && batch.error !== undefined) this.close(new StoreError(batch.error.code, batch.error.message))
     else if (isValid && batch.blocked !== undefined) this.#onBlocked(stream, batch)
     this.#onConfirmation?.()
@@ -263,15 +263,15 @@ export class ChangeFeed implements SubscriptionsOwner {
     return isValid
   }
 
-  #acceptSegments(stream: ClientStream, { segments, entries }: WatchBatch): boolean {
-    if (segments.length % SEGMENT_NUMBERS !== 0) return false
+  #acceptSpans(stream: ClientStream, { segments: spans, entries }: WatchBatch): boolean {
+    if (spans.length % SPAN_NUMBERS !== 0) return false
     const bytes = asBuffer(entries)
     let start = 0
-    for (let at = 0; at < segments.length; at += SEGMENT_NUMBERS) {
-      const partition = segments[at]!
-      const after = segments[at + 1]!
-      const upTo = segments[at + 2]!
-      const end = start + segments[at + 3]!
+    for (let at = 0; at < spans.length; at += SPAN_NUMBERS) {
+      const partition = spans[at]!
+      const after = spans[at + 1]!
+      const upTo = spans[at + 2]!
+      const end = start + spans[at + 3]!
       if (!stream.partitions.has(partition) || after !== this.positionOf(partition)) return false
       if (upTo < 0 || end > bytes.length || (after === FROM_NOW && end > start)) return false
       if (!areEntriesValid(bytes, start, end, after, upTo)) return false
@@ -283,10 +283,10 @@ export class ChangeFeed implements SubscriptionsOwner {
       if (end > start) {
         const loan = this.#loans.get(stream)?.partition === partition ? this.#loans.get(stream) : undefined
         if (loan !== undefined) this.#loans.delete(stream)
-        const segment = { index, reader: new ChangeReader(bytes, start, end), stream, bytes: end - start, loan, upTo }
-        this.#queue.push(segment)
-        this.#lastQueued.set(index, segment)
-        this.#queuedBytes += segment.bytes
+        const span = { index, reader: new ChangeReader(bytes, start, end), stream, bytes: end - start, loan, upTo }
+        this.#queue.push(span)
+        this.#lastQueued.set(index, span)
+        this.#queuedBytes += span.bytes
       } else if (upTo > after) {
         // The cursor must not pass changes that are still queued.
         const last = this.#lastQueued.get(index)

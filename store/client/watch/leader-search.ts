@@ -102,7 +102,7 @@ export class LeaderSearch {
     this.#schedule()
   }
 
-  /** A node has sent a segment of the partition. */
+  /** A node has sent a span of the partition. */
   accepted(partition: number): void {
     const search = this.#searches.size === 0 ? undefined : this.#searches.get(partition)
     if (search?.acceptedAt !== Infinity) return

@@ -81,7 +81,7 @@ export class Subscriptions implements ClientStreamOwner {
     this.#search.lost(unrouted)
   }
 
-  /** A node has sent a segment of the partition. */
+  /** A node has sent a span of the partition. */
   accepted(partition: number): void {
     this.#search.accepted(partition)
   }

@@ -20,7 +20,7 @@ import { type Address, type Channel, CHANNELS, type SeededRandom } from '../../.
 import type { EventOwner, SimulatedEvent } from './event-queue.ts'
 import type { FaultTable, LinkFaults, LinkShape } from './faults.ts'
 import { LinkQueue, type SharedLink } from './link.ts'
-import { UNSEGMENTED_BYTES_MAX } from '../../../membership/transport/index.ts'
+import { UNFRAGMENTED_BYTES_MAX } from '../../../membership/transport/index.ts'
 import { copyAgain, MessageCopier } from './message-copy.ts'
 import { QUEUE_BYTES_MAX, SendBuffer } from './send-buffer.ts'
 
@@ -324,7 +324,7 @@ export class SimulatedNetwork {
     const packet =
       like === undefined ? this.pack(channel, message, stream) : { ...like, message: copyAgain(like.message) }
     this.statistics.sent++
-    if (packet.bytes > UNSEGMENTED_BYTES_MAX) this.statistics.long++
+    if (packet.bytes > UNFRAGMENTED_BYTES_MAX) this.statistics.long++
     this.statistics.bytes += packet.bytes
     if (from.state === 'open') {
       this.#transmit(from, packet)
@@ -430,7 +430,7 @@ export class SimulatedNetwork {
   /** Returns when an unlimited link finishes transmitting a message. Small messages do not wait for large messages. */
   #transmitTime(from: LinkEnd, bytes: number): number {
     const { nowMs } = this.#scheduler
-    if (bytes <= UNSEGMENTED_BYTES_MAX) return nowMs
+    if (bytes <= UNFRAGMENTED_BYTES_MAX) return nowMs
     return (from.largeFreeAtMs = Math.max(nowMs, from.largeFreeAtMs) + bytes / CHUNK_BYTES_PER_MS)
   }
 

@@ -95,8 +95,8 @@ export class SendBuffer<Packet extends Sized> {
       const contents = this.#queue.take(socketBytes, Infinity, this.#window.roomBytes)
       if (contents === undefined) break
       const packets: Packet[] = []
-      for (const { bytes, segment } of contents.parts) {
-        if (segment !== undefined && segment.offset + bytes.length < segment.total) continue
+      for (const { bytes, fragment } of contents.parts) {
+        if (fragment !== undefined && fragment.offset + bytes.length < fragment.total) continue
         packets.push(this.#packets.get(bytes.buffer)!)
         this.#packets.delete(bytes.buffer)
       }

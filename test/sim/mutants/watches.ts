@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 
 export const WATCH_MUTANTS: readonly Mutant[] = [
   {
-    name: 'watch: a watch accepts a segment that leaves a gap',
+    name: 'watch: a watch accepts a span that leaves a gap',
     rule: 'watch',
     file: 'store/client/watch/feed.ts',
     find: '|| after !== this.positionOf(partition)',
@@ -30,7 +30,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     name: 'watch: a resumed watch repeats the start of an entry',
     rule: 'watch',
     file: 'store/client/watch/feed.ts',
-    find: '> this.#progress.skipOf(segment.index)',
+    find: '> this.#progress.skipOf(span.index)',
     replace: '> 0',
     test: 'test/unit/store/client/watch/feed.test.ts'
   },

@@ -6,11 +6,11 @@ import { parseSecrets } from '../../../membership/transport/access/secrets.ts'
 import { decodeClaims, splitToken } from '../../../membership/transport/access/tokens.ts'
 import { FrameDecoder, FrameEncoder } from '../../../membership/transport/framing/frame-codec.ts'
 import {
-  SEGMENT_BYTES,
-  SEGMENT_HEADER_BYTES,
+  FRAGMENT_BYTES,
+  FRAGMENT_HEADER_BYTES,
   SLOTS,
-  UNSEGMENTED_BYTES_MAX,
-  writeSegmentHeader
+  UNFRAGMENTED_BYTES_MAX,
+  writeFragmentHeader
 } from '../../../membership/transport/framing/fragments.ts'
 import { encodeMessage } from '../../../membership/transport/index.ts'
 import { decodeHello, decodeMove, encodeHello, encodeMove } from '../../../membership/transport/websocket/hello.ts'
@@ -107,10 +107,10 @@ const frame = (texts: readonly string[]): Uint8Array =>
     200
   )
 
-function segmentHeader(): unknown {
-  const bytes = Buffer.alloc(SEGMENT_HEADER_BYTES)
-  writeSegmentHeader(bytes, 0, CHANNELS.bulk, { slot: 1, total: 2, offset: 3 })
-  return [bytes, SEGMENT_BYTES, UNSEGMENTED_BYTES_MAX, SLOTS]
+function fragmentHeader(): unknown {
+  const bytes = Buffer.alloc(FRAGMENT_HEADER_BYTES)
+  writeFragmentHeader(bytes, 0, CHANNELS.bulk, { slot: 1, total: 2, offset: 3 })
+  return [bytes, FRAGMENT_BYTES, UNFRAGMENTED_BYTES_MAX, SLOTS]
 }
 
 export const MESSAGES: Readonly<Record<string, Sample>> = {
@@ -121,7 +121,8 @@ export const MESSAGES: Readonly<Record<string, Sample>> = {
   'transport frame': sample(['a probe with the number 1', 'a probe with the number 2'], frame, bytes =>
     new FrameDecoder(1000).decode(bytes).filter(item => typeof item === 'string')
   ),
-  'transport segment': computed(segmentHeader),
+  // The recorded name of a fragment.
+  'transport segment': computed(fragmentHeader),
   'stand-in datagram': sample(
     { kind: 'question', token: 'ab'.repeat(16), ticket: 1, blockedMs: 2 } as const,
     datagram => encodeStandInMessage(datagram, { keys: [key], acceptsUnsigned: false }),

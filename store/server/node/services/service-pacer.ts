@@ -15,7 +15,7 @@ import {
   type Clock,
   type Transport
 } from '../../../../membership/environment/index.ts'
-import { UNSEGMENTED_BYTES_MAX } from '../../../../membership/transport/index.ts'
+import { UNFRAGMENTED_BYTES_MAX } from '../../../../membership/transport/index.ts'
 import { pathName, type ServiceLink } from './service-link.ts'
 
 const MIB = 1024 * 1024
@@ -89,7 +89,7 @@ export class ServicePacer {
   send(link: Pick<ServiceLink, 'address' | 'relay'>, message: PacedMessage): () => void {
     const { clock, transport } = this.#components
     const { address, relay } = link
-    const isLarge = message.bytes > UNSEGMENTED_BYTES_MAX
+    const isLarge = message.bytes > UNFRAGMENTED_BYTES_MAX
     let path = this.#paths.get(pathName(link))
     if (path === undefined) {
       if (!isLarge && relay === undefined && transport.queuedBytes(address) < QUEUED_SMALL_BYTES_MAX) {

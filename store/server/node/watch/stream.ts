@@ -6,13 +6,7 @@
  *
  * Pure.
  */
-import {
-  FROM_NOW,
-  SEGMENT_NUMBERS,
-  SEGMENTS_MAX,
-  type Wake,
-  type WatchBatch
-} from '../../../protocol/watch-messages.ts'
+import { FROM_NOW, SPAN_NUMBERS, SPANS_MAX, type Wake, type WatchBatch } from '../../../protocol/watch-messages.ts'
 import { type EntryChanges, KeyFilter, VALUES_DROPPED } from './entry-changes.ts'
 
 /** A batch takes no further entries once it has this many bytes. */
@@ -51,7 +45,7 @@ export class NodeStream {
   #blocked: WatchBatch['blocked']
   #batchNumber = 0
   // The next batch
-  #segments: number[] = []
+  #spans: number[] = []
   #entries: Uint8Array[] = []
   #bytes = 0
   #released: number[] = []
@@ -83,7 +77,7 @@ export class NodeStream {
   }
 
   get hasBatch(): boolean {
-    return this.#segments.length > 0 || this.isUrgent
+    return this.#spans.length > 0 || this.isUrgent
   }
 
   get hasFailed(): boolean {
@@ -91,7 +85,7 @@ export class NodeStream {
   }
 
   get #isFull(): boolean {
-    return this.#bytes >= BATCH_BYTES_MAX || this.#segments.length >= SEGMENT_NUMBERS * SEGMENTS_MAX
+    return this.#bytes >= BATCH_BYTES_MAX || this.#spans.length >= SPAN_NUMBERS * SPANS_MAX
   }
 
   /** The log index up to which a partition has been scanned. Negative if the stream does not carry the partition. */
@@ -220,12 +214,12 @@ export class NodeStream {
 
   #append(partition: number, seq: number, packed: Uint8Array): void {
     const index = partition - this.#options.firstPartition
-    const segments = this.#segments
-    const last = segments.length - SEGMENT_NUMBERS
-    if (last >= 0 && segments[last] === partition && segments[last + 3]! > 0) {
-      segments[last + 2] = seq
-      segments[last + 3]! += packed.length
-    } else segments.push(partition, this.#reported[index]!, seq, packed.length)
+    const spans = this.#spans
+    const last = spans.length - SPAN_NUMBERS
+    if (last >= 0 && spans[last] === partition && spans[last + 3]! > 0) {
+      spans[last + 2] = seq
+      spans[last + 3]! += packed.length
+    } else spans.push(partition, this.#reported[index]!, seq, packed.length)
     this.#reported[index] = seq
     this.#entries.push(packed)
     this.#bytes += packed.length
@@ -234,7 +228,7 @@ export class NodeStream {
 
   #report(partition: number): void {
     const index = partition - this.#options.firstPartition
-    this.#segments.push(partition, this.#reported[index]!, this.#scanned[index]!, 0)
+    this.#spans.push(partition, this.#reported[index]!, this.#scanned[index]!, 0)
     this.#reported[index] = this.#scanned[index]!
   }
 
@@ -247,12 +241,12 @@ export class NodeStream {
   rewind(): void {
     const rewound = new Set<number>()
     const kept: number[] = []
-    for (let at = 0; at < this.#segments.length; at += SEGMENT_NUMBERS) {
-      const segment = this.#segments.slice(at, at + SEGMENT_NUMBERS)
-      const [partition, after, , bytes] = segment as [number, number, number, number]
+    for (let at = 0; at < this.#spans.length; at += SPAN_NUMBERS) {
+      const span = this.#spans.slice(at, at + SPAN_NUMBERS)
+      const [partition, after, , bytes] = span as [number, number, number, number]
       if (rewound.has(partition)) continue
       if (bytes === 0) {
-        kept.push(...segment)
+        kept.push(...span)
         continue
       }
       rewound.add(partition)
@@ -261,7 +255,7 @@ export class NodeStream {
       this.#scanned[index] = this.#reported[index] = after
       this.#behind.add(partition)
     }
-    this.#segments = kept
+    this.#spans = kept
     this.#usedCredit -= this.#bytes
     this.#entries = []
     this.#bytes = 0
@@ -274,13 +268,13 @@ export class NodeStream {
       kind: 'watchBatch',
       stream: this.#options.id,
       number: this.#batchNumber++,
-      segments: this.#segments,
+      segments: this.#spans,
       entries: entries.length > 1 ? Buffer.concat(entries, this.#bytes) : (entries[0] ?? NO_ENTRIES),
       released: this.#released,
       ...(this.#wakes !== undefined && { wakes: [...this.#wakes.values()] })
     }
     const blocked = this.#isBlockUnreported ? this.#blocked : undefined
-    this.#segments = []
+    this.#spans = []
     this.#entries = []
     this.#bytes = 0
     this.#released = []

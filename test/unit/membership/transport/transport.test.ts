@@ -128,7 +128,7 @@ describe('WebSocket transport: large messages', () => {
     expect(position('other')).toBeLessThan(position(LARGE))
     expect(position('default')).toBeLessThan(position(LARGE))
     expect(position(LARGE)).toBeLessThan(position('behind'))
-    // Only the first half is checked, because later messages may follow the last segment.
+    // Only the first half is checked, because later messages may follow the last fragment.
     expect(Array.from({ length: turns / 2 }, (_, turn) => position(turn)).every(index => index < position(LARGE))).toBe(
       true
     )

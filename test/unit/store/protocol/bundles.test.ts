@@ -4,7 +4,7 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { decodeMessage, encodeMessage } from '../../../../membership/transport/framing/message-codec.ts'
-import { UNSEGMENTED_BYTES_MAX } from '../../../../membership/transport/framing/fragments.ts'
+import { UNFRAGMENTED_BYTES_MAX } from '../../../../membership/transport/framing/fragments.ts'
 import { BundledRemote } from '../../../../store/server/node/handlers/bundled-remote.ts'
 import {
   unpackResponses,
@@ -69,7 +69,7 @@ describe('the encoding', () => {
     [0, 50, 19],
     [1000, 1, 27]
   ])(
-    'keeps every bundle too small to be segmented, with values of %i bytes and %i per write',
+    'keeps every bundle too small to be fragmented, with values of %i bytes and %i per write',
     (bytes, count, messages) => {
       const operations = Array.from(
         { length: count },
@@ -77,7 +77,7 @@ describe('the encoding', () => {
       )
       const sent = encoded(Array.from({ length: 3000 }, (_, index) => writeOf(2 ** 50 + index, operations)))
       expect(sent.length).toBeLessThanOrEqual(1.3 * messages)
-      expect(Math.max(...sent.map(({ length }) => length))).toBeLessThanOrEqual(UNSEGMENTED_BYTES_MAX)
+      expect(Math.max(...sent.map(({ length }) => length))).toBeLessThanOrEqual(UNFRAGMENTED_BYTES_MAX)
     }
   )
 

@@ -1,13 +1,13 @@
 /**
- * Large messages in segments. Each arrives unchanged and in the order of its stream, both sides agree on the limits,
- * and invalid segments are rejected without allocating memory.
+ * Large messages in fragments. Each arrives unchanged and in the order of its stream, both sides agree on the limits,
+ * and invalid fragments are rejected without allocating memory.
  *
  * Mutations caught: a small message overtakes a large message of its stream; a stream is busy only once its large
  * message has left the queue; large messages get no share of full frames; large messages are not interleaved; a stream
  * keeps its slot for its next message; the sender or receiver has no limit on slots or bytes; the receiver never frees
- * bytes; a message takes an occupied slot; a segment's offset or length is not checked; draining a queue reorders a
+ * bytes; a message takes an occupied slot; a fragment's offset or length is not checked; draining a queue reorders a
  * stream; small byte arrays keep a large message in memory; two large messages end in one frame; the values of a large
- * message count towards its frame; the first segment allocates the whole message.
+ * message count towards its frame; the first fragment allocates the whole message.
  */
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
@@ -17,10 +17,10 @@ import { encodeMessage } from '../../../../../membership/transport/framing/messa
 import { FRAME_BYTES_TARGET, SendQueue } from '../../../../../membership/transport/framing/send-queue.ts'
 import {
   Reassembler,
-  SEGMENT_BYTES,
-  SEGMENT_HEADER_BYTES,
+  FRAGMENT_BYTES,
+  FRAGMENT_HEADER_BYTES,
   SLOTS,
-  UNSEGMENTED_BYTES_MAX
+  UNFRAGMENTED_BYTES_MAX
 } from '../../../../../membership/transport/framing/fragments.ts'
 
 const MIB = 1024 * 1024
@@ -49,11 +49,11 @@ class Pipe {
     expect(this.queue.push(channel, encodeMessage(value), stream)).toBe(true)
   }
 
-  step(socketBytes = 0, segmentBytesMax = Infinity): [Channel, unknown][] | undefined {
-    const batch = this.queue.take(socketBytes, segmentBytesMax)
+  step(socketBytes = 0, fragmentBytesMax = Infinity): [Channel, unknown][] | undefined {
+    const batch = this.queue.take(socketBytes, fragmentBytesMax)
     if (batch === undefined) return undefined
     const frame = this.#encoder.encode(batch.parts, batch.bytes)
-    expect(frame.length).toBeLessThan(FRAME_BYTES_TARGET + UNSEGMENTED_BYTES_MAX + 2 * SEGMENT_BYTES)
+    expect(frame.length).toBeLessThan(FRAME_BYTES_TARGET + UNFRAGMENTED_BYTES_MAX + 2 * FRAGMENT_BYTES)
     const values = this.#decoder.decode(frame)
     expect(values.length / 2).toBe(batch.completed)
     return values.flatMap((value, index) =>
@@ -73,8 +73,8 @@ class Pipe {
    * Transfers one frame, and checks that each message is intact and next in its stream.
    * @returns false if there was no frame to send
    */
-  checkedStep(socketBytes = 0, segmentBytesMax = Infinity): boolean {
-    const values = this.step(socketBytes, segmentBytesMax)
+  checkedStep(socketBytes = 0, fragmentBytesMax = Infinity): boolean {
+    const values = this.step(socketBytes, fragmentBytesMax)
     for (const [channel, value] of values ?? []) {
       const { number, stream, bytes } = value as { number: number; stream: number; bytes: Uint8Array }
       expect(`${number} ${bytes.length}`).toBe(this.#expected.get(`${channel} ${stream}`)?.shift())
@@ -92,11 +92,11 @@ class Pipe {
   }
 }
 
-const about = { min: UNSEGMENTED_BYTES_MAX - 100, max: UNSEGMENTED_BYTES_MAX + 100 }
+const about = { min: UNFRAGMENTED_BYTES_MAX - 100, max: UNFRAGMENTED_BYTES_MAX + 100 }
 const sizes = fc.oneof(fc.nat(2000), fc.integer(about), fc.integer({ min: 130_000, max: 500_000 }))
 const step = fc.record({
   socketBytes: fc.constantFrom(0, 0, 0, 200_000, 300_000, 2 * MIB),
-  segmentBytesMax: fc.constantFrom(Infinity, 0, 1, 100_000)
+  fragmentBytesMax: fc.constantFrom(Infinity, 0, 1, 100_000)
 })
 const act = fc.record({
   channel: fc.constantFrom(...channels),
@@ -115,8 +115,8 @@ describe('large messages', () => {
           const pipe = new Pipe(messageBytesMax)
           for (const { channel, bytes, stream, steps } of acts) {
             pipe.sendNumbered(channel, bytes, stream)
-            for (const { socketBytes, segmentBytesMax } of steps) {
-              pipe.checkedStep(socketBytes, segmentBytesMax)
+            for (const { socketBytes, fragmentBytesMax } of steps) {
+              pipe.checkedStep(socketBytes, fragmentBytesMax)
               expect(pipe.incompleteBytes).toBeLessThanOrEqual(channels.length * messageBytesMax)
             }
           }
@@ -135,8 +135,8 @@ describe('large messages', () => {
         const gone = new Set<number>()
         acts.forEach(({ channel, bytes, stream, steps }, index) => {
           first.send(channel, { index, stream, channel, bytes: new Uint8Array(bytes) }, stream)
-          for (const { socketBytes, segmentBytesMax } of steps) {
-            for (const [, value] of first.step(socketBytes, segmentBytesMax) ?? [])
+          for (const { socketBytes, fragmentBytesMax } of steps) {
+            for (const [, value] of first.step(socketBytes, fragmentBytesMax) ?? [])
               gone.add((value as { index: number }).index)
           }
         })
@@ -242,36 +242,36 @@ describe('large messages', () => {
       done = pipe.step(100_000)!.some(([, value]) => (value as Uint8Array).length === MIB)
       expect(frames).toBeLessThan(100)
     }
-    expect(frames).toBe(Math.ceil((MIB + 1) / SEGMENT_BYTES))
+    expect(frames).toBe(Math.ceil((MIB + 1) / FRAGMENT_BYTES))
   })
 
-  test('segments wait for a backlogged socket or the next turn, and bulk segments get no guaranteed share', () => {
+  test('fragments wait for a backlogged socket or the next turn, and bulk fragments get no guaranteed share', () => {
     const pipe = new Pipe()
     pipe.send(client, new Uint8Array(MIB))
     expect(pipe.queue.take(300_000)).toBeUndefined()
     expect(pipe.queue.take(0, 0)).toBeUndefined()
-    expect(pipe.queue.take(0, 1)!.segmentBytes).toBe(SEGMENT_BYTES + SEGMENT_HEADER_BYTES)
+    expect(pipe.queue.take(0, 1)!.fragmentBytes).toBe(FRAGMENT_BYTES + FRAGMENT_HEADER_BYTES)
     const shared = new Pipe()
     shared.send(bulk, new Uint8Array(MIB))
     for (let index = 0; index < 10; index++) shared.send(client, new Uint8Array(FRAME_BYTES_TARGET / 8))
-    expect(shared.queue.take(100_000)!.segmentBytes).toBe(0)
+    expect(shared.queue.take(100_000)!.fragmentBytes).toBe(0)
   })
 })
 
 const header = (channel: number, slot: number, total: number, offset: number): Buffer => {
-  const bytes = Buffer.alloc(SEGMENT_HEADER_BYTES)
+  const bytes = Buffer.alloc(FRAGMENT_HEADER_BYTES)
   bytes[0] = channel | 0x40
   bytes[1] = slot
   bytes.writeUInt32BE(total, 2)
   bytes.writeUInt32BE(offset, 6)
   return bytes
 }
-const segment = (
+const fragment = (
   channel: number,
   slot: number,
   total: number,
   offset = 0,
-  bytes = Math.min(SEGMENT_BYTES, total - offset)
+  bytes = Math.min(FRAGMENT_BYTES, total - offset)
 ): Buffer => Buffer.concat([header(channel, slot, total, offset), Buffer.alloc(bytes)])
 
 describe('the decoder', () => {
@@ -284,94 +284,94 @@ describe('the decoder', () => {
 
   test.each([
     ['with a truncated header', header(2, 0, total, 0).subarray(0, 5)],
-    ['that is truncated', segment(2, 0, total, 0, 10)],
-    ['of a message that is too small for segments', segment(2, 0, UNSEGMENTED_BYTES_MAX)],
-    ['of an empty message', segment(2, 0, 0)],
-    ['of a message above the size limit', segment(2, 0, MIB + 1)],
-    ['of 2^32-1 bytes', segment(2, 0, 2 ** 32 - 1)],
-    ['of a message that never started', segment(2, 0, total, SEGMENT_BYTES)],
-    ['in an unknown slot', segment(2, SLOTS, total)],
-    ['on an unknown channel', segment(9, 0, total)],
-    ['that is marked as a delta', segment(0x80, 0, total)]
-  ])('rejects a segment %s', (_name, bytes) => {
+    ['that is truncated', fragment(2, 0, total, 0, 10)],
+    ['of a message that is too small for fragments', fragment(2, 0, UNFRAGMENTED_BYTES_MAX)],
+    ['of an empty message', fragment(2, 0, 0)],
+    ['of a message above the size limit', fragment(2, 0, MIB + 1)],
+    ['of 2^32-1 bytes', fragment(2, 0, 2 ** 32 - 1)],
+    ['of a message that never started', fragment(2, 0, total, FRAGMENT_BYTES)],
+    ['in an unknown slot', fragment(2, SLOTS, total)],
+    ['on an unknown channel', fragment(9, 0, total)],
+    ['that is marked as a delta', fragment(0x80, 0, total)]
+  ])('rejects a fragment %s', (_name, bytes) => {
     const forged = decoder()
     expect(() => forged.decode(bytes)).toThrow(TypeError)
     expect(forged.incompleteBytes).toBe(0)
   })
 
   test.each([
-    ['with another length', segment(2, 0, total + 1, SEGMENT_BYTES)],
-    ['that is a duplicate', segment(2, 0, total, 0)],
-    ['after a gap', segment(2, 0, total, 2 * SEGMENT_BYTES)],
-    ['beyond the end', segment(2, 0, total, total, 0)],
-    ['of a message on another channel', segment(1, 0, total, SEGMENT_BYTES)],
-    ['in another slot', segment(2, 1, total, SEGMENT_BYTES)]
-  ])('rejects a second segment %s', (_name, bytes) => {
-    const forged = decoder(segment(2, 0, total))
+    ['with another length', fragment(2, 0, total + 1, FRAGMENT_BYTES)],
+    ['that is a duplicate', fragment(2, 0, total, 0)],
+    ['after a gap', fragment(2, 0, total, 2 * FRAGMENT_BYTES)],
+    ['beyond the end', fragment(2, 0, total, total, 0)],
+    ['of a message on another channel', fragment(1, 0, total, FRAGMENT_BYTES)],
+    ['in another slot', fragment(2, 1, total, FRAGMENT_BYTES)]
+  ])('rejects a second fragment %s', (_name, bytes) => {
+    const forged = decoder(fragment(2, 0, total))
     expect(() => forged.decode(bytes)).toThrow(TypeError)
   })
 
   test('limits the number and total size of incomplete messages', () => {
-    const many = decoder(...Array.from({ length: SLOTS }, (_, slot) => segment(2, slot, total)))
-    expect(() => many.decode(segment(2, SLOTS, total))).toThrow(TypeError)
-    const long = decoder(segment(2, 0, 600_000))
-    expect(() => long.decode(segment(2, 1, 600_000))).toThrow(TypeError)
+    const many = decoder(...Array.from({ length: SLOTS }, (_, slot) => fragment(2, slot, total)))
+    expect(() => many.decode(fragment(2, SLOTS, total))).toThrow(TypeError)
+    const long = decoder(fragment(2, 0, 600_000))
+    expect(() => long.decode(fragment(2, 1, 600_000))).toThrow(TypeError)
     expect(long.incompleteBytes).toBe(600_000)
   })
 
-  test('rejects anything after the last segment of a message, including another last segment', () => {
+  test('rejects anything after the last fragment of a message, including another last fragment', () => {
     const valid = encodeMessage(new Uint8Array(total))
     const parts = (slot: number): Buffer[] =>
       [0, 1, 2, 3].map(index =>
         Buffer.concat([
-          header(2, slot, valid.length, index * SEGMENT_BYTES),
-          valid.subarray(index * SEGMENT_BYTES, (index + 1) * SEGMENT_BYTES)
+          header(2, slot, valid.length, index * FRAGMENT_BYTES),
+          valid.subarray(index * FRAGMENT_BYTES, (index + 1) * FRAGMENT_BYTES)
         ])
       )
     const begun = [0, 1].flatMap(slot => parts(slot).slice(0, -1))
     expect(decoder(...begun).decode(parts(0).at(-1)!)).toHaveLength(2)
     expect(() => decoder(...begun).decode(Buffer.concat([0, 1].map(slot => parts(slot).at(-1)!)))).toThrow(
-      'after the last segment'
+      'after the last fragment'
     )
     expect(() => decoder(...begun).decode(Buffer.concat([parts(0).at(-1)!, Buffer.of(2, 1)]))).toThrow(
-      'after the last segment'
+      'after the last fragment'
     )
   })
 
   test("allocates a member's message once", () => {
     const reassembler = new Reassembler(32 * MIB)
-    reassembler.read(segment(2, 0, MIB, 0), 0, true)
+    reassembler.read(fragment(2, 0, MIB, 0), 0, true)
     expect(reassembler.allocatedBytes).toBe(MIB)
   })
 
   test('takes a sender for a member only if it is told so, even without a heap limit', () => {
     const allocated = [true, false].map(isMember => {
       const decoder = new FrameDecoder(32 * MIB)
-      decoder.decode(segment(2, 0, MIB, 0), Infinity, isMember)
+      decoder.decode(fragment(2, 0, MIB, 0), Infinity, isMember)
       return decoder.allocatedBytes
     })
-    expect(allocated).toEqual([MIB, 2 * SEGMENT_BYTES])
+    expect(allocated).toEqual([MIB, 2 * FRAGMENT_BYTES])
   })
 
   test('allocates at most twice the received bytes of an incomplete message', () => {
     const reassembler = new Reassembler(32 * MIB)
     const length = 31 * MIB
-    for (let offset = 0; offset + SEGMENT_BYTES < length; offset += SEGMENT_BYTES) {
-      expect(reassembler.read(segment(2, 0, length, offset), 0).message).toBeUndefined()
-      expect(reassembler.allocatedBytes).toBeLessThanOrEqual(2 * (offset + SEGMENT_BYTES))
+    for (let offset = 0; offset + FRAGMENT_BYTES < length; offset += FRAGMENT_BYTES) {
+      expect(reassembler.read(fragment(2, 0, length, offset), 0).message).toBeUndefined()
+      expect(reassembler.allocatedBytes).toBeLessThanOrEqual(2 * (offset + FRAGMENT_BYTES))
       expect(reassembler.bytes).toBe(length)
     }
-    const { message } = reassembler.read(segment(2, 0, length, length - SEGMENT_BYTES), 0)
+    const { message } = reassembler.read(fragment(2, 0, length, length - FRAGMENT_BYTES), 0)
     expect([message!.length, message!.buffer.byteLength, reassembler.allocatedBytes]).toEqual([length, length, 0])
   })
 
   test('rejects reassembled bytes that are not a message', () => {
     const forged = decoder(
-      segment(2, 0, total),
-      segment(2, 0, total, SEGMENT_BYTES),
-      segment(2, 0, total, 2 * SEGMENT_BYTES)
+      fragment(2, 0, total),
+      fragment(2, 0, total, FRAGMENT_BYTES),
+      fragment(2, 0, total, 2 * FRAGMENT_BYTES)
     )
-    expect(() => forged.decode(segment(2, 0, total, 3 * SEGMENT_BYTES))).toThrow('a reassembled message is invalid')
+    expect(() => forged.decode(fragment(2, 0, total, 3 * FRAGMENT_BYTES))).toThrow('a reassembled message is invalid')
   })
 })
 
@@ -395,7 +395,7 @@ test('does not copy a large byte array, and copies small arrays so that they do 
     true
   ])
   expect(long.buffer.byteLength).toBeLessThan(MIB + 100)
-  for (const bytes of [short, deep]) expect(bytes.buffer.byteLength).toBeLessThan(UNSEGMENTED_BYTES_MAX)
+  for (const bytes of [short, deep]) expect(bytes.buffer.byteLength).toBeLessThan(UNFRAGMENTED_BYTES_MAX)
 })
 
 test('renewals overtake the backlog of the client channel, but not membership messages', () => {

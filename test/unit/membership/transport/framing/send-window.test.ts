@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { CHANNELS } from '../../../../../membership/environment/environment.ts'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
-import { SEGMENT_BYTES } from '../../../../../membership/transport/framing/fragments.ts'
+import { FRAGMENT_BYTES } from '../../../../../membership/transport/framing/fragments.ts'
 import { SendQueue } from '../../../../../membership/transport/framing/send-queue.ts'
 import { SendWindow } from '../../../../../membership/transport/framing/send-window.ts'
 
@@ -11,12 +11,12 @@ interface Path {
   readonly roundTripMs: number
   /** The length of a turn of the sender's event loop. */
   readonly turnMs?: number
-  /** The probability that a packet is lost, which delays its segment and the later ones by a round trip. */
+  /** The probability that a packet is lost, which delays its fragment and the later ones by a round trip. */
   readonly loss?: number
   readonly connections?: number
 }
 
-/** Sends segments for 30 s, and measures the last 20 s. `before` is the path of the first 2 s. */
+/** Sends fragments for 30 s, and measures the last 20 s. `before` is the path of the first 2 s. */
 function saturate(path: Path, before = path): { share: number; queueMs: number } {
   const random = new SeededRandom(1)
   const senders = Array.from({ length: path.connections ?? 1 }, () => ({
@@ -27,20 +27,20 @@ function saturate(path: Path, before = path): { share: number; queueMs: number }
   let [freeAt, busyMs, queueMs] = [0, 0, 0]
   for (let now = 0; now < 30_000; now += path.turnMs ?? 1) {
     const { mbit, roundTripMs, loss = 0 } = now < 2000 ? before : path
-    const segmentMs = SEGMENT_BYTES / mbit / 125
+    const fragmentMs = FRAGMENT_BYTES / mbit / 125
     freeAt = Math.max(now, freeAt)
     for (const sender of senders) {
       const { window, pongs } = sender
       while ((pongs[0]?.at ?? Infinity) <= now) window.acked(now, pongs.shift()!.count)
       while (window.roomBytes > 0) {
-        if (window.start(now, SEGMENT_BYTES, sender.count))
+        if (window.start(now, FRAGMENT_BYTES, sender.count))
           pongs.push({ at: freeAt + roundTripMs, count: sender.count })
         const count = (sender.count = (sender.count + 1) >>> 0)
-        freeAt += segmentMs
-        const trips = random.chance((loss * SEGMENT_BYTES) / 1448) ? 2 : 1
-        if (window.sent(now, SEGMENT_BYTES, count)) pongs.push({ at: freeAt + trips * roundTripMs, count })
+        freeAt += fragmentMs
+        const trips = random.chance((loss * FRAGMENT_BYTES) / 1448) ? 2 : 1
+        if (window.sent(now, FRAGMENT_BYTES, count)) pongs.push({ at: freeAt + trips * roundTripMs, count })
         if (now < 10_000) continue
-        busyMs += segmentMs
+        busyMs += fragmentMs
         queueMs = Math.max(queueMs, freeAt - now)
       }
     }
@@ -56,13 +56,13 @@ test.each<Path>([
   { mbit: 20, roundTripMs: 150, connections: 6 },
   { mbit: 10, roundTripMs: 40, loss: 0.01 },
   { mbit: 2, roundTripMs: 150, loss: 0.01 }
-])('fills the link, with a queue of two segments per connection and 100 ms: %j', path => {
+])('fills the link, with a queue of two fragments per connection and 100 ms: %j', path => {
   const { share, queueMs } = saturate(path)
   expect(share).toBeGreaterThan(0.85)
-  expect(queueMs).toBeLessThan(100 + (2 * (path.connections ?? 1) * SEGMENT_BYTES) / path.mbit / 125)
+  expect(queueMs).toBeLessThan(100 + (2 * (path.connections ?? 1) * FRAGMENT_BYTES) / path.mbit / 125)
 })
 
-test.each([200, 1000])('fills a long link of %i Mbit/s, where segments share pings', mbit => {
+test.each([200, 1000])('fills a long link of %i Mbit/s, where fragments share pings', mbit => {
   expect(saturate({ mbit, roundTripMs: 150 }).share).toBeGreaterThan(0.85)
 })
 
@@ -72,15 +72,15 @@ test('adapts to a route that has become longer', () => {
 
 test('stays open while a busy event loop delays the pongs', () => {
   const window = new SendWindow()
-  let [now, count, segments] = [0, 0, 0]
+  let [now, count, fragments] = [0, 0, 0]
   for (const turnMs of [1, 400, 400, 400]) {
-    for (segments = 0; window.roomBytes > 0; segments++) {
-      window.start(now, SEGMENT_BYTES, count)
-      window.sent(now, SEGMENT_BYTES, ++count)
+    for (fragments = 0; window.roomBytes > 0; fragments++) {
+      window.start(now, FRAGMENT_BYTES, count)
+      window.sent(now, FRAGMENT_BYTES, ++count)
     }
     window.acked((now += turnMs), count)
   }
-  expect(segments).toBeGreaterThan(16)
+  expect(fragments).toBeGreaterThan(16)
 })
 
 test.each([1, 2, 3])('every message is sent, and in the order of its stream, whatever the room (seed %i)', seed => {
@@ -97,10 +97,10 @@ test.each([1, 2, 3])('every message is sent, and in the order of its stream, wha
       unsent.push(bytes.buffer)
       if (stream > 0 && channel !== CHANNELS.bulk && bytes.length > 10) expect(queue.isBusy(channel, stream)).toBe(true)
     }
-    for (const { bytes, segment } of queue.take(0, Infinity, random.pick([0, 0, 0, 1, 100_000]))?.parts ?? []) {
+    for (const { bytes, fragment } of queue.take(0, Infinity, random.pick([0, 0, 0, 1, 100_000]))?.parts ?? []) {
       const lane = lanes.find(({ unsent }) => unsent[0] === bytes.buffer)
       expect(lane).toBeDefined()
-      if (segment === undefined || segment.offset + bytes.length === segment.total) lane!.unsent.shift()
+      if (fragment === undefined || fragment.offset + bytes.length === fragment.total) lane!.unsent.shift()
     }
   }
   expect(queue.bytes).toBe(0)
@@ -110,18 +110,18 @@ test.each([1, 2, 3])('every message is sent, and in the order of its stream, wha
 test("opens while a pong waits behind the peer's unpaced data, but not for the data of a peer that paces", () => {
   const window = new SendWindow()
   window.received(1e6)
-  window.sent(0, SEGMENT_BYTES, 1)
-  window.received(2 * SEGMENT_BYTES)
+  window.sent(0, FRAGMENT_BYTES, 1)
+  window.received(2 * FRAGMENT_BYTES)
   expect(window.roomBytes).toBe(0)
   for (let count = 2; count < 10; count++) {
-    window.received(SEGMENT_BYTES)
+    window.received(FRAGMENT_BYTES)
     expect(window.roomBytes).toBeGreaterThan(0)
-    window.sent(0, SEGMENT_BYTES, count)
+    window.sent(0, FRAGMENT_BYTES, count)
     expect(window.roomBytes).toBe(0)
   }
 })
 
-test("one channel's segments do not starve those of another", () => {
+test("one channel's fragments do not starve those of another", () => {
   const queue = new SendQueue(Infinity, 1e6)
   const channels = [CHANNELS.client, CHANNELS.store, CHANNELS.bulk]
   for (const channel of channels) queue.push(channel, new Uint8Array(1e6), 1)

@@ -137,7 +137,7 @@ describe('a transport', () => {
       }
     ],
     [
-      'a segmented message',
+      'a fragmented message',
       socket => {
         for (let index = 0; index < 8; index++) socket.send(piece(1, 0, 8 * MIB, index * 64 * KIB, 64 * KIB))
       }

@@ -130,11 +130,11 @@ const FAULTS: Record<string, (stream: ScriptedStream, fixture: Fixture) => unkno
     stream.nextNumber++
     stream.send()
   },
-  'a segment leaves a gap': stream => {
+  'a span leaves a gap': stream => {
     stream.positions.set(stream.partition, 5)
     stream.push({ 6: { '{t}wrong': '' } })
   },
-  'a segment repeats an entry': stream => stream.push({ 4: { '{t}wrong': '' } }),
+  'a span repeats an entry': stream => stream.push({ 4: { '{t}wrong': '' } }),
   'an entry is cut off': stream => {
     const entries = packEntries({ 5: { '{t}wrong': 'value' } }).subarray(0, -1)
     stream.send({ segments: [stream.partition, 4, 5, entries.length], entries })

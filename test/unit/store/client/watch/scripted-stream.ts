@@ -88,7 +88,7 @@ export class ScriptedStream {
     this.send({ segments })
   }
 
-  /** Sends one segment, which ends at its last entry unless `upTo` is given. */
+  /** Sends one span, which ends at its last entry unless `upTo` is given. */
   push(entries: Entries, { partition = this.partition, upTo = Number(Object.keys(entries).at(-1)) } = {}): void {
     const bytes = packEntries(entries)
     this.send({ segments: [partition, this.positions.get(partition)!, upTo, bytes.length], entries: bytes })

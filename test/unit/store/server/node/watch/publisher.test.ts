@@ -106,7 +106,7 @@ class Watch {
     this.#node.publisher.serve(this.subscriber)
   }
 
-  /** Describes what has arrived since the last call. A segment of partition 0 reads `1..3 a=1 b`. */
+  /** Describes what has arrived since the last call. A span of partition 0 reads `1..3 a=1 b`. */
   async received(): Promise<string[]> {
     await nextTurn()
     return this.#batches.splice(0).flatMap(({ segments, entries, released, blocked, error }) => {
