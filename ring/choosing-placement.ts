@@ -109,12 +109,12 @@ export function choosingPlacement(options: ChoosingOptions): PlacementStrategy<P
     const step = beginStep(previous, configuration)
     const { draft, records } = step
     const { partitions, replicas } = draft
-    const slots = new Map(
+    const storeIndexes = new Map(
       records.flatMap((record, storeIndex) => (isActive(record) ? [[record.store, storeIndex] as const] : []))
     )
     const stores = Object.freeze(
       configuration.members
-        .filter(({ storeId }) => slots.has(storeId))
+        .filter(({ storeId }) => storeIndexes.has(storeId))
         .map(
           ({ storeId, metadata: { zone, weight, tags = {} } }): AvailableStore =>
             Object.freeze({ storeId, zone, weight, tags })
@@ -140,7 +140,7 @@ export function choosingPlacement(options: ChoosingOptions): PlacementStrategy<P
     for (let index = 0; index < partitions; index++) {
       const partition = index as PartitionIndex
       for (const store of [...chosen(partition), ...base.seats(partition)]) {
-        const storeIndex = slots.get(store)
+        const storeIndex = storeIndexes.get(store)
         if (
           storeIndex !== undefined &&
           draft.held[partition]! < draft.shares.replicas &&

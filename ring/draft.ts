@@ -3,7 +3,8 @@
  * table.
  *
  * A draft contains only stores that are present and have a positive weight. Each change takes O(R) time, regardless of
- * the number of stores and partitions. `table-data.ts` defines the terms *store index* and *seat*.
+ * the number of stores and partitions. `table-data.ts` defines the terms *store index* and *slot*. Public names, such
+ * as `Placement.seats` and `seatBefore`, call a slot a seat.
  *
  * Pure.
  */
@@ -22,7 +23,7 @@ export interface DraftInput {
   readonly seeds: Int32Array
   /** The previous placement's rows, renumbered to the current store indexes. */
   readonly before: Int32Array
-  /** The epoch since which each seat of `before` has been held. */
+  /** The epoch since which each slot of `before` has been held. */
   readonly beforeEpochs: Uint32Array
 }
 
@@ -90,11 +91,11 @@ export class Draft {
   /** Counts a zone's replicas of a partition, ignoring the cell `except`. */
   zoneSeats(partition: number, zone: number, except = EMPTY): number {
     const start = partition * this.replicas
-    let seats = 0
+    let slots = 0
     for (let cell = start; cell < start + this.held[partition]!; cell++) {
-      if (cell !== except && this.zones[this.cells[cell]!] === zone) seats++
+      if (cell !== except && this.zones[this.cells[cell]!] === zone) slots++
     }
-    return seats
+    return slots
   }
 
   /**
@@ -117,8 +118,8 @@ export class Draft {
 
   /** The epoch since which a store has held a partition, or 0 if it did not hold it in the previous placement. */
   seatEpoch(partition: number, storeIndex: number): number {
-    const seat = this.seatBefore(partition, storeIndex)
-    return seat === EMPTY ? 0 : this.#beforeEpochs[seat]!
+    const slot = this.seatBefore(partition, storeIndex)
+    return slot === EMPTY ? 0 : this.#beforeEpochs[slot]!
   }
 
   /** A partition's previous preferred leader, or -1. */

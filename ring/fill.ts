@@ -86,7 +86,7 @@ function claimsOf(draft: Draft, former: FormerHolders, wanted: Int32Array): Clai
 }
 
 /** For each store, the number of replicas that returning stores will take back from it. */
-export function seatsToReturn(draft: Draft, former: FormerHolders): Int32Array {
+export function slotsToReturn(draft: Draft, former: FormerHolders): Int32Array {
   const willing = new Int32Array(draft.counts.length)
   const { floor } = draft.shares
   const claimed = new Int32Array(draft.counts.length)
@@ -106,7 +106,7 @@ export function seatsToReturn(draft: Draft, former: FormerHolders): Int32Array {
  * Unassigns replicas wherever a zone has too many of one partition. This happens when a store's zone or the number of
  * zones changes.
  */
-export function freeCrowdedSeats(draft: Draft, targets: Int32Array): void {
+export function freeCrowdedSlots(draft: Draft, targets: Int32Array): void {
   for (let partition = 0; partition < draft.partitions; partition++) {
     const start = partition * draft.replicas
     for (let index = 0; index < draft.held[partition]!; ) {
@@ -221,11 +221,11 @@ function exchange(draft: Draft, former: FormerHolders): void {
   }
   for (const [index, cell] of fresh.entries()) {
     const other = fresh[mix(index, fresh.length) % fresh.length]!
-    const [storeIndex, otherSlot] = [draft.cells[cell]!, draft.cells[other]!]
+    const [storeIndex, otherIndex] = [draft.cells[cell]!, draft.cells[other]!]
     const [partition, otherPartition] = [draft.partitionOfCell(cell), draft.partitionOfCell(other)]
-    if (storeIndex === otherSlot || partition === otherPartition) continue
-    if (!draft.admits(partition, otherSlot, cell) || !draft.admits(otherPartition, storeIndex, other)) continue
-    draft.replace(cell, otherSlot)
+    if (storeIndex === otherIndex || partition === otherPartition) continue
+    if (!draft.admits(partition, otherIndex, cell) || !draft.admits(otherPartition, storeIndex, other)) continue
+    draft.replace(cell, otherIndex)
     draft.replace(other, storeIndex)
   }
 }

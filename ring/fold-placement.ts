@@ -10,7 +10,7 @@
 import { beginStep, emptyTable, finishStep, type Order, type Step } from './step.ts'
 import type { Draft } from './draft.ts'
 import { encodeTable, decodeTable } from './table-codec.ts'
-import { fill, freeCrowdedSeats, seatsToReturn } from './fill.ts'
+import { fill, freeCrowdedSlots, slotsToReturn } from './fill.ts'
 import { mix } from './hash.ts'
 import { chooseLeaders } from './leaders.ts'
 import { completeOptions, type PlacementOptions, type PlacementStrategy, type Roster } from './placement.ts'
@@ -45,19 +45,19 @@ export const foldPlacement: PlacementStrategy<FoldState> = Object.freeze({
 function advance(step: Step): FoldState {
   const { draft, records, before, former, epoch } = step
   const active = records.map(isActive)
-  for (let seat = 0; seat < before.length; seat++) {
-    const storeIndex = before[seat]!
-    if (storeIndex !== EMPTY && active[storeIndex]!) draft.add(draft.partitionOfCell(seat), storeIndex)
+  for (let slot = 0; slot < before.length; slot++) {
+    const storeIndex = before[slot]!
+    if (storeIndex !== EMPTY && active[storeIndex]!) draft.add(draft.partitionOfCell(slot), storeIndex)
   }
   const targets = chooseTargets(
     draft.shares,
     draft.counts,
-    seatsToReturn(draft, former),
+    slotsToReturn(draft, former),
     draft.zones,
     draft.seeds,
     epoch
   )
-  freeCrowdedSeats(draft, targets)
+  freeCrowdedSlots(draft, targets)
   fill(draft, targets, former)
   return finishStep(step, orderOf(draft, chooseLeaders(draft)))
 }
@@ -72,13 +72,13 @@ export function orderOf(draft: Draft, leaders: Int32Array): Order {
     const start = partition * draft.replicas
     for (let index = 0; index < draft.held[partition]!; index++) {
       const storeIndex = draft.cells[start + index]!
-      const seat = draft.seatBefore(partition, storeIndex)
+      const slot = draft.seatBefore(partition, storeIndex)
       const rank =
         storeIndex === leaders[partition]
           ? -1
-          : seat === EMPTY
+          : slot === EMPTY
             ? draft.cells.length + mix(draft.seeds[storeIndex]!, partition)
-            : seat
+            : slot
       // Rows are short, so insertion sort is fastest.
       let place = index
       while (place > 0 && (ranks[place - 1]! > rank || (ranks[place - 1] === rank && row[place - 1]! > storeIndex))) {

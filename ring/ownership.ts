@@ -98,8 +98,8 @@ function addressesOf(
 
 function hasSameStores({ draft, records }: Step, placement: PlacementTable): boolean {
   for (let partition = 0; partition < draft.partitions; partition++) {
-    const seats = placement.seats(partition as PartitionIndex)
-    if (!draft.row(partition).every(index => seats.includes(records[index]!.store))) return false
+    const slots = placement.seats(partition as PartitionIndex)
+    if (!draft.row(partition).every(index => slots.includes(records[index]!.store))) return false
   }
   return true
 }

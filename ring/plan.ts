@@ -73,14 +73,14 @@ function compare(before: Placement, after: Placement): Plan {
   let leaderChanges = 0
   for (let index = 0; index < after.partitions; index++) {
     const partition = index as PartitionIndex
-    const [old, seats] = [before.seats(partition), after.seats(partition)]
-    if (old[0] !== seats[0]) leaderChanges++
+    const [old, slots] = [before.seats(partition), after.seats(partition)]
+    if (old[0] !== slots[0]) leaderChanges++
     // The common case: this partition gained no store.
-    if (seats.every(store => old.includes(store))) continue
-    const left = old.filter(store => !seats.includes(store))
+    if (slots.every(store => old.includes(store))) continue
+    const left = old.filter(store => !slots.includes(store))
     const epochs = after.seatEpochs(partition)
-    for (const [seat, to] of seats.entries()) {
-      if (!old.includes(to)) moves.push({ partition, from: left.shift(), to, epoch: epochs[seat]! })
+    for (const [slot, to] of slots.entries()) {
+      if (!old.includes(to)) moves.push({ partition, from: left.shift(), to, epoch: epochs[slot]! })
     }
   }
   return Object.freeze({

@@ -22,7 +22,7 @@ interface AugmentingPath {
  * One search for an augmenting path. The graph has three kinds of nodes, numbered in this order:
  * - a store that has one replica too many;
  * - a partition that needs a replica;
- * - a (partition, zone) pair that needs a replica from that zone, called a seat in this class.
+ * - a (partition, zone) pair that needs a replica from that zone, called a slot in this class.
  */
 class Search {
   readonly #draft: Draft
@@ -43,9 +43,9 @@ class Search {
     for (let storeIndex = 0; storeIndex < targets.length; storeIndex++) {
       if (targets[storeIndex] === 0) continue
       const zone = draft.zones[storeIndex]!
-      const slots = this.#unreached.get(zone)
-      if (slots === undefined) this.#unreached.set(zone, [storeIndex])
-      else slots.push(storeIndex)
+      const storeIndexes = this.#unreached.get(zone)
+      if (storeIndexes === undefined) this.#unreached.set(zone, [storeIndex])
+      else storeIndexes.push(storeIndex)
     }
   }
 
@@ -82,10 +82,10 @@ class Search {
     const stores = this.#targets.length
     if (node < stores) return this.#expandStore(node)
     const partition = node - stores
-    if (partition >= this.#draft.partitions) return this.#expandSeat(node)
+    if (partition >= this.#draft.partitions) return this.#expandSlot(node)
     for (const zone of this.#unreached.keys()) {
       if (this.#draft.zoneSeats(partition, zone) < this.#draft.shares.depth)
-        this.#reach(this.#seat(partition, zone), node)
+        this.#reach(this.#slot(partition, zone), node)
     }
     return undefined
   }
@@ -93,15 +93,15 @@ class Search {
   #expandStore(storeIndex: number): undefined {
     for (const cell of this.#draft.cellsOf(storeIndex)) {
       const partition = this.#draft.partitionOfCell(cell)
-      const seat = this.#seat(partition, this.#draft.zones[storeIndex]!)
-      if (this.#draft.seatEpoch(partition, storeIndex) === 0) this.#reach(seat, storeIndex)
-      else this.#costly.push([seat, storeIndex])
+      const slot = this.#slot(partition, this.#draft.zones[storeIndex]!)
+      if (this.#draft.seatEpoch(partition, storeIndex) === 0) this.#reach(slot, storeIndex)
+      else this.#costly.push([slot, storeIndex])
     }
     return undefined
   }
 
-  #expandSeat(node: number): number | undefined {
-    const { partition, zone } = this.#seatOf(node)
+  #expandSlot(node: number): number | undefined {
+    const { partition, zone } = this.#slotOf(node)
     const unreached = this.#unreached.get(zone) ?? []
     const left: number[] = []
     for (const storeIndex of unreached) {
@@ -118,11 +118,11 @@ class Search {
     return undefined
   }
 
-  #seat(partition: number, zone: number): number {
+  #slot(partition: number, zone: number): number {
     return this.#targets.length + this.#draft.partitions + partition * this.#zoneCount + zone
   }
 
-  #seatOf(node: number): { partition: number; zone: number } {
+  #slotOf(node: number): { partition: number; zone: number } {
     const index = node - this.#targets.length - this.#draft.partitions
     const zone = index % this.#zoneCount
     return { partition: (index - zone) / this.#zoneCount, zone }
@@ -130,14 +130,14 @@ class Search {
 
   #trace(end: number): AugmentingPath {
     const stores = this.#targets.length
-    const seats = stores + this.#draft.partitions
+    const slots = stores + this.#draft.partitions
     const change: AugmentingPath = { drops: [], adds: [] }
     for (let node = end; ; ) {
       const parent = this.#parents.get(node)!
       if (parent === node) return change
-      if (node < stores) change.adds.push({ partition: this.#seatOf(parent).partition, storeIndex: node })
-      else if (node >= seats && parent < stores) {
-        const { partition } = this.#seatOf(node)
+      if (node < stores) change.adds.push({ partition: this.#slotOf(parent).partition, storeIndex: node })
+      else if (node >= slots && parent < stores) {
+        const { partition } = this.#slotOf(node)
         change.drops.push(this.#draft.cellsOf(parent).find(cell => this.#draft.partitionOfCell(cell) === partition)!)
       }
       node = parent

@@ -3,7 +3,7 @@
  *
  * The strategy gets a previous placement whose rows already have the new length, and computes an ordinary step from it.
  * Longer rows are padded, so the strategy only adds replicas. Shorter rows keep the holders that give every store its
- * new share within the zone limits, so the default strategy rarely has anything to move. Afterwards, seat epochs and
+ * new share within the zone limits, so the default strategy rarely has anything to move. Afterwards, slot epochs and
  * former holders are restored from the real previous placement (rule R2).
  *
  * Pure.
@@ -34,7 +34,7 @@ export function nextWithReplicas(
   optionChecks.integer(replicas, 'replicas', 1, REPLICAS_MAX)
   const data = dataOf(previous)
   if (replicas === data.replicas) return strategy.next(previous, configuration)
-  const kept = replicas < data.replicas ? new SeatChoice(data, configuration, replicas).choose() : undefined
+  const kept = replicas < data.replicas ? new SlotChoice(data, configuration, replicas).choose() : undefined
   const after = strategy.next(new PlacementTable(withRows(data, replicas, kept)), configuration)
   if (after.replicas !== replicas) {
     throw new RingError(
@@ -46,23 +46,23 @@ export function nextWithReplicas(
   return kept === undefined ? after : withHistory(previous, after)
 }
 
-/** Copies the seats into rows of another length. `kept` marks the seats to copy, if not all of them. */
+/** Copies the slots into rows of another length. `kept` marks the slots to copy, if not all of them. */
 function withRows(data: TableData, replicas: number, kept: Uint8Array | undefined): TableData {
   const seats = new Int32Array(data.partitions * replicas).fill(EMPTY)
   const seatEpochs = new Uint32Array(seats.length)
   for (let partition = 0; partition < data.partitions; partition++) {
     let target = partition * replicas
-    for (let seat = partition * data.replicas; seat < (partition + 1) * data.replicas; seat++) {
-      if (data.seats[seat] === EMPTY || kept?.[seat] === 0) continue
-      seats[target] = data.seats[seat]!
-      seatEpochs[target++] = data.seatEpochs[seat]!
+    for (let slot = partition * data.replicas; slot < (partition + 1) * data.replicas; slot++) {
+      if (data.seats[slot] === EMPTY || kept?.[slot] === 0) continue
+      seats[target] = data.seats[slot]!
+      seatEpochs[target++] = data.seatEpochs[slot]!
     }
   }
   return { ...data, replicas, seats, seatEpochs }
 }
 
 /**
- * Accounts for the seats that the strategy did not see. A store that still holds its partition keeps its seat epoch,
+ * Accounts for the slots that the strategy did not see. A store that still holds its partition keeps its slot epoch,
  * and any other store becomes a former holder.
  */
 function withHistory(previous: PlacementTable, after: PlacementTable): PlacementTable {
@@ -85,28 +85,28 @@ function withHistory(previous: PlacementTable, after: PlacementTable): Placement
   return new PlacementTable({ ...data, seatEpochs, former: former.finish() })
 }
 
-/** Replaces the kept seat `out` of a row with its dropped seat `into`. */
+/** Replaces the kept slot `out` of a row with its dropped slot `into`. */
 interface Swap {
   readonly out: number
   readonly into: number
 }
 
 /**
- * Chooses the seats that stay when rows get shorter. A greedy pass comes close to every store's share, and chains of
+ * Chooses the slots that stay when rows get shorter. A greedy pass comes close to every store's share, and chains of
  * swaps within rows correct the rest.
  */
-class SeatChoice {
+class SlotChoice {
   readonly #partitions: number
   readonly #oldLength: number
   readonly #newLength: number
-  /** The store index in each previous seat. */
+  /** The store index in each previous slot. */
   readonly #stores: Int32Array
   readonly #zones: Int32Array
   readonly #depth: number
   /** Each store's new share, rounded down and up. Both are 0 for a store that is absent or drained. */
   readonly #low: Int32Array
   readonly #high: Int32Array
-  readonly #seatsOf: number[][]
+  readonly #slotsOf: number[][]
   readonly #kept: Uint8Array
   readonly #counts: Int32Array
 
@@ -129,16 +129,16 @@ class SeatChoice {
     this.#depth = depth
     this.#low = floor
     this.#high = floor.map((low, store) => low + Number(numerator[store]! % denominator[store]! !== 0))
-    this.#seatsOf = records.map(() => [])
-    for (const [seat, store] of before.entries()) if (store !== EMPTY) this.#seatsOf[store]!.push(seat)
+    this.#slotsOf = records.map(() => [])
+    for (const [slot, store] of before.entries()) if (store !== EMPTY) this.#slotsOf[store]!.push(slot)
     this.#kept = new Uint8Array(before.length)
     this.#counts = new Int32Array(records.length)
   }
 
-  /** Returns 1 for each previous seat that stays. */
+  /** Returns 1 for each previous slot that stays. */
   choose(): Uint8Array {
     const [counts, low, high] = [this.#counts, this.#low, this.#high]
-    const unvisited = Int32Array.from(this.#seatsOf, seats => seats.length)
+    const unvisited = Int32Array.from(this.#slotsOf, slots => slots.length)
     for (let partition = 0; partition < this.#partitions; partition++) this.#chooseInRow(partition, unvisited)
     for (let store = 0; store < counts.length; store++)
       while (counts[store]! > high[store]! && this.#shift(store, 1, other => counts[other]! < high[other]!));
@@ -147,56 +147,56 @@ class SeatChoice {
     return this.#kept
   }
 
-  /** The occupied seats of a partition. */
+  /** The occupied slots of a partition. */
   #row(partition: number): number[] {
-    const seats = Array.from({ length: this.#oldLength }, (_, index) => partition * this.#oldLength + index)
-    return seats.filter(seat => this.#stores[seat] !== EMPTY)
+    const slots = Array.from({ length: this.#oldLength }, (_, index) => partition * this.#oldLength + index)
+    return slots.filter(slot => this.#stores[slot] !== EMPTY)
   }
 
-  /** True if the store in `seat` may hold replicas, and its zone has room in the row without the seat `instead`. */
-  #fits(row: readonly number[], seat: number, instead = EMPTY): boolean {
+  /** True if the store in `slot` may hold replicas, and its zone has room in the row without the slot `instead`. */
+  #fits(row: readonly number[], slot: number, instead = EMPTY): boolean {
     const zoneOf = (other: number): number => this.#zones[this.#stores[other]!]!
-    const inZone = row.filter(other => other !== instead && this.#kept[other] === 1 && zoneOf(other) === zoneOf(seat))
-    return this.#high[this.#stores[seat]!]! > 0 && inZone.length < this.#depth
+    const inZone = row.filter(other => other !== instead && this.#kept[other] === 1 && zoneOf(other) === zoneOf(slot))
+    return this.#high[this.#stores[slot]!]! > 0 && inZone.length < this.#depth
   }
 
-  #setKept(seat: number, kept: 0 | 1): void {
-    this.#kept[seat] = kept
-    this.#counts[this.#stores[seat]!]! += kept === 1 ? 1 : -1
+  #setKept(slot: number, kept: 0 | 1): void {
+    this.#kept[slot] = kept
+    this.#counts[this.#stores[slot]!]! += kept === 1 ? 1 : -1
   }
 
-  /** Keeps the preferred leader, and then the stores that need the largest fraction of their unvisited seats. */
+  /** Keeps the preferred leader, and then the stores that need the largest fraction of their unvisited slots. */
   #chooseInRow(partition: number, unvisited: Int32Array): void {
     const row = this.#row(partition)
-    const need = (seat: number): number => this.#high[this.#stores[seat]!]! - this.#counts[this.#stores[seat]!]!
-    const left = (seat: number): number => unvisited[this.#stores[seat]!]!
+    const need = (slot: number): number => this.#high[this.#stores[slot]!]! - this.#counts[this.#stores[slot]!]!
+    const left = (slot: number): number => unvisited[this.#stores[slot]!]!
     const others = row.slice(1).sort((a, b) => need(b) * left(a) - need(a) * left(b) || a - b)
     const ranked = [...row.slice(0, 1), ...others]
     let missing = this.#newLength
     // If too few holders fit, the row is filled up in its old order, which has absent and drained stores last.
-    for (const [position, seat] of [...ranked, ...row].entries()) {
-      if (missing === 0 || this.#kept[seat] === 1 || (position < row.length && !this.#fits(row, seat))) continue
-      this.#setKept(seat, 1)
+    for (const [position, slot] of [...ranked, ...row].entries()) {
+      if (missing === 0 || this.#kept[slot] === 1 || (position < row.length && !this.#fits(row, slot))) continue
+      this.#setKept(slot, 1)
       missing--
     }
-    for (const seat of row) unvisited[this.#stores[seat]!]!--
+    for (const slot of row) unvisited[this.#stores[slot]!]!--
   }
 
   /**
-   * Moves one seat between `start` and a store that satisfies `isEnd`, along the shortest chain of swaps. Returns false
+   * Moves one slot between `start` and a store that satisfies `isEnd`, along the shortest chain of swaps. Returns false
    * if there is no such chain.
-   * @param gives 1 if `start` gives up a seat, and 0 if it gains a seat
+   * @param gives 1 if `start` gives up a slot, and 0 if it gains a slot
    */
   #shift(start: number, gives: 0 | 1, isEnd: (store: number) => boolean): boolean {
     const paths = new Map<number, readonly Swap[]>([[start, []]])
     for (const [store, path] of paths) {
-      for (const seat of this.#seatsOf[store]!) {
-        if (this.#kept[seat] !== gives) continue
-        const row = this.#row(Math.trunc(seat / this.#oldLength))
+      for (const slot of this.#slotsOf[store]!) {
+        if (this.#kept[slot] !== gives) continue
+        const row = this.#row(Math.trunc(slot / this.#oldLength))
         // Two swaps in one row could exceed a zone's limit together.
         if (path.some(({ out }) => row.includes(out))) continue
         for (const other of row) {
-          const swap = gives === 1 ? { out: seat, into: other } : { out: other, into: seat }
+          const swap = gives === 1 ? { out: slot, into: other } : { out: other, into: slot }
           const next = this.#stores[other]!
           if (this.#kept[other] === gives || paths.has(next) || !this.#fits(row, swap.into, swap.out)) continue
           paths.set(next, [...path, swap])

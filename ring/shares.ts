@@ -32,6 +32,7 @@ export interface Shares {
   readonly numerator: Float64Array
   readonly denominator: Float64Array
   /** The stores with a fractional share. In each group, `extras` stores are rounded up. */
+  // The public name `slots` means store indexes here.
   readonly groups: readonly { readonly slots: readonly number[]; readonly extras: number }[]
   /** The maximum number of replicas per zone, summed over all partitions. */
   readonly zoneLimit: Float64Array
@@ -61,18 +62,18 @@ export function computeShares(
   partitions: number,
   replicasWanted: number
 ): Shares {
-  const slots: number[] = []
+  const storeIndexes: number[] = []
   const storesPerZone = new Int32Array(zoneCount)
   for (let storeIndex = 0; storeIndex < weights.length; storeIndex++) {
     if (weights[storeIndex] === 0) continue
-    slots.push(storeIndex)
+    storeIndexes.push(storeIndex)
     storesPerZone[zones[storeIndex]!]!++
   }
-  const replicas = Math.min(replicasWanted, slots.length)
+  const replicas = Math.min(replicasWanted, storeIndexes.length)
   const depth = zoneDepth(storesPerZone, replicas)
   const zoneLimit = Float64Array.from(storesPerZone, stores => Math.min(depth, stores) * partitions)
 
-  const open: Group = { slots, total: replicas * partitions }
+  const open: Group = { slots: storeIndexes, total: replicas * partitions }
   const full = fillZones(open, weights, zones, zoneLimit, partitions)
 
   const floor = new Int32Array(weights.length)
@@ -136,10 +137,10 @@ function fillZones(
         weight -= weights[storeIndex]!
       }
     }
-    const cappedSeats = new Float64Array(zoneCount)
+    const cappedSlots = new Float64Array(zoneCount)
     const openWeight = new Float64Array(zoneCount)
     for (const storeIndex of open.slots) {
-      if (capped.has(storeIndex)) cappedSeats[zones[storeIndex]!]! += partitions
+      if (capped.has(storeIndex)) cappedSlots[zones[storeIndex]!]! += partitions
       else openWeight[zones[storeIndex]!]! += weights[storeIndex]!
     }
     const byZone = new Map<number, Group>()
@@ -147,7 +148,7 @@ function fillZones(
       const zone = zones[storeIndex]!
       const limit = zoneLimit[zone]!
       const isFull =
-        weight > 0 ? openWeight[zone]! * total >= (limit - cappedSeats[zone]!) * weight : cappedSeats[zone]! >= limit
+        weight > 0 ? openWeight[zone]! * total >= (limit - cappedSlots[zone]!) * weight : cappedSlots[zone]! >= limit
       if (!isFull) continue
       const group = byZone.get(zone) ?? { slots: [], total: limit }
       group.slots.push(storeIndex)

@@ -71,11 +71,11 @@ export function beginStep(previous: TableData, roster: Roster): Step {
     )
   }
   const { partitions, replicas } = previous
-  const hasSeat = new Uint8Array(previous.records.length)
-  for (const storeIndex of previous.seats) if (storeIndex !== EMPTY) hasSeat[storeIndex] = 1
-  const records = mergeStores(previous.records, storeIndex => hasSeat[storeIndex] === 1, roster)
-  const slots = new Map(records.map((record, storeIndex) => [record.store, storeIndex]))
-  const moved = Int32Array.from(previous.records, record => slots.get(record.store) ?? EMPTY)
+  const hasSlot = new Uint8Array(previous.records.length)
+  for (const storeIndex of previous.seats) if (storeIndex !== EMPTY) hasSlot[storeIndex] = 1
+  const records = mergeStores(previous.records, storeIndex => hasSlot[storeIndex] === 1, roster)
+  const storeIndexes = new Map(records.map((record, storeIndex) => [record.store, storeIndex]))
+  const moved = Int32Array.from(previous.records, record => storeIndexes.get(record.store) ?? EMPTY)
   const before = previous.seats.map(storeIndex => (storeIndex === EMPTY ? EMPTY : moved[storeIndex]!))
   const { zones, zoneCount } = zoneIndexes(records)
   const weights = Int32Array.from(records, record => (isActive(record) ? record.weight : 0))
@@ -120,26 +120,26 @@ export function finishStep(step: Step, order: Order): PlacementTable {
     order(partition, row)
     let gained = 0
     for (let index = 0; index < held; index++) {
-      const seat = draft.seatBefore(partition, row[index]!)
-      if (seat === EMPTY) gained++
+      const slot = draft.seatBefore(partition, row[index]!)
+      if (slot === EMPTY) gained++
       seats[start + index] = row[index]!
-      seatEpochs[start + index] = seat === EMPTY ? epoch : beforeEpochs[seat]!
+      seatEpochs[start + index] = slot === EMPTY ? epoch : beforeEpochs[slot]!
     }
     let end = start + held
-    for (const storeIndex of keptSeats(step, active, partition, gained)) {
+    for (const storeIndex of keptSlots(step, active, partition, gained)) {
       seats[end] = storeIndex
       seatEpochs[end++] = beforeEpochs[draft.seatBefore(partition, storeIndex)]!
     }
-    const isSeated = (storeIndex: number): boolean => {
+    const hasSlotHere = (storeIndex: number): boolean => {
       for (let index = start; index < end; index++) if (seats[index] === storeIndex) return true
       return false
     }
     for (let index = start; index < start + replicas; index++) {
-      if (before[index] !== EMPTY && !isSeated(before[index]!)) former.add(before[index]!, epoch)
+      if (before[index] !== EMPTY && !hasSlotHere(before[index]!)) former.add(before[index]!, epoch)
     }
     for (let entry = known.offsets[partition]!; entry < known.offsets[partition + 1]!; entry++) {
       const lostEpoch = known.lostEpochs[entry]!
-      if (epoch - lostEpoch < FORMER_EPOCHS_MAX && !isSeated(known.slots[entry]!))
+      if (epoch - lostEpoch < FORMER_EPOCHS_MAX && !hasSlotHere(known.slots[entry]!))
         former.add(known.slots[entry]!, lostEpoch)
     }
     former.endPartition(partition)
@@ -160,7 +160,7 @@ export function finishStep(step: Step, order: Order): PlacementTable {
 /** Collects former holders per partition, most recent first, up to FORMER_HOLDERS_MAX. */
 export class FormerBuilder {
   readonly #offsets: Uint32Array
-  readonly #slots: number[] = []
+  readonly #storeIndexes: number[] = []
   readonly #lostEpochs: number[] = []
   #start = 0
 
@@ -169,19 +169,19 @@ export class FormerBuilder {
   }
 
   add(storeIndex: number, lostEpoch: number): void {
-    if (this.#slots.length - this.#start >= FORMER_HOLDERS_MAX) return
-    this.#slots.push(storeIndex)
+    if (this.#storeIndexes.length - this.#start >= FORMER_HOLDERS_MAX) return
+    this.#storeIndexes.push(storeIndex)
     this.#lostEpochs.push(lostEpoch)
   }
 
   endPartition(partition: number): void {
-    this.#start = this.#offsets[partition + 1] = this.#slots.length
+    this.#start = this.#offsets[partition + 1] = this.#storeIndexes.length
   }
 
   finish(): FormerHolders {
     return {
       offsets: this.#offsets,
-      slots: Int32Array.from(this.#slots),
+      slots: Int32Array.from(this.#storeIndexes),
       lostEpochs: Uint32Array.from(this.#lostEpochs)
     }
   }
@@ -192,15 +192,15 @@ export class FormerBuilder {
  * with the earliest to depart. Drained stores are replaced last.
  * @param gained the number of new stores in the partition
  */
-function keptSeats(
+function keptSlots(
   { before, records, draft }: Step,
   active: readonly boolean[],
   partition: number,
   gained: number
 ): readonly number[] {
   let kept = NONE
-  for (let seat = partition * draft.replicas; seat < (partition + 1) * draft.replicas; seat++) {
-    const storeIndex = before[seat]!
+  for (let slot = partition * draft.replicas; slot < (partition + 1) * draft.replicas; slot++) {
+    const storeIndex = before[slot]!
     if (storeIndex !== EMPTY && !active[storeIndex]!) kept = [...kept, storeIndex]
   }
   if (kept.length === 0) return kept

@@ -86,12 +86,12 @@ function checkRoster(roster: Roster): void {
  * Returns the stores known in `roster`'s epoch, sorted by store ID: the present stores, the departed stores that still
  * hold a replica, and the `DEPARTED_STORES_MAX` most recently departed of the rest.
  * @param known the stores of the previous epoch
- * @param hasSeat whether the store at an index of `known` holds a replica
+ * @param hasSlot whether the store at an index of `known` holds a replica
  * @throws {RingError} RING_INVALID_CONFIGURATION
  */
 export function mergeStores(
   known: readonly StoreRecord[],
-  hasSeat: (storeIndex: number) => boolean,
+  hasSlot: (storeIndex: number) => boolean,
   roster: Roster
 ): StoreRecord[] {
   checkRoster(roster)
@@ -108,16 +108,16 @@ export function mergeStores(
     }
   })
   const names = new Set(present.map(record => record.store))
-  const seated: StoreRecord[] = []
-  const unseated: StoreRecord[] = []
+  const withSlot: StoreRecord[] = []
+  const withoutSlot: StoreRecord[] = []
   for (const [storeIndex, record] of known.entries()) {
     if (names.has(record.store)) continue
     const departed = record.departedEpoch === 0 ? { ...record, departedEpoch: roster.epoch } : record
-    if (hasSeat(storeIndex)) seated.push(departed)
-    else unseated.push(departed)
+    if (hasSlot(storeIndex)) withSlot.push(departed)
+    else withoutSlot.push(departed)
   }
-  unseated.sort((a, b) => b.departedEpoch - a.departedEpoch || compareText(a.store, b.store))
-  return [...present, ...seated, ...unseated.slice(0, DEPARTED_STORES_MAX)].sort((a, b) =>
+  withoutSlot.sort((a, b) => b.departedEpoch - a.departedEpoch || compareText(a.store, b.store))
+  return [...present, ...withSlot, ...withoutSlot.slice(0, DEPARTED_STORES_MAX)].sort((a, b) =>
     compareText(a.store, b.store)
   )
 }

@@ -70,7 +70,7 @@ class Lender {
   }
 
   run(): Loan[] {
-    const slots = this.#seatKnownStores()
+    const slots = this.#placeKnownStores()
     const [draft, active] = [this.#draft, [...this.#active.values()]]
     for (const slot of slots) {
       if (slot.holder === EMPTY && draft.held[slot.partition]! < draft.shares.replicas)
@@ -87,7 +87,7 @@ class Lender {
   }
 
   /** Gives each slot to its owner, or else to the first active store of its chain. */
-  #seatKnownStores(): LentSlot[] {
+  #placeKnownStores(): LentSlot[] {
     const [draft, active, { ownerPlacement, loans }] = [this.#draft, this.#active, this.#input]
     const chains = new Map(loans.map(({ partition, chain }) => [`${partition} ${chain[0]}`, chain]))
     const isOwner = (store: StoreId): boolean => ownerPlacement.weightOf(store) > 0
@@ -203,14 +203,14 @@ class Lender {
     let hasChanged = false
     for (const [position, slot] of slots.entries()) {
       const { partition, absent, holder } = slot
-      const zoneSeats = (store: number): number => draft.zoneSeats(partition, draft.zones[store]!)
+      const zoneSlots = (store: number): number => draft.zoneSeats(partition, draft.zones[store]!)
       // With two loans, the conflict may be due to the other one, whose owner can be back in a moment.
       const isOnly = slots[position - 1]?.partition !== partition && slots[position + 1]?.partition !== partition
-      if (holder === EMPTY || !isOnly || zoneSeats(holder) === 1) continue
+      if (holder === EMPTY || !isOnly || zoneSlots(holder) === 1) continue
       const candidates = mates
         .get(ownerPlacement.zoneOf(absent[0]!))!
         .filter(store => draft.counts[store]! < GROWTH_MAX.forZones * this.#owned[store]!)
-      if (this.#exchange(slot, candidates, other => zoneSeats(other) === 0)) hasChanged = true
+      if (this.#exchange(slot, candidates, other => zoneSlots(other) === 0)) hasChanged = true
     }
     return hasChanged
   }

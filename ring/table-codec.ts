@@ -84,33 +84,33 @@ export function decodeTable(bytes: Uint8Array, strategy?: string, itsVersion?: n
   const seats = new Int32Array(partitions * replicas).fill(EMPTY)
   const seatEpochs = new Uint32Array(partitions * replicas)
   const offsets = new Uint32Array(partitions + 1)
-  const slots: number[] = []
+  const holders: number[] = []
   const lostEpochs: number[] = []
   for (let partition = 0; partition < partitions; partition++) {
     const seen = new Set<number>()
-    const readSlot = (): number => {
+    const readStoreIndex = (): number => {
       const storeIndex = reader.integer(records.length - 1)
       if (seen.has(storeIndex)) throw invalid(`names a store twice in partition ${partition}`)
       seen.add(storeIndex)
       return storeIndex
     }
-    const seated = records.length === 0 ? reader.integer(0) : reader.integer(replicas)
-    for (let index = partition * replicas; index < partition * replicas + seated; index++) {
-      seats[index] = readSlot()
+    const withSlot = records.length === 0 ? reader.integer(0) : reader.integer(replicas)
+    for (let index = partition * replicas; index < partition * replicas + withSlot; index++) {
+      seats[index] = readStoreIndex()
       seatEpochs[index] = epoch - reader.integer(epoch - 1)
     }
     const formers = records.length === 0 ? reader.integer(0) : reader.integer(FORMER_HOLDERS_MAX)
     for (let count = 0; count < formers; count++) {
-      slots.push(readSlot())
+      holders.push(readStoreIndex())
       const lostEpoch = epoch - reader.integer(Math.min(epoch - 1, FORMER_EPOCHS_MAX - 1))
       if (count > 0 && lostEpoch > lostEpochs.at(-1)!)
         throw invalid(`has the former holders of partition ${partition} out of order`)
       lostEpochs.push(lostEpoch)
     }
-    offsets[partition + 1] = slots.length
+    offsets[partition + 1] = holders.length
   }
   if (reader.left > 0) throw invalid(`is followed by ${plainCount(reader.left, 'byte')}`)
-  const former = { offsets, slots: Int32Array.from(slots), lostEpochs: Uint32Array.from(lostEpochs) }
+  const former = { offsets, slots: Int32Array.from(holders), lostEpochs: Uint32Array.from(lostEpochs) }
   const data = { strategy: name, version, epoch, partitions, replicas, records, seats, seatEpochs, former }
   const again = encodeTable(data)
   if (again.length !== bytes.length || again.some((byte, index) => byte !== bytes[index]))

@@ -1,9 +1,8 @@
 /**
  * The state of a placement as integer arrays.
  *
- * A *store index* is a store's position in `records`; `PlacementTable` translates it into a store ID. A *seat* is the
- * place of one replica of one partition, which the store layer calls a replica store. A *cell* is a seat's
- * position in a flat array.
+ * A *store index* is a store's position in `records`; `PlacementTable` translates it into a store ID. A *slot* is a
+ * store's place in a partition. A *cell* is a slot's position in a flat array.
  *
  * Pure.
  */
@@ -21,7 +20,7 @@ export const FORMER_EPOCHS_MAX = 256
  */
 export const FORMER_HOLDERS_MAX = 8
 
-/** Marks a free seat in `seats`, and a missing value elsewhere. */
+/** Marks a free slot in `seats`, and a missing value elsewhere. */
 export const EMPTY = -1
 
 /**
@@ -29,6 +28,7 @@ export const EMPTY = -1
  */
 export interface FormerHolders {
   readonly offsets: Uint32Array
+  /** Store indexes, despite the public name. */
   readonly slots: Int32Array
   /** The first epoch in which the store no longer held the partition. */
   readonly lostEpochs: Uint32Array

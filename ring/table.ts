@@ -128,7 +128,9 @@ export class PlacementTable implements Placement {
     return (this.#violations ??= Object.freeze(this.#findViolations()))
   }
 
-  /** Returns a store's index in `data.records`, or undefined for an unknown store. */
+  /**
+   * Returns a store's index in `data.records` (not a slot, despite the public name), or undefined for an unknown store.
+   */
   slotOf(store: StoreId): number | undefined {
     const { records } = this.data
     let low = 0
@@ -148,7 +150,7 @@ export class PlacementTable implements Placement {
     return storeIndex === undefined ? undefined : this.data.records[storeIndex]
   }
 
-  /** The index in `data.seats` just after the last seat of a partition. */
+  /** The index in `data.seats` just after the last slot of a partition. */
   #end(partition: number): number {
     const { seats, replicas } = this.data
     let end = partition * replicas
@@ -156,9 +158,9 @@ export class PlacementTable implements Placement {
     return end
   }
 
-  #names(slots: Int32Array, from: number, to: number): StoreId[] {
+  #names(storeIndexes: Int32Array, from: number, to: number): StoreId[] {
     const names: StoreId[] = []
-    for (let index = from; index < to; index++) names.push(this.data.records[slots[index]!]!.store)
+    for (let index = from; index < to; index++) names.push(this.data.records[storeIndexes[index]!]!.store)
     return names
   }
 

@@ -6,7 +6,7 @@
  * "Dynamo", SOSP '07, section 6. Zones work as in Cassandra's NetworkTopologyStrategy.
  *
  * The assignment of present stores depends only on the configuration. As with any strategy, the rest depends on earlier
- * placements: departed stores that have not been replaced (rule R2), seat epochs, and former holders.
+ * placements: departed stores that have not been replaced (rule R2), slot epochs, and former holders.
  *
  * Pure.
  */
@@ -49,7 +49,7 @@ export const tokenRing: PlacementStrategy<TokenRingState> = Object.freeze({
 /** The tokens' positions on a circle of 2^32, ascending, and their stores. Ties are in store order. */
 interface Tokens {
   readonly positions: Uint32Array
-  readonly slots: Int32Array
+  readonly storeIndexes: Int32Array
 }
 
 function tokensOf(records: readonly StoreRecord[]): Tokens {
@@ -65,19 +65,19 @@ function tokensOf(records: readonly StoreRecord[]): Tokens {
   const sorted = Float64Array.from(packed).sort()
   return {
     positions: Uint32Array.from(sorted, value => Math.floor(value / 2 ** 21)),
-    slots: Int32Array.from(sorted, value => value % 2 ** 21)
+    storeIndexes: Int32Array.from(sorted, value => value % 2 ** 21)
   }
 }
 
 function advance(step: Step): TokenRingState {
   const { draft, records } = step
-  const { positions, slots } = tokensOf(records)
+  const { positions, storeIndexes } = tokensOf(records)
   const arc = 2 ** 32 / draft.partitions
   let start = 0
   for (let partition = 0; partition < draft.partitions; partition++) {
     while (start < positions.length && positions[start]! < partition * arc) start++
     for (let token = 0; token < positions.length && draft.held[partition]! < draft.shares.replicas; token++) {
-      const storeIndex = slots[(start + token) % positions.length]!
+      const storeIndex = storeIndexes[(start + token) % positions.length]!
       if (draft.admits(partition, storeIndex)) draft.add(partition, storeIndex)
     }
   }

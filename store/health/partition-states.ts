@@ -145,17 +145,17 @@ export function computePartitionStates(placement: PlacementSlots, collected: Col
   for (let partition = 0; partition < placement.partitions; partition++) {
     const reports = latest.get(partition) ?? []
     if (notQueried.size > 0 && reports.every(({ entry }) => entry.condition === 'none')) continue
-    const seats = placement.seats(partition as PartitionIndex)
+    const slots = placement.seats(partition as PartitionIndex)
     if (reports.length > 0) {
       const group = groupState(reports, collected)
       partitionStates.push({
         partition,
         ...group,
-        rebuilding: group.state !== 'unavailable' && present(group.members) < present(seats)
+        rebuilding: group.state !== 'unavailable' && present(group.members) < present(slots)
       })
       continue
     }
-    const absent = [...new Set([...seats, ...placement.formerHolders(partition as PartitionIndex)])].filter(
+    const absent = [...new Set([...slots, ...placement.formerHolders(partition as PartitionIndex)])].filter(
       store => !summaries.has(store)
     )
     // If all of these stores are running, the partition has just been created or force-recovered.

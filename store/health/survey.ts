@@ -39,7 +39,7 @@ export interface SurveyRow {
   readonly next?: readonly StoreId[]
   /** If a forced recovery has ended that group and this node knows no later one: the store that was chosen. */
   readonly forcedTo?: StoreId
-  /** The stores to which the current placement assigns the partition. */
+  /** The stores to which the current placement assigns the partition: its slots, under their wire name. */
   readonly seats: readonly StoreId[]
   /** The stores to which the partition was recently assigned. */
   readonly former: readonly StoreId[]

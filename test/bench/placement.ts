@@ -88,8 +88,8 @@ function measure<S extends Placement>(strategy: PlacementStrategy<S>, size: Size
     }
     const { moves, leaderChanges } = plan(before, state)
     const lowerBound = boundOf(before.epoch, after)
-    const seats = state.stores.map(store => state.partitionsOf(store).length)
-    const mean = seats.reduce((sum, count) => sum + count, 0) / seats.length
+    const slots = state.stores.map(store => state.partitionsOf(store).length)
+    const mean = slots.reduce((sum, count) => sum + count, 0) / slots.length
     return {
       strategy: strategy.name,
       nodes: zones * perZone,
@@ -97,7 +97,7 @@ function measure<S extends Placement>(strategy: PlacementStrategy<S>, size: Size
       partitions,
       replicas: REPLICAS,
       change,
-      maxOverMean: round(Math.max(...seats) / mean, 3),
+      maxOverMean: round(Math.max(...slots) / mean, 3),
       moved: moves.length,
       lowerBound,
       movedOverLowerBound: round(moves.length / Math.max(1, lowerBound), 3),

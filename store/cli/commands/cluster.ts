@@ -85,9 +85,9 @@ function loads(placement: Placement, view: ClusterView): StoreLoad[] {
   }
   for (const storeId of placement.stores) load(storeId)
   for (let index = 0; index < placement.partitions; index++) {
-    placement.seats(index as Parameters<Placement['seats']>[0]).forEach((storeId, seat) => {
+    placement.seats(index as Parameters<Placement['seats']>[0]).forEach((storeId, slot) => {
       load(storeId).seats++
-      if (seat === 0) load(storeId).first++
+      if (slot === 0) load(storeId).first++
     })
   }
   return [...stores.values()].sort((a, b) => (a.storeId < b.storeId ? -1 : 1))

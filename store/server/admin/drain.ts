@@ -83,8 +83,8 @@ export class Drain {
       if (replica.isMember) members++
       if (replica.data !== undefined || replica.receiver.active) copies++
     }
-    const seats = this.#placement?.partitionsOf(self).length ?? 0
-    const isDone = leading + members + copies + seats === 0 && this.#components.isStorageEmpty()
+    const slots = this.#placement?.partitionsOf(self).length ?? 0
+    const isDone = leading + members + copies + slots === 0 && this.#components.isStorageEmpty()
     // The placement does not show the weight while a change is announced.
     const isDraining = membership.configuration.members.some(
       ({ storeId, metadata }) => storeId === self && metadata.weight === 0

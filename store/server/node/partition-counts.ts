@@ -17,17 +17,17 @@ import type { NodeStatus } from '../../health/status.ts'
  * would be one too. The partition is lost if all the stores that last held it have left.
  */
 function countsAsOrphan(partition: PartitionIndex, { self, view, receiver }: Replica, placement: Placement): boolean {
-  const { slots: seats, slotEpochs: seatEpochs, live, forced } = view!
-  const epoch = seatEpochs[seats.indexOf(self)]!
-  const oldest = seats.find((store, index) => live.has(store) && seatEpochs[index]! <= epoch)
-  if (oldest !== self || receiver.active || seats.some((store, index) => live.has(store) && seatEpochs[index]! < epoch))
+  const { slots, slotEpochs, live, forced } = view!
+  const epoch = slotEpochs[slots.indexOf(self)]!
+  const oldest = slots.find((store, index) => live.has(store) && slotEpochs[index]! <= epoch)
+  if (oldest !== self || receiver.active || slots.some((store, index) => live.has(store) && slotEpochs[index]! < epoch))
     return false
   if (forced !== undefined && forced.epoch >= epoch) return false
-  const last = [...seats.filter(store => !live.has(store)), ...placement.formerHolders(partition)].slice(
+  const last = [...slots.filter(store => !live.has(store)), ...placement.formerHolders(partition)].slice(
     0,
-    seats.length
+    slots.length
   )
-  return last.length === seats.length && last.every(store => !live.has(store))
+  return last.length === slots.length && last.every(store => !live.has(store))
 }
 
 /** @param deletions the number of replicas that are being deleted */
@@ -55,11 +55,11 @@ export function partitionCounts(
   for (const [partition, replica] of replicas) {
     const { self, view, leader, group, isMember, state } = replica
     const condition = conditionOf(replica)
-    const seatEpoch = view?.slotEpochs[view.slots.indexOf(self)]
-    if (seatEpoch !== undefined) {
+    const slotEpoch = view?.slotEpochs[view.slots.indexOf(self)]
+    if (slotEpoch !== undefined) {
       counts.seats++
-      if (seatEpoch < joinedIn) [joinedIn, counts.awaited] = [seatEpoch, 0]
-      if (seatEpoch === joinedIn && !isMember) counts.awaited++
+      if (slotEpoch < joinedIn) [joinedIn, counts.awaited] = [slotEpoch, 0]
+      if (slotEpoch === joinedIn && !isMember) counts.awaited++
       if (!isMember && countsAsOrphan(partition as PartitionIndex, replica, placement!)) counts.unavailable++
     } else if (replica.data !== undefined && !isMember) counts.leftovers++
     if (isComplete(condition)) counts.replicas++

@@ -39,12 +39,12 @@ export function connectionPlan(
 function firstPeers(placement: Placement, joiner: StoreId): Set<StoreId> {
   const peers = new Set<StoreId>()
   for (const partition of placement.partitionsOf(joiner)) {
-    const seats = placement.seats(partition)
+    const slots = placement.seats(partition)
     const isNew = placement.seatEpochs(partition).map(epoch => epoch === placement.epoch)
-    if (!isNew[seats.indexOf(joiner)]) continue
+    if (!isNew[slots.indexOf(joiner)]) continue
     // The placement does not name the previous leader. A leader whose slot is not new has usually led before.
     const replaced = placement.formerHolders(partition).slice(0, isNew.filter(Boolean).length)
-    for (const store of isNew[0] ? [...seats, ...replaced] : seats.slice(0, 1)) peers.add(store)
+    for (const store of isNew[0] ? [...slots, ...replaced] : slots.slice(0, 1)) peers.add(store)
   }
   peers.delete(joiner)
   return peers

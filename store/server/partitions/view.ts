@@ -70,8 +70,8 @@ function genesisGroup(state: AgreedState, partition: PartitionIndex): Group {
     : { generation: epoch, members, base, previous: { ballot: NO_BALLOT, seq: base - 1 }, epoch, forced: epoch }
 }
 
-/** A placement freezes its seats, and V8 has no fast path for `filter` on a frozen array. */
-const unfrozen = (seats: readonly StoreId[]): readonly StoreId[] => [...seats]
+/** A placement freezes its slots, and V8 has no fast path for `filter` on a frozen array. */
+const unfrozen = (stores: readonly StoreId[]): readonly StoreId[] => [...stores]
 
 /** A restore ends the earlier history of a partition like a forced recovery that keeps no data. */
 const restartOf = ({ forced, base, members }: Group): ForcedRecovery | undefined =>

@@ -64,13 +64,13 @@ export function violationsOfStep(before: Placement, after: Placement): string[] 
   const faults: string[] = []
   const present = new Set(after.stores)
   for (const partition of partitionIndexes(after)) {
-    const [old, seats] = [before.seats(partition), after.seats(partition)]
+    const [old, slots] = [before.seats(partition), after.seats(partition)]
     const [oldEpochs, epochs] = [before.seatEpochs(partition), after.seatEpochs(partition)]
     const check = (holds: boolean, text: string): void => {
-      if (!holds) faults.push(`partition ${partition}, held by ${old.join()} and then by ${seats.join()}: ${text}`)
+      if (!holds) faults.push(`partition ${partition}, held by ${old.join()} and then by ${slots.join()}: ${text}`)
     }
-    check(seats.length >= Math.min(old.length, after.replicas), 'the group shrank')
-    for (const [index, store] of seats.entries()) {
+    check(slots.length >= Math.min(old.length, after.replicas), 'the group shrank')
+    for (const [index, store] of slots.entries()) {
       const held = old.indexOf(store)
       check(
         epochs[index] === (held === -1 ? after.epoch : oldEpochs[held]),
@@ -80,7 +80,7 @@ export function violationsOfStep(before: Placement, after: Placement): string[] 
     }
     const former = after.formerHolders(partition)
     check(
-      old.every(store => seats.includes(store) || former.includes(store)),
+      old.every(store => slots.includes(store) || former.includes(store)),
       `the former holders are ${former.join()}`
     )
   }
@@ -100,14 +100,14 @@ export const PLACEMENT_CHECKS: readonly Check<Strategy>[] = [
         const weighted = members.filter(member => member.metadata.weight > 0).length
         const byStore = new Map<string, number[]>()
         for (const partition of partitionIndexes(after)) {
-          const seats = after.seats(partition)
-          for (const store of seats) byStore.set(store, [...(byStore.get(store) ?? []), partition])
-          const active = seats.filter(store => after.weightOf(store) > 0)
+          const slots = after.seats(partition)
+          for (const store of slots) byStore.set(store, [...(byStore.get(store) ?? []), partition])
+          const active = slots.filter(store => after.weightOf(store) > 0)
           expect(active.length, `present stores of partition ${partition} in epoch ${after.epoch}`).toBe(
             Math.min(OPTIONS.replicas, weighted)
           )
-          expect(seats.slice(0, active.length), `the first stores of partition ${partition}`).toEqual(active)
-          expect(after.seatEpochs(partition).length, `epochs of partition ${partition}`).toBe(seats.length)
+          expect(slots.slice(0, active.length), `the first stores of partition ${partition}`).toEqual(active)
+          expect(after.seatEpochs(partition).length, `epochs of partition ${partition}`).toBe(slots.length)
         }
         for (const [store, partitions] of byStore)
           expect(after.partitionsOf(store as never), `partitionsOf ${store}`).toEqual(partitions)

@@ -29,8 +29,8 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     name: 'a node counts as drained while it still has replicas',
     rule: 'S5',
     file: 'store/server/admin/drain.ts',
-    find: 'leading + members + copies + seats === 0 && this.#components.isStorageEmpty()',
-    replace: 'leading + seats === 0',
+    find: 'leading + members + copies + slots === 0 && this.#components.isStorageEmpty()',
+    replace: 'leading + slots === 0',
     test: 'test/sim/store/operations/drain.test.ts'
   },
   {
@@ -165,7 +165,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     name: 'health: lost replicas count as rebuilt',
     rule: 'health',
     file: 'store/health/partition-states.ts',
-    find: 'present(group.members) < present(seats)',
+    find: 'present(group.members) < present(slots)',
     replace: 'false',
     test: 'test/sim/store/operations/health.test.ts'
   },

@@ -180,9 +180,9 @@ describe('a service on nodes', () => {
     const { cluster, simulation } = nodes
     const services = await nodes.openAll()
     await nodes.add(services[0]!, 1)
-    const seats = cluster.nodes.get(0)!.membership.state.placement!.seats(partitionOf(PREFIX, 4) as PartitionIndex)
+    const slots = cluster.nodes.get(0)!.membership.state.placement!.seats(partitionOf(PREFIX, 4) as PartitionIndex)
     const victims = [...cluster.nodes]
-      .flatMap(([index, { storeId }]) => (seats.includes(storeId) ? [index] : []))
+      .flatMap(([index, { storeId }]) => (slots.includes(storeId) ? [index] : []))
       .slice(0, 2)
     for (const index of victims) cluster.crash(index)
     const isCut = (): boolean => [...cluster.nodes.values()].every(node => node.status().members === 5)

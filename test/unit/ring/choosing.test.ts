@@ -55,8 +55,8 @@ test('other partitions stay balanced, and nothing moves unnecessarily', () => {
   const members = [...flat(9), tagged('x', { hot: 'yes' })]
   let state = pinned.first(roster(1, members), { partitions: 256 })
   for (let epoch = 2; epoch < 6; epoch++) state = pinned.next(state, roster(epoch, members))
-  const seats = [...counts(state).values()].map(count => count.seats)
-  expect(Math.max(...seats) - Math.min(...seats)).toBeLessThanOrEqual(2)
+  const slots = [...counts(state).values()].map(count => count.seats)
+  expect(Math.max(...slots) - Math.min(...slots)).toBeLessThanOrEqual(2)
   expect(plan(state, pinned.next(state, roster(6, members))).moves).toEqual([])
 })
 

@@ -121,7 +121,7 @@ export function expectRules(placement: Placement, { epoch, members }: Roster): v
   problems.expectNone()
 }
 
-/** Checks what must be preserved between two placements (rule R2): seat epochs, group sizes and former holders. */
+/** Checks what must be preserved between two placements (rule R2): slot epochs, group sizes and former holders. */
 export function expectStep(before: Placement, after: Placement): void {
   expect(violationsOfStep(before, after)).toEqual([])
 }

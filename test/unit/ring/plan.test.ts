@@ -124,8 +124,8 @@ describe('whatIf', () => {
     expect(result.fewestLiveReplicas).toBe(1)
     expect(result.withoutMajority).toEqual(
       partitionIndexes(placement).filter(partition => {
-        const seats = placement.seats(partition)
-        return seats.includes(first!) && seats.includes(second!)
+        const slots = placement.seats(partition)
+        return slots.includes(first!) && slots.includes(second!)
       })
     )
   })

@@ -48,7 +48,7 @@ test.each(CLUSTERS)('with %s, moves only the replicas that are added, and leaves
   }
 })
 
-test('keeps the seat epoch of a store that the strategy retains', () => {
+test('keeps the slot epoch of a store that the strategy retains', () => {
   const before = first(flat(7), 5, tokenRing)
   const after = nextWithReplicas(tokenRing, before, roster(2, flat(7)), 2)
   expect(plan(before, after).moves).toEqual([])

@@ -1,7 +1,7 @@
 /**
  * Runs the strategy conformance suite on both built-in strategies, and tests the token ring's own properties.
  *
- * Mutations caught: the encoding omits seat epochs; `decodeTable` accepts non-canonical encodings; tokens are not
+ * Mutations caught: the encoding omits slot epochs; `decodeTable` accepts non-canonical encodings; tokens are not
  * proportional to weight; the token ring ignores zones.
  */
 import { describe, expect, test } from 'vitest'
@@ -46,8 +46,8 @@ describe('tokenRing', () => {
     const held = counts(
       tokenRing.first(roster(1, [...flat(20), entry('heavy', '', 4)]), { partitions: 4096, replicas: 1 })
     )
-    const seats = [...held].filter(([store]) => store !== 'heavy').map(([, count]) => count.seats)
-    const mean = seats.reduce((sum, count) => sum + count, 0) / seats.length
+    const slots = [...held].filter(([store]) => store !== 'heavy').map(([, count]) => count.seats)
+    const mean = slots.reduce((sum, count) => sum + count, 0) / slots.length
     expect(held.get('heavy' as never)!.seats / mean).toBeGreaterThan(2.5)
     expect(held.get('heavy' as never)!.seats / mean).toBeLessThan(6)
   })

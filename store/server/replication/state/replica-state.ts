@@ -569,7 +569,7 @@ export class ReplicaState implements ReplicaContext {
     return this.#nextDataId++
   }
 
-  changeSeat(slot: DurableState['slot']): void {
+  changeSlot(slot: DurableState['slot']): void {
     this.#slot = slot
   }
 

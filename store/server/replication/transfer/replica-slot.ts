@@ -49,7 +49,7 @@ export class ReplicaSlot {
     if (epoch === slot?.epoch) return false
     if (slot !== undefined && !slot.completed) this.#out.count(slot.epoch, 'superseded')
     const isGenesis = epoch === genesis.epoch
-    this.#state.changeSeat(epoch === undefined ? undefined : { epoch, completed: isGenesis })
+    this.#state.changeSlot(epoch === undefined ? undefined : { epoch, completed: isGenesis })
     if (epoch !== undefined && !isGenesis) this.#out.count(epoch, 'planned')
     return true
   }
@@ -61,7 +61,7 @@ export class ReplicaSlot {
   placementDone(epoch: number): boolean {
     const { slot } = this.#state
     if (slot === undefined || slot.completed || slot.epoch > epoch) return false
-    this.#state.changeSeat({ ...slot, completed: true })
+    this.#state.changeSlot({ ...slot, completed: true })
     this.#out.count(slot.epoch, 'done')
     return true
   }

@@ -569,6 +569,7 @@ export function stateRecord(state: DurableState): Record<string, unknown> {
     floor: state.compactedIndex,
     time: state.time,
     applied: state.applied,
+    // The recorded name of the slot.
     seat: state.slot
   }
   if (state.mayLackEntries === true) record.doubted = true

@@ -50,19 +50,19 @@ function rebalancesSince(cluster: StoreCluster, epoch: number): Rebalance[] {
   })
 }
 
-const seats = (node: StoreNode): number => node.status().partitions.seats
+const slots = (node: StoreNode): number => node.status().partitions.seats
 
 test('a new weight causes one view change and one minimal rebalance', async () => {
   const cluster = await formed()
   const { simulation } = cluster
   const node = cluster.nodes.get(1)!
   const { epoch } = node.status()
-  expect(seats(node)).toBeLessThanOrEqual(Math.ceil((PARTITIONS * 3) / 5))
+  expect(slots(node)).toBeLessThanOrEqual(Math.ceil((PARTITIONS * 3) / 5))
   await simulation.settle(node.update({ weight: 2 }))
   await cluster.rest()
   expect(cluster.nodes.get(0)!.status().epoch).toBe(epoch + 1)
   // Two of six shares of 96 slots.
-  expect(seats(node)).toBe(PARTITIONS)
+  expect(slots(node)).toBe(PARTITIONS)
   const [rebalance, ...more] = rebalancesSince(cluster, epoch)
   expect(more).toEqual([])
   expect(rebalance!.planned).toBeGreaterThan(0)
@@ -107,7 +107,7 @@ test('a weight set during a drain applies afterwards, even if the drain is being
   await simulation.settle(undone)
   await cluster.rest()
   expect(node.membership.self.metadata.weight).toBe(2)
-  expect(seats(node)).toBe(PARTITIONS)
+  expect(slots(node)).toBe(PARTITIONS)
 })
 
 test('an invalid update is rejected and has no effect', async () => {

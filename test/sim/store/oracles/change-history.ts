@@ -32,7 +32,7 @@ export interface Epoch {
   readonly previous: Epoch | undefined
 }
 
-export const seatsOf = (placement: Placement, partition: number): readonly StoreId[] =>
+export const slotsOf = (placement: Placement, partition: number): readonly StoreId[] =>
   placement.seats(partition as PartitionIndex)
 
 /** The epoch since which `holds` has been true without a break. */

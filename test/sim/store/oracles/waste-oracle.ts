@@ -14,7 +14,7 @@ import type { StoreNode } from '../../../../store/server/node/node.ts'
 import type { AgreedState } from '../../../../store/protocol/agreed-state.ts'
 import type { GroupMessage } from '../../../../store/server/replication/protocol/messages.ts'
 import type { Replica } from '../../../../store/server/replication/replica.ts'
-import { type Cause, type Epoch, epochsOf, seatsOf, type SeenChange, since } from './change-history.ts'
+import { type Cause, type Epoch, epochsOf, slotsOf, type SeenChange, since } from './change-history.ts'
 import type { ClusterObserver, StoreCluster } from '../harness/cluster.ts'
 import { ballotText } from './partition-memory.ts'
 
@@ -163,7 +163,7 @@ export class WasteOracle implements ClusterObserver {
 
   #reasonForSlot(offer: Offer, epoch: Epoch, hadReason: HadReason): Reason | undefined {
     const { partition, store } = offer
-    const owns = ({ ownerPlacement }: Epoch): boolean => seatsOf(ownerPlacement, partition).includes(store)
+    const owns = ({ ownerPlacement }: Epoch): boolean => slotsOf(ownerPlacement, partition).includes(store)
     const grant = owns(epoch) ? since(epoch, owns) : undefined
     if (grant?.cause === undefined) return this.#reasonForLoan(offer, epoch)
     const groups = this.#groupsUpTo(offer)
@@ -179,7 +179,7 @@ export class WasteOracle implements ClusterObserver {
     const { partition, store } = offer
     for (let at: Epoch | undefined = epoch; at !== undefined; at = at.previous) {
       if (at.absent.has(store)) continue
-      if (!seatsOf(at.placement, partition).includes(store) && at !== epoch) break
+      if (!slotsOf(at.placement, partition).includes(store) && at !== epoch) break
       // A store that has returned since was not absent for long.
       const absent = new Map([...at.absent].filter(([other, { number }]) => epoch.absent.get(other)?.number === number))
       const reason = this.#reasonForSubstitute(offer, { ...at, absent })
@@ -206,14 +206,14 @@ export class WasteOracle implements ClusterObserver {
       if (missing.length > 1 && spare === 0) return 'several members absent'
     }
     // The slot of an owner that is gone needs only one substitute, and that one has its own grace period.
-    const owners = seatsOf(ownerPlacement, partition)
+    const owners = slotsOf(ownerPlacement, partition)
     const lost = owners.filter(owner => isOverdue(owner) || aside.includes(owner))
     const mayHaveLent = (owner: StoreId): boolean => !lost.includes(owner) && !members.includes(owner)
     const substitutes = members.filter(member => {
       const at = lastAsSubstitute(epoch, partition, member)
       if (at === undefined || member === store || owners.includes(member)) return false
       if (isOverdue(member) || dismissed.has(member)) return false
-      return !seatsOf(at.ownerPlacement, partition).some(owner => isAway(at, owner) && mayHaveLent(owner))
+      return !slotsOf(at.ownerPlacement, partition).some(owner => isAway(at, owner) && mayHaveLent(owner))
     })
     if (lost.length <= substitutes.length) return undefined
     return lost.some(isOverdue) ? 'long absence' : 'store set aside'
@@ -229,7 +229,7 @@ export class WasteOracle implements ClusterObserver {
     const history: string[] = []
     for (let past: Epoch | undefined = epoch; past !== undefined && history.length < 16; past = past.previous) {
       const [slots, owners] = [past.placement, past.ownerPlacement].map(placement =>
-        short(seatsOf(placement, partition))
+        short(slotsOf(placement, partition))
       )
       const groups = this.#cluster.oracle.groupsOf(partition).filter(one => one.epoch === past.number)
       history.unshift(
@@ -252,10 +252,10 @@ const isAway = ({ absent, aside }: Epoch, store: StoreId): boolean => absent.has
 
 /** The last epoch in which a store was a substitute, unless it has since lost the slot for a reason. */
 function lastAsSubstitute(epoch: Epoch, partition: number, store: StoreId): Epoch | undefined {
-  const lacksSlot = ({ placement }: Epoch): boolean => !seatsOf(placement, partition).includes(store)
+  const lacksSlot = ({ placement }: Epoch): boolean => !slotsOf(placement, partition).includes(store)
   const loss = lacksSlot(epoch) ? since(epoch, lacksSlot) : undefined
   const last = loss === undefined ? epoch : loss.previous
-  if (last === undefined || seatsOf(last.ownerPlacement, partition).includes(store)) return undefined
+  if (last === undefined || slotsOf(last.ownerPlacement, partition).includes(store)) return undefined
   if (loss === undefined) return last
   if (loss.absent.has(store)) return epoch.absent.has(store) ? last : undefined
   // A store that returns may relieve a substitute, or restore the zones.

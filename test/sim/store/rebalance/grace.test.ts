@@ -48,7 +48,7 @@ function totals(
   return sums
 }
 
-const seats = (cluster: StoreCluster): string[] => {
+const slots = (cluster: StoreCluster): string[] => {
   const { placement } = cluster.nodes.get(0)!.membership.state
   return Array.from({ length: PARTITIONS }, (_, index) =>
     placement!
@@ -75,15 +75,15 @@ describe('a crash', () => {
   ] as const) {
     test(`costs nothing but what was written meanwhile when the store is back within the grace: ${name}`, async () => {
       const { cluster, put } = await formed({ size, zones })
-      const before = seats(cluster)
+      const before = slots(cluster)
       cluster.crash(2)
       await removed(cluster, size - 1)
       await put('meanwhile')
       await cluster.simulation.runFor(GRACE_MS / 2)
-      expect(seats(cluster)).not.toEqual(before)
+      expect(slots(cluster)).not.toEqual(before)
       cluster.start(2)
       await cluster.rest()
-      expect(seats(cluster)).toEqual(before)
+      expect(slots(cluster)).toEqual(before)
       const sums = totals(cluster)
       expect(sums).toMatchObject({ snapshots: 0, bytes: 0, duplicates: 0 })
       expect(sums.delta).toBeGreaterThan((KEYS * VALUE.length) / 2)

@@ -23,8 +23,8 @@ const idsOf = (configuration: Configuration): MemberId[] => configuration.member
 function slowObservers(configuration: Configuration, ringCount: number, subject: MemberId): MemberId[] {
   const observers: MemberId[] = []
   for (let ring = 0; ring < ringCount; ring++) {
-    const seat = (id: MemberId): number => hash32(id, BigInt(ring))
-    const order = idsOf(configuration).sort((a, b) => seat(a) - seat(b))
+    const slot = (id: MemberId): number => hash32(id, BigInt(ring))
+    const order = idsOf(configuration).sort((a, b) => slot(a) - slot(b))
     const at = order.indexOf(subject)
     for (let back = 1; back < order.length; back++) {
       const candidate = order[(at - back + order.length) % order.length]!

@@ -95,19 +95,19 @@ describe('opening', () => {
 describe('routing', () => {
   test('sends a key to the preferred leader of its partition, and later to the node that served it', async () => {
     const fixture = await Fixture.open()
-    const seats = fixture.cluster.seats('k')
+    const slots = fixture.cluster.seats('k')
     const first = fixture.client.get('k')
     const asked = await fixture.one('read')
-    expect(asked.to).toBe(seats[0])
+    expect(asked.to).toBe(slots[0])
     expect(asked.message).toMatchObject({ partition: fixture.cluster.partitionOf('k'), keys: [bytes('k')] })
-    fixture.refuse(asked, 'NOT_LEADER', { hints: [hint(seats[2]![0]!)] })
+    fixture.refuse(asked, 'NOT_LEADER', { hints: [hint(slots[2]![0]!)] })
     const redirected = await fixture.one('read')
-    expect(redirected.to).toBe(seats[2])
+    expect(redirected.to).toBe(slots[2])
     fixture.answer(redirected, values(1, 'v'))
     expect(await first).toBe('v')
     const second = fixture.client.get('k')
     const again = await fixture.one('read')
-    expect(again.to).toBe(seats[2])
+    expect(again.to).toBe(slots[2])
     fixture.answer(again, values(1, null))
     expect(await second).toBeUndefined()
   })
@@ -126,15 +126,15 @@ describe('routing', () => {
 
   test('backs off when two nodes redirect to each other, after trying every candidate once', async () => {
     const fixture = await Fixture.open()
-    const seats = fixture.cluster.seats('k')
+    const slots = fixture.cluster.seats('k')
     const got = watch(fixture.client.get('k'))
     const asked: string[] = []
     for (let hop = 0; hop < 3; hop++) {
       const sent = await fixture.one('read')
       asked.push(sent.to)
-      fixture.refuse(sent, 'NOT_LEADER', { hints: [hint(sent.to === seats[0] ? seats[1]![0]! : seats[0]![0]!)] })
+      fixture.refuse(sent, 'NOT_LEADER', { hints: [hint(sent.to === slots[0] ? slots[1]![0]! : slots[0]![0]!)] })
     }
-    expect([...asked].sort()).toEqual([...seats].sort())
+    expect([...asked].sort()).toEqual([...slots].sort())
     expect(await fixture.take()).toEqual([])
     await fixture.clock.advance(10)
     fixture.answer(await fixture.one('read'), values(1, 'v'))
@@ -150,9 +150,9 @@ describe('routing', () => {
     )!
     const fixture = await Fixture.open(cluster)
     const got = watch(fixture.client.get(key))
-    const seat = await fixture.one('read')
-    expect(seat.to).toBe(cluster.seats(key)[0])
-    fixture.refuse(seat, 'NOT_OWNER')
+    const slot = await fixture.one('read')
+    expect(slot.to).toBe(cluster.seats(key)[0])
+    fixture.refuse(slot, 'NOT_OWNER')
     const former = await fixture.one('read')
     expect(former.to).toBe(
       `${cluster.state.placement!.formerHolders(cluster.partitionOf(key))[0]!.slice('store-'.length)}:1`
@@ -201,16 +201,16 @@ describe('routing', () => {
 
   test('moves to the next node at once if a new view lacks the current node', async () => {
     const fixture = await Fixture.open()
-    const seats = fixture.cluster.seats('k')
+    const slots = fixture.cluster.seats('k')
     const got = watch(fixture.client.get('k'))
     await fixture.one('read')
     const refreshed = fixture.client.refresh()
     const refresh = await fixture.one('view')
-    fixture.cluster.change([], [seats[0]![0]!])
+    fixture.cluster.change([], [slots[0]![0]!])
     fixture.answer(refresh, { kind: 'view', view: fixture.cluster.view() })
     await refreshed
     const next = await fixture.one('read')
-    expect(next.to).not.toBe(seats[0])
+    expect(next.to).not.toBe(slots[0])
     fixture.answer(next, values(1, 'v'))
     await fixture.turn()
     expect(got.state).toBe('done')
@@ -218,24 +218,24 @@ describe('routing', () => {
 
   test('tries a node that timed out last, until it responds again', async () => {
     const fixture = await Fixture.open()
-    const seats = fixture.cluster.seats('k')
+    const slots = fixture.cluster.seats('k')
     const first = watch(fixture.client.get('k'))
     await fixture.one('read')
     await fixture.clock.advance(1000)
     const next = (await fixture.take()).find(({ message }) => message.kind === 'read')!
-    expect(next.to).not.toBe(seats[0])
+    expect(next.to).not.toBe(slots[0])
     const second = watch(fixture.client.get('k'))
     const asked = await fixture.one('read')
-    expect(asked.to).not.toBe(seats[0])
-    fixture.refuse(asked, 'NOT_LEADER', { hints: [hint(seats[0]![0]!)] })
+    expect(asked.to).not.toBe(slots[0])
+    fixture.refuse(asked, 'NOT_LEADER', { hints: [hint(slots[0]![0]!)] })
     const back = await fixture.one('read')
-    expect(back.to).toBe(seats[0])
+    expect(back.to).toBe(slots[0])
     fixture.answer(back, values(1, 'v'))
     await fixture.turn()
     expect(second.state).toBe('done')
     expect(first.state).toBe('pending')
     const third = watch(fixture.client.get('k'))
-    expect((await fixture.one('read')).to).toBe(seats[0])
+    expect((await fixture.one('read')).to).toBe(slots[0])
     expect(third.state).toBe('pending')
   })
 })

@@ -58,9 +58,9 @@ function inventory(
 ): ReplicaSummary {
   const { stores } = groups
   const entries = groups.partitionsOf(name as StoreId).map((partition): ReplicaSummaryEntry => {
-    const seats = groups.seats(partition)
-    const condition = seats.find(store => running.includes(store)) === name ? 'leading' : 'complete'
-    const members = seats.map(store => stores.indexOf(store))
+    const slots = groups.seats(partition)
+    const condition = slots.find(store => running.includes(store)) === name ? 'leading' : 'complete'
+    const members = slots.map(store => stores.indexOf(store))
     return {
       partitions: [partition],
       forced: 0,

@@ -34,7 +34,7 @@ const layoutOf = (nodes: readonly Node[], placement: FoldState): Layout & { read
   placement
 })
 
-const seatsOf = (placement: FoldState): (readonly StoreId[])[] =>
+const slotsOf = (placement: FoldState): (readonly StoreId[])[] =>
   Array.from({ length: placement.partitions }, (_, partition) => placement.seats(partition as PartitionIndex))
 
 /** Each word is a node: its host, then optionally `/zone`, and `*` for an agent. */
@@ -99,10 +99,10 @@ test.each(seedsToRun(3))('agrees with the model in random clusters, and warns ex
       members,
       complete: members.filter(store => working.some(({ storeId }) => storeId === store))
     })
-    const needed = [voters, ...seatsOf(layout.placement)]
+    const needed = [voters, ...slotsOf(layout.placement)]
 
     const working = nodes.filter(() => below(20) > 0)
-    const current = seatsOf(random.pick([before, layout.placement]))
+    const current = slotsOf(random.pick([before, layout.placement]))
       .map(among(working))
       .map(({ members, complete }) => ({ members, complete: complete.slice(below(100) === 0 ? 1 : 0) }))
     const { summary, ...found } = faultTolerance(layout, current, store => working.some(node => node.storeId === store))
@@ -111,7 +111,7 @@ test.each(seedsToRun(3))('agrees with the model in random clusters, and warns ex
     outcomes.add(summary)
 
     const { machine, zone } = model(nodes, needed.map(among(nodes)))
-    const isComplete = seatsOf(layout.placement).every(seats => among(nodes)(seats).complete.length === replicas)
+    const isComplete = slotsOf(layout.placement).every(slots => among(nodes)(slots).complete.length === replicas)
     const isOneZone = nodes.every(node => node.zone === nodes[0]!.zone)
     const fatal = machine === false && (zone !== false || isOneZone) ? 'machine' : zone === false ? 'zone' : undefined
     const warning = layoutWarning(layout)

@@ -38,7 +38,7 @@ const answerView = (sent: Sent, fixture: Fixture): boolean => {
 }
 
 describe('two of three nodes are dead', () => {
-  const seats = new FakeCluster(['a', 'b', 'c']).seats('k')
+  const slots = new FakeCluster(['a', 'b', 'c']).seats('k')
 
   test.each(['put', 'get'] as const)(
     'a %s fails with PARTITION_UNAVAILABLE and names them, if the third node is a follower',
@@ -46,15 +46,15 @@ describe('two of three nodes are dead', () => {
       const fixture = await withBase()
       const operation = kind === 'put' ? fixture.client.put('k', 'v') : fixture.client.get('k')
       const error = await late(fixture, operation, (sent, { transport }) => {
-        if (sent.to !== seats[2]) transport.link('refused', sent.to)
-        else if (!answerView(sent, fixture)) fixture.refuse(sent, 'NOT_LEADER', { hints: [hint(seats[0]![0]!)] })
+        if (sent.to !== slots[2]) transport.link('refused', sent.to)
+        else if (!answerView(sent, fixture)) fixture.refuse(sent, 'NOT_LEADER', { hints: [hint(slots[0]![0]!)] })
       })
       expect(error).toMatchObject({
         code: 'PARTITION_UNAVAILABLE',
         definite: true,
-        waitingFor: [`store-${seats[0]![0]}`, `store-${seats[1]![0]}`]
+        waitingFor: [`store-${slots[0]![0]}`, `store-${slots[1]![0]}`]
       })
-      expect(error.message).toContain(`${seats[0]} (refuses connections`)
+      expect(error.message).toContain(`${slots[0]} (refuses connections`)
       expect(error.message).not.toContain('NOT_LEADER')
     }
   )
@@ -62,25 +62,25 @@ describe('two of three nodes are dead', () => {
   test('a write fails indefinitely with the same error, if the third node leads but cannot commit', async () => {
     const fixture = await withBase()
     const error = await late(fixture, fixture.client.put('k', 'v'), (sent, { transport }) => {
-      if (sent.to !== seats[0]) transport.link('refused', sent.to)
+      if (sent.to !== slots[0]) transport.link('refused', sent.to)
       else answerView(sent, fixture)
     })
     expect(error).toMatchObject({
       code: 'PARTITION_UNAVAILABLE',
       definite: false,
-      waitingFor: [`store-${seats[1]![0]}`, `store-${seats[2]![0]}`]
+      waitingFor: [`store-${slots[1]![0]}`, `store-${slots[2]![0]}`]
     })
   })
 
   test('the error is the same if the two nodes are only silent', async () => {
     const fixture = await withBase()
     const error = await late(fixture, fixture.client.get('k'), sent => {
-      if (sent.to === seats[2] && !answerView(sent, fixture))
-        fixture.refuse(sent, 'NOT_LEADER', { hints: [hint(seats[0]![0]!)] })
+      if (sent.to === slots[2] && !answerView(sent, fixture))
+        fixture.refuse(sent, 'NOT_LEADER', { hints: [hint(slots[0]![0]!)] })
     })
     expect(error).toMatchObject({
       code: 'PARTITION_UNAVAILABLE',
-      waitingFor: [`store-${seats[0]![0]}`, `store-${seats[1]![0]}`]
+      waitingFor: [`store-${slots[0]![0]}`, `store-${slots[1]![0]}`]
     })
     expect(error.message).toContain('does not respond')
   })

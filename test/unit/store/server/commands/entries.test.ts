@@ -144,7 +144,7 @@ describe('the result of a command (S9)', () => {
     ['another leader, which has it in its log', 'BC', 'ABC', 'B', {}],
     ['a handover, by a full transfer', 'ABCD', 'DBC', 'D', {}],
     ['a handover, after the values were dropped', 'ABCD', 'DBC', 'D', { logBytesMax: 1 }]
-  ])('is the same after %s', (_, live, seats, leader, options) => {
+  ])('is the same after %s', (_, live, slots, leader, options) => {
     const net = formNet('ABC', options)
     const id = net.operation(1)
     const first = write(net, 'A', look(net, 'A', ['x'], id)!, '1', id)
@@ -152,7 +152,7 @@ describe('the result of a command (S9)', () => {
     net.input('A', { kind: 'write', ticket: 1, id: net.operation(2), operations: [put('x', 'other')] })
     net.pass(500)
     if (!live.includes('A')) net.crash('A')
-    net.view(2, live, seats)
+    net.view(2, live, slots)
     net.pass(2000)
     expect(net.leader).toBe(leader)
     expect(look(net, leader, ['x'], id)).toBeUndefined()

@@ -174,7 +174,7 @@ export class ReplicaNet {
   readonly unfit = { stores: new Set<StoreId>() }
   /** Called after each input, before its effects are performed. */
   onStep: ((name: string, effects: readonly Effect[]) => void) | undefined
-  readonly #seatEpochs = new Map<string, number>()
+  readonly #slotEpochs = new Map<string, number>()
   /** The incarnation of each store's process. */
   readonly #runs = new Map<string, number>()
   /** Every store that has been in a configuration, and since when it has been absent. */
@@ -206,7 +206,7 @@ export class ReplicaNet {
     this.#leaseOptions = leases
     this.#options = { ...OPTIONS, ...options }
     this.#genesis = genesis.split('')
-    for (const store of genesis) this.#seatEpochs.set(store, 1)
+    for (const store of genesis) this.#slotEpochs.set(store, 1)
   }
 
   /** A store in `names` per letter. Each exists from its first view on. */
@@ -219,14 +219,14 @@ export class ReplicaNet {
       epoch: 1
     }
     // A slot keeps the epoch that assigned it until a placement takes it away.
-    for (const store of this.#seatEpochs.keys()) if (!slots.includes(store)) this.#seatEpochs.delete(store)
-    for (const store of slots) if (!this.#seatEpochs.has(store)) this.#seatEpochs.set(store, epoch)
+    for (const store of this.#slotEpochs.keys()) if (!slots.includes(store)) this.#slotEpochs.delete(store)
+    for (const store of slots) if (!this.#slotEpochs.has(store)) this.#slotEpochs.set(store, epoch)
     const view: PartitionView = {
       partition: this.partition,
       epoch,
       live: new Map(live.split('').map(store => [id(store), this.#run(store)])),
       slots: slots.split('').map(id),
-      slotEpochs: slots.split('').map(store => this.#seatEpochs.get(store)!),
+      slotEpochs: slots.split('').map(store => this.#slotEpochs.get(store)!),
       digest: `placement ${slots}`,
       departed: this.#departed(epoch, live),
       genesis,
