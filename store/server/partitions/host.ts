@@ -4,7 +4,7 @@
  * All inputs of a turn are handled first. Then each changed replica flushes, the reads go to the disk in a few requests
  * (key-reader.ts), and the writes go in one batch. The transport batches messages in the same way.
  *
- * Owns the replicas, their liveness, the disk writer and the channel to other stores.
+ * Owns the replicas, their liveness, their disk, their leases and the channel to other stores.
  */
 import { ADVICE } from '../../../membership/base/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
@@ -16,11 +16,11 @@ import {
   unlessAborted
 } from '../../../membership/environment/index.ts'
 import { BodyBytes } from '../log/body-bytes.ts'
-import { addsToBacklog, WAITING_MAX, waitsInVain } from './disk/backlog.ts'
 import { BlockReceiver } from './block-receiver.ts'
 import { BlockSender } from './block-sender.ts'
 import { CatchUpWindows } from './transfers/catch-up-windows.ts'
-import { DiskTasks } from './disk/disk-tasks.ts'
+import type { DiskTasks } from './disk/disk-tasks.ts'
+import { NodeDisk } from './disk/replica-disk.ts'
 import { StoreError } from '../../base/errors.ts'
 import type { Effect, ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
 import type { BlockTotals } from '../log/entry-block.ts'
@@ -31,18 +31,14 @@ import type { GroupMessage } from '../replication/protocol/messages.ts'
 import type { ReplicaInput } from '../replication/state/inputs.ts'
 import type { PartitionView, Peers, ReplicaOptions } from '../replication/state/replica-state.ts'
 import { Replica } from '../replication/replica.ts'
-import { Leases } from '../replication/state/leases.ts'
 import { WallClocks } from '../replication/state/wall-clocks.ts'
 import { DOWNTIME_LEVEL, FIRST_LEVEL } from '../../protocol/cluster/levels.ts'
-import { type LeaseMessage, STAMP_INVITATION } from '../replication/protocol/lease-messages.ts'
 import { PeerChannel } from '../peers/channel.ts'
 import { isCorruption } from '../storage/base/checksum.ts'
 import { fatalDiskMessage } from '../storage/base/disk-errors.ts'
-import { marksKey, rebalanceStatsKey } from '../storage/base/layout.ts'
 import type { StoredPartition } from '../storage/partition-loader.ts'
 import type { DiskTimes } from '../../protocol/cluster/status-parts.ts'
-import { StoreWriter } from '../storage/wal/writer.ts'
-import { unwrittenRecordsMax } from '../storage/wal/unwritten-records.ts'
+import { NodeLeases } from './node-leases.ts'
 import { PartitionSet } from './partition-set.ts'
 import { PrepareProgress } from './prepare-progress.ts'
 import { ReadServers } from './reads/read-servers.ts'
@@ -57,7 +53,6 @@ import type { ScrubMessage } from '../../protocol/scrub-messages.ts'
 import type { HungDisk } from '../../protocol/cluster/slow-status.ts'
 import type { PartitionHostComponents, ResolvedHostOptions, ScrubListener } from './host-options.ts'
 import { Liveness, type LivenessComponents } from '../liveness/liveness.ts'
-import { DiskTester } from './disk/disk-tester.ts'
 
 /**
  * True if an input has left its replica nothing to do at a tick: a read that waits only for the disk, or a commit that
@@ -106,15 +101,11 @@ export class PartitionHost {
   readonly #replicas = new Map<number, Replica>()
   /** The same replicas in an array, which is faster to look up for every message. */
   readonly #byPartition: (Replica | undefined)[] = []
-  readonly #writer: StoreWriter
+  readonly #disk: NodeDisk
   readonly #stamps: StampRounds
-  readonly #diskTester: DiskTester
-  readonly #leases: Leases
+  readonly #leases: NodeLeases
   readonly #clocks: WallClocks
   readonly #cluster: { level: number } = { level: FIRST_LEVEL }
-  /** The peers that get a lease request at the end of this turn, on behalf of scans. */
-  readonly #leasesWanted = new Set<StoreId>()
-  readonly #diskTasks: DiskTasks
   #viewOf: ((partition: number) => PartitionView) | undefined
   /** Number of partitions in the cluster, or 0 before the first configuration. */
   #partitions = 0
@@ -178,8 +169,9 @@ export class PartitionHost {
       options
     )
     this.#ticker = new Ticker(clock, options.tickMs, ticks => this.#tick(ticks))
-    this.#leases = new Leases(components.aloneSince, Math.floor(random.next() * 2 ** 48), options)
     const { environment, self } = components
+    this.#leases = this.#createLeases(options)
+    this.#disk = this.#createDisk()
     this.#peers = this.#createPeerChannel()
     this.links = new LinkProgress(environment.transport)
     this.liveness = this.#createLiveness(options)
@@ -195,21 +187,11 @@ export class PartitionHost {
         this.#resumeLeaders()
       }
     })
-    this.#writer = this.#createWriter()
     this.#stamps = this.#createStampRounds()
     this.#clocks = this.#createWallClocks()
-    this.#diskTester = new DiskTester({
-      clock,
-      log: components.environment.log,
-      tests: components.diskTests,
-      isFull: () => this.space.disk?.full === true,
-      isWriting: () => this.#writer.writingSince < Infinity,
-      isProgressing: () => components.engine.largeWrites.areProgressing
-    })
     const persist = (block: Uint8Array, totals: BlockTotals, done: () => void): void => {
       this.schedule.rate.served()
-      this.#writer.persistBlock(block, totals, done, components.durability === 'sync')
-      this.#schedule()
+      this.#disk.persistBlock(block, totals, done)
     }
     this.#blockSender = new BlockSender({
       self,
@@ -217,34 +199,24 @@ export class PartitionHost {
       peers: this.#peers,
       ticks: this.#ticks,
       persist,
-      now: () => this.#now(),
+      now: () => this.#leases.now(),
       apply: (partition, input) => this.apply(partition, input)
     })
     this.#blockReceiver = new BlockReceiver({
       peers: this.#peers,
       ticks: this.#ticks,
       persist,
-      now: () => this.#now(),
+      now: () => this.#leases.now(),
       replica: partition => (this.#stopped ? undefined : this.replica(partition)),
-      admits: bytes => !this.#isBacklogged && this.space.receiveBlock(bytes),
+      admits: bytes => !this.#disk.isBacklogged && this.space.receiveBlock(bytes),
       ackFor: to => ({
         incarnation: this.#incarnation,
-        lease: this.#leases.numberFor(to),
+        lease: this.#leases.table.numberFor(to),
         unsynced: components.durability === 'os'
       }),
       receive: (partition, from, message) => this.#receive(partition, from, message),
       perform: (partition, effect) => this.#perform(partition, effect),
       failed: (partition, error) => this.#failPartition(partition, error)
-    })
-    this.#diskTasks = new DiskTasks(components.engine, clock, {
-      working: partition => this.liveness.slow.requests.working(partition),
-      isCancelled: ticket => this.cancelled.has(ticket),
-      found: (partition, input) => {
-        this.apply(partition, input)
-      },
-      failed: error => {
-        this.#fail('an operation on the disk failed', error)
-      }
     })
     this.reads = this.#createReadServers()
     for (const [partition, stored] of components.partitions) this.#create(partition, stored)
@@ -254,15 +226,11 @@ export class PartitionHost {
     const components: LivenessComponents = {
       ...this.#components,
       replicas: this.#replicas,
-      disk: this.#diskForSamples(),
+      disk: this.#disk.samples,
       storeAt: address => this.storeAt(address),
       addressOf: store => this.addressOf(store),
       movedAt: store => this.#traffic.movedAt(store),
-      sendProbe: to => {
-        const request = this.#leases.nextRequest()
-        this.#peers.sendLease(to, { kind: 'probe', request })
-        return request
-      },
+      sendProbe: to => this.#leases.probe(to),
       send: (to, message) => this.#peers.sendDelay(to, message),
       answered: () => this.#responseCount,
       isCopying: () =>
@@ -279,24 +247,20 @@ export class PartitionHost {
     return new Liveness(components, options)
   }
 
-  #diskForSamples(): LivenessComponents['disk'] {
-    const { environment, engine, durability } = this.#components
-    const { clock } = environment
-    let testWriteSince = Infinity
-    return {
-      writingSince: () => Math.min(this.#writer.writingSince, testWriteSince),
-      readingSince: () => this.#diskTasks.busySince,
-      oldestKeyRead: () => engine.reader.oldestKeyRead,
-      isProgressing: () => engine.largeWrites.areProgressing,
-      testRead: done => void this.#diskTester.read().then(() => this.#stopped || done()),
-      testWrite: () => {
-        const since = (testWriteSince = clock.now())
-        void this.#diskTester.write(durability === 'sync').then(() => {
-          testWriteSince = Infinity
-          if (!this.#stopped) this.liveness.slow.sampler.written(clock.now(), clock.now() - since)
-        })
-      }
-    }
+  #createLeases(options: ResolvedHostOptions): NodeLeases {
+    const { environment, self, aloneSince } = this.#components
+    return new NodeLeases(
+      {
+        clock: environment.clock,
+        self,
+        aloneSince,
+        nonce: Math.floor(environment.random.next() * 2 ** 48),
+        send: (to, message) => this.#peers.sendLease(to, message),
+        probeAnswered: (from, request) => this.liveness.contacts.responded(from, request),
+        invited: () => this.#joinStampRound()
+      },
+      options
+    )
   }
 
   #createPeerChannel(): PeerChannel {
@@ -322,7 +286,9 @@ export class PartitionHost {
         if (!this.#stopped) this.#clocks.receive(from, message)
       },
       onLease: (from, message) => {
-        this.#receiveLease(from, message)
+        if (this.#stopped) return
+        this.#leases.receive(from, message)
+        this.reads.onLease(from, message)
       },
       onClosing: (from, incarnation) => {
         this.liveness.roster.noticeReceived(environment.clock.now(), from, incarnation)
@@ -340,34 +306,18 @@ export class PartitionHost {
     })
   }
 
-  #createWriter(): StoreWriter {
-    const components = this.#components
-    const { clock } = components.environment
-    const { journal } = components.engine
-    return new StoreWriter({
-      journal,
+  #createDisk(): NodeDisk {
+    return new NodeDisk({
+      ...this.#components,
       bodies: this.#bodies,
-      now: () => clock.now(),
-      afterTurn: clock.afterTurn?.bind(clock),
-      working: () => this.liveness.slow.requests.working(),
-      committed: tookMs => {
-        this.schedule.rate.committed(tookMs)
-        const now = clock.now()
-        this.liveness.slow.sampler.written(now, tookMs)
-        this.#diskTester.written(now)
-      },
-      // Changed rebalance stats are written in the same batch as the state record that they belong to (rule S11).
-      collect: () => {
-        for (const [epoch, page] of components.stats.takeChanged()) {
-          if (page === undefined) journal.remove(rebalanceStatsKey(epoch))
-          else journal.put(rebalanceStatsKey(epoch), page)
-        }
-        const marks = components.marks.takeChanged(clock.now())
-        if (marks !== undefined) journal.put(marksKey, marks)
-      },
-      failed: error => {
-        this.#fail('a write to the disk failed', error)
-      }
+      isFull: () => this.space.disk?.full === true,
+      isCancelled: ticket => this.cancelled.has(ticket),
+      deliver: (partition, input) => this.apply(partition, input),
+      needsFlush: () => this.#schedule(),
+      working: partition => this.liveness.slow.requests.working(partition),
+      committed: tookMs => this.schedule.rate.committed(tookMs),
+      written: (now, tookMs) => this.liveness.slow.sampler.written(now, tookMs),
+      failed: (what, cause) => this.#fail(what, cause)
     })
   }
 
@@ -383,7 +333,7 @@ export class PartitionHost {
             if (leader?.clock.isRunning === false) this.#resume(partition)
         }
       },
-      this.#leases.nextRequest()
+      this.#leases.table.nextRequest()
     )
   }
 
@@ -394,8 +344,8 @@ export class PartitionHost {
         clock: environment.clock,
         self,
         join: () => this.#joinStampRound(),
-        invite: store => this.#peers.sendLease(store, { kind: 'probe', request: STAMP_INVITATION }),
-        write: () => this.#writer.hurry()
+        invite: store => this.#leases.invite(store),
+        write: () => this.#disk.hurry()
       },
       this.#options.expiryStampMs
     )
@@ -412,19 +362,19 @@ export class PartitionHost {
       environment,
       engine,
       self,
-      leases: this.#leases,
+      leases: this.#leases.table,
       replicas: this.#replicas,
       replica: partition => this.replica(partition),
       apply: (partition, input) => this.apply(partition, input),
       resume: partition => this.#resume(partition),
-      now: () => this.#now(),
+      now: () => this.#leases.now(),
       sendLease: (to, message) => this.#peers.sendLease(to, message),
       requestLease: peer => {
-        if (peer !== self) this.#leasesWanted.add(peer)
+        this.#leases.want(peer)
         this.#schedule()
       },
       sync: done => this.afterSync(done),
-      runOnDisk: work => this.#diskTasks.run(work),
+      runOnDisk: work => this.#disk.tasks.run(work),
       respond: (ticket, partition, response) => this.#respond(ticket, partition, response),
       responseCount: () => this.#responseCount,
       working: partition => this.liveness.slow.requests.working(partition)
@@ -456,12 +406,12 @@ export class PartitionHost {
 
   /** Approximate number of bytes waiting to be written to disk. */
   get unwrittenBytes(): number {
-    return this.#writer.unwrittenBytes
+    return this.#disk.unwrittenBytes
   }
 
   /** Approximate number of records waiting to be written to disk. */
   get unwrittenRecords(): number {
-    return this.#components.engine.journal.unwrittenRecords
+    return this.#disk.unwrittenRecords
   }
 
   /** Approximate number of bytes that are in the write-ahead log, and waiting for a checkpoint. */
@@ -480,7 +430,7 @@ export class PartitionHost {
   }
 
   get diskTimes(): DiskTimes {
-    return this.#writer.times
+    return this.#disk.times
   }
 
   /** The approximate memory used by the logs of all partitions. */
@@ -533,7 +483,7 @@ export class PartitionHost {
     this.#partitions = partitions
     this.#options.logEntriesMax = this.#givenLogEntries ?? defaultLogEntries(partitions)
     this.#viewOf = viewOf
-    this.#leases.changeView(this.#components.environment.clock.now(), new Set(addresses.keys()))
+    this.#leases.table.changeView(this.#components.environment.clock.now(), new Set(addresses.keys()))
     this.#clocks.changeView(live)
     for (const partition of concerned) if (!this.#replicas.has(partition)) this.#create(partition)
     for (const partition of this.#replicas.keys()) this.apply(partition, { kind: 'view', view: viewOf(partition) })
@@ -542,12 +492,12 @@ export class PartitionHost {
 
   /** Tests the disk if it is idle, so that a later status shows if it hangs. */
   checkDisk(): void {
-    this.#diskTester.check()
+    this.#disk.check()
   }
 
   /** The operation that has hung for longest, whether it is the node's own or a check. */
   get hungDisk(): HungDisk | undefined {
-    const [own, checked] = [this.liveness.slow.sampler.hungDisk, this.#diskTester.hungDisk]
+    const [own, checked] = [this.liveness.slow.sampler.hungDisk, this.#disk.hungTest]
     return (checked?.forMs ?? 0) > (own?.forMs ?? 0) ? checked : own
   }
 
@@ -560,7 +510,7 @@ export class PartitionHost {
     const isFirstWrite = input.kind === 'write' && !replica.hasUnsent
     let effects: readonly Effect[]
     try {
-      effects = replica.apply(this.#now(), input)
+      effects = replica.apply(this.#leases.now(), input)
     } catch (error) {
       this.#failPartition(partition, error)
       return
@@ -580,14 +530,6 @@ export class PartitionHost {
     const needsTicks = hasUnsent ? !isFirstWrite || effects.length > 0 : !isSettled(input, effects)
     if (needsTicks) this.#ticks.touch(partition)
     this.#schedule()
-  }
-
-  /** Returns the monotonic time, and passes both clocks to the leases, which need them before every input. */
-  #now(): number {
-    const { clock } = this.#components.environment
-    const now = clock.now()
-    this.#leases.setClocks(now, clock.wallNow())
-    return now
   }
 
   readonly #receiveWaitMs = (): number =>
@@ -627,7 +569,7 @@ export class PartitionHost {
         isWarming: () => this.#components.isWarming(partition)
       },
       nonce,
-      leases: this.#leases,
+      leases: this.#leases.table,
       clocks: this.#clocks,
       cluster: this.#cluster,
       slowdown: this.liveness.slowdown,
@@ -659,18 +601,11 @@ export class PartitionHost {
     for (const [partition, { isLeading }] of this.#replicas) if (isLeading) this.#resume(partition)
   }
 
-  /** Peers may be faster than this disk. Each partition limits its bytes in flight, but their sum may be too much. */
-  get #isBacklogged(): boolean {
-    const { unwrittenBytesMax } = this.#components
-    return this.unwrittenBytes > unwrittenBytesMax || this.unwrittenRecords > unwrittenRecordsMax(unwrittenBytesMax)
-  }
-
   #receive(partition: number, from: StoreId, message: GroupMessage): void {
     if (this.#stopped || this.#viewOf === undefined) return
-    if (this.#isBacklogged && addsToBacklog(message, this.replica(partition))) return
-    if (this.#writer.waiting > WAITING_MAX && waitsInVain(message, this.replica(partition))) return
+    if (!this.#disk.admits(message, this.replica(partition))) return
     if (!this.space.receive(partition, message)) return
-    if (message.kind === 'transferAck') this.#transferAckAt.set(from, this.#now())
+    if (message.kind === 'transferAck') this.#transferAckAt.set(from, this.#leases.now())
     if (message.kind === 'append' && message.entries[0]?.body.kind === 'write') this.schedule.rate.served()
     if (this.replica(partition) === undefined) {
       this.#create(partition)
@@ -679,25 +614,13 @@ export class PartitionHost {
     this.apply(partition, { kind: 'message', from, message })
   }
 
-  #receiveLease(from: StoreId, message: LeaseMessage): void {
-    if (this.#stopped) return
-    if (message.kind === 'probeResponse') this.liveness.contacts.responded(from, message.request)
-    else if (message.kind === 'probe' && message.request === STAMP_INVITATION) this.#joinStampRound()
-    else {
-      const response = this.#leases.receive(this.#now(), from, message)
-      if (response !== undefined) this.#peers.sendLease(from, response)
-    }
-    this.reads.onLease(from, message)
-  }
-
   sendScrub(to: StoreId, message: ScrubMessage): void {
     if (!this.#stopped) this.#peers.sendScrub(to, message)
   }
 
   /** Calls `done` when everything handed to the disk so far is durable. */
   afterSync(done: () => void): void {
-    this.#writer.persist(0, [], done)
-    this.#schedule()
+    this.#disk.afterSync(done)
   }
 
   /** Resolves when everything handed to the disk so far is durable, or when `signal` is aborted. */
@@ -708,19 +631,7 @@ export class PartitionHost {
 
   /** Reads log entries from the disk. Entries that the log has dropped meanwhile are missing, or have no values. */
   readLog(...read: Parameters<DiskTasks['readLog']>): void {
-    if (!this.#stopped) this.#diskTasks.readLog(...read)
-  }
-
-  /**
-   * Requests the leases that reads need. A request shares a frame with other messages to the same store in this turn.
-   */
-  #renewLeases(): void {
-    const now = this.#now()
-    if (this.#leasesWanted.size > 0) {
-      for (const peer of this.#leasesWanted) this.#peers.sendLease(peer, this.#leases.request(now, peer))
-      this.#leasesWanted.clear()
-    }
-    for (const { to, message } of this.#leases.due(now)) this.#peers.sendLease(to, message)
+    if (!this.#stopped) this.#disk.tasks.readLog(...read)
   }
 
   #perform(partition: number, effect: Effect): void {
@@ -748,7 +659,7 @@ export class PartitionHost {
       case 'readPage':
       case 'readExpiryIndex':
       case 'trimExpiryIndex':
-        this.#diskTasks.perform(partition, effect)
+        this.#disk.tasks.perform(partition, effect)
         return
       case 'deleteData':
         this.#components.engine.deleteReplica(partition, effect.dataId)
@@ -757,7 +668,7 @@ export class PartitionHost {
         this.#wake(partition, effect.inMs)
         return
       case 'count':
-        this.#components.stats.add(effect.epoch, effect.field, effect.amount, this.#now())
+        this.#components.stats.add(effect.epoch, effect.field, effect.amount, this.#leases.now())
         return
       case 'call':
         this.#components.call(effect.partition, effect.message, response => {
@@ -789,21 +700,12 @@ export class PartitionHost {
     // The open block may hold earlier entries of this partition.
     this.#blockSender.close()
     if (writes.some(isEntry)) this.#ticks.written(partition)
-    const done = (): void => this.#persisted(partition, effect)
-    // Even an empty batch can produce a frame, because the writer adds write marks and rebalance stats.
-    const synced = effect.synced || this.#components.durability === 'sync'
-    if (this.#stamps.gathers(writes)) this.#writer.persistLater(partition, writes, done, synced)
-    else this.#writer.persist(partition, writes, done, synced)
+    this.#disk.persist(partition, effect, this.#stamps.gathers(writes))
   }
 
   #respond(ticket: Ticket, partition: number, response: ReplicaResponse): void {
     this.#responseCount++
     this.#components.respond(ticket, partition, this.#withAddresses(response))
-  }
-
-  #persisted(partition: number, { token, writes: [first] }: Effect & { kind: 'persist' }): void {
-    if (first?.kind === 'state') this.#components.engine.stateWritten(partition, first.state)
-    this.apply(partition, { kind: 'persisted', token })
   }
 
   storeAt(address: Address): StoreId | undefined {
@@ -835,9 +737,9 @@ export class PartitionHost {
   /** Performs the work collected in this turn. */
   #flush(): void {
     if (this.#stopped) return
-    if (!this.#catchUp.isEmpty) this.#catchUp.advance(this.#now())
+    if (!this.#catchUp.isEmpty) this.#catchUp.advance(this.#leases.now())
     // Flush reads first, so that synchronous reads get their responses in this turn.
-    this.#diskTasks.flush()
+    this.#disk.flushReads()
     const flush = { kind: 'flush', block: this.#blockSender } as const
     // The effects of a flush may be an input to another replica.
     while (this.#unflushed.size > 0) {
@@ -847,11 +749,11 @@ export class PartitionHost {
     }
     if (this.#ticks.hasActive || this.#blockSender.needsTick) this.#ticker.wakeEarly()
     this.#scheduled = false
-    this.#renewLeases()
+    this.#leases.renew()
     this.#peers.flush()
     this.#bodies.clear()
-    this.#diskTasks.flush()
-    this.#writer.flush()
+    this.#disk.flushReads()
+    this.#disk.flushWrites()
     this.space.flush()
     this.#logMemory.evict()
     this.#checkYielded?.()
@@ -866,7 +768,7 @@ export class PartitionHost {
     this.space.tick(now)
     this.#clocks.tick(now)
     this.liveness.tick(now, ticks, this.#ticker)
-    this.#renewLeases()
+    this.#leases.renew()
     this.#blockSender.tick(ticks)
     this.#catchUp.advance(now)
     // In a saturated process, the work that can wait does not make up for the ticks that were skipped.
@@ -940,11 +842,6 @@ export class PartitionHost {
     this.space.stop()
     this.#checkYielded?.()
     this.#wakes.cancelAll()
-    await Promise.all([
-      this.#diskTasks.stop(),
-      this.#diskTester.stop(),
-      this.#writer.stop(),
-      this.#components.engine.stop()
-    ])
+    await this.#disk.stop()
   }
 }

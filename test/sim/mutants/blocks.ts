@@ -280,8 +280,8 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a block is not synced',
     rule: 'S17',
-    file: 'store/server/partitions/host.ts',
-    find: "done, components.durability === 'sync')",
+    file: 'store/server/partitions/disk/replica-disk.ts',
+    find: "done, this.#components.durability === 'sync')",
     replace: 'done, false)',
     test: SIM
   },
@@ -289,7 +289,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a node logs blocks however far its disk is behind',
     rule: 'S17',
     file: 'store/server/partitions/host.ts',
-    find: '!this.#isBacklogged && this.space',
+    find: '!this.#disk.isBacklogged && this.space',
     replace: 'this.space',
     test: 'test/sim/store/liveness/slow-disk.test.ts'
   },

@@ -189,14 +189,14 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant(
     'observers: a check writes to the log',
     observers('store/server/partitions/host'),
-    'this.#diskTester.check()',
-    'this.#components.engine.journal.endSegment(); this.#writer.persist(0, [], () => {}); this.#schedule()'
+    'this.#disk.check()',
+    'this.#components.engine.journal.endSegment(); this.#disk.afterSync(() => {})'
   ),
   mutant(
     'observers: a check counts against fitness',
     observers('store/server/partitions/host'),
-    'this.#diskTester.check()',
-    'this.#diskTester.check(); this.liveness.slow.sampler.testIdleDisk(Infinity)'
+    'this.#disk.check()',
+    'this.#disk.check(); this.liveness.slow.sampler.testIdleDisk(Infinity)'
   ),
   mutant(
     'observers: a failed scan of queues stops the node',

@@ -15,7 +15,12 @@ const [ROUNDS, LOG] = [syncs('server/partitions/stamp-rounds'), keyless('server/
 export const IDLE_MUTANTS: readonly Mutant[] = [
   mutant('a stamp begins no round', ROUNDS, 'inMicrotask(() => this.#spread())', ''),
   mutant('a follower invites no leader', ROUNDS, 'this.#stampedAt.delete(store) invite(store)', ''),
-  mutant('each stamp has its own sync', syncs('server/partitions/host'), '#writer.persistLater(', '#writer.persist('),
+  mutant(
+    'each stamp has its own sync',
+    syncs('server/partitions/disk/replica-disk'),
+    '#writer.persistLater(',
+    '#writer.persist('
+  ),
   mutant(
     'applying a stamp takes a batch',
     syncs('server/replication/state/disk'),

@@ -7,6 +7,7 @@ import { partitionOf } from '../../../../ring/index.ts'
 import { RestoreControl } from '../../../../store/backup/restore-control.ts'
 import { checkOptions } from '../../../../store/backup/work.ts'
 import { INTERNALS } from '../../../../store/client/internals.ts'
+import { NodeDisk } from '../../../../store/server/partitions/disk/replica-disk.ts'
 import { PartitionHost } from '../../../../store/server/partitions/host.ts'
 import { WIRE_LIMITS } from '../../../../store/protocol/records/wire-limits.ts'
 import { UnwrittenRecords } from '../../../../store/server/storage/wal/unwritten-records.ts'
@@ -156,7 +157,7 @@ test("leaders that have dropped each other's batches do not deadlock", async () 
 test('healthy disks take a restore at its full pace', async () => {
   const restore = await startRestore(1)
   weighRecords(WEIGHT)
-  const checked = vi.spyOn(PartitionHost.prototype, 'unwrittenRecords', 'get')
+  const checked = vi.spyOn(NodeDisk.prototype, 'unwrittenRecords', 'get')
   // A restore has two batches in flight for each of eight partitions.
   const writing = Array.from({ length: 16 }, (_, worker) => restore.write(worker % 8, 2, BATCH / WEIGHT, 1000))
   await restore.cluster.simulation.settle(Promise.all(writing))
