@@ -51,7 +51,7 @@ export interface LifecycleComponents<State> {
   readonly runner: MachineRunner<State>
 }
 
-export interface LifecycleHost<State> {
+export interface LifecycleCallbacks<State> {
   status(): MembershipStatus
   /** The latest view change that this process saw. */
   last(): ViewChange<State> | undefined
@@ -67,7 +67,7 @@ export interface LifecycleHost<State> {
 export class Lifecycle<State> {
   readonly #components: LifecycleComponents<State>
   readonly #options: ResolvedOptions
-  readonly #host: LifecycleHost<State>
+  readonly #callbacks: LifecycleCallbacks<State>
   readonly #rejoinBackoff: RejoinBackoff
   readonly #seedList: SeedList
   /** The current problems with seed lookup, one sentence each. */
@@ -81,10 +81,10 @@ export class Lifecycle<State> {
   /** Ends the searches of an isolated member. */
   #isolation: AbortController | undefined
 
-  constructor(components: LifecycleComponents<State>, options: ResolvedOptions, host: LifecycleHost<State>) {
+  constructor(components: LifecycleComponents<State>, options: ResolvedOptions, callbacks: LifecycleCallbacks<State>) {
     this.#components = components
     this.#options = options
-    this.#host = host
+    this.#callbacks = callbacks
     this.#incarnation = options.incarnation
     this.#metadata = options.metadata
     this.#rejoinBackoff = new RejoinBackoff(options)
@@ -179,11 +179,13 @@ export class Lifecycle<State> {
   rejoinLater(): void {
     const { clock, random } = this.#components.environment
     const pauseMs = this.#rejoinBackoff.next(clock.now()) * jitter(random.next(), 0.5)
-    const isAbsent = this.#host.last()?.configuration.absent?.some(({ storeId }) => storeId === this.#options.storeId)
+    const isAbsent = this.#callbacks
+      .last()
+      ?.configuration.absent?.some(({ storeId }) => storeId === this.#options.storeId)
     const silentMs = isAbsent === true ? Math.min(pauseMs, this.#options.rejoinDelayMs) : pauseMs
     this.#cancelRejoin = clock.setTimer(silentMs, () => {
       this.#rejoin(pauseMs - silentMs).catch((error: unknown) => {
-        this.#host.halt(error instanceof Error ? error : new Error(String(error)))
+        this.#callbacks.halt(error instanceof Error ? error : new Error(String(error)))
       })
     })
   }
@@ -212,15 +214,15 @@ export class Lifecycle<State> {
 
   async #rejoin(delayMs: number): Promise<void> {
     const { runner, nextIncarnation } = this.#components
-    const last = this.#host.last()
+    const last = this.#callbacks.last()
     const { clusterId, members } = last?.configuration ?? { clusterId: this.#options.clusterId, members: [] }
     await runner.written()
     const stored = await this.#load()
     this.#incarnation = nextIncarnation === undefined ? this.#incarnation + 1 : await nextIncarnation()
     const seeds = new Set([...members.map(member => member.address), ...(await this.#seeds())])
     if (runner.stopped) return
-    this.#host.joining()
-    const timeoutMs = this.#host.isFirst() ? this.#options.joinTimeoutMs : Infinity
+    this.#callbacks.joining()
+    const timeoutMs = this.#callbacks.isFirst() ? this.#options.joinTimeoutMs : Infinity
     this.#join(clusterId, { seeds: [...seeds], delayMs }, timeoutMs, stored, stored ?? (last && keptOf(last)))
   }
 
@@ -233,7 +235,7 @@ export class Lifecycle<State> {
     const { storeId } = this.#options
     if (storeId !== undefined && isAbandoned(stored.configuration, storeId))
       throw abandonedError(stored.configuration, storeId)
-    this.#host.loaded(stored)
+    this.#callbacks.loaded(stored)
     return stored
   }
 
@@ -362,9 +364,9 @@ export class Lifecycle<State> {
     } = this.#components
     if (this.#seedList.isFixed) return
     this.#cancelSeeds = clock.setTimer(backoff(turn, SEEDS_REFRESH_MS, SEEDS_REFRESH_MAX_MS), () => {
-      if (runner.machine !== machine || this.#host.status() !== 'joining') return
+      if (runner.machine !== machine || this.#callbacks.status() !== 'joining') return
       void this.#seeds().then(seeds => {
-        if (runner.machine !== machine || this.#host.status() !== 'joining') return
+        if (runner.machine !== machine || this.#callbacks.status() !== 'joining') return
         runner.apply({ kind: 'seeds', seeds: [...new Set([...seeds, ...remembered])], groups: this.#seedList.groups })
         this.#refreshSeeds(machine, remembered, turn + 1)
       })

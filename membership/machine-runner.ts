@@ -26,7 +26,7 @@ type RunnerEffectKind = 'persist' | 'send' | 'send-to-all' | 'reply' | 'info' | 
 /** An effect that the runner hands to `Membership`. */
 export type ReportedEffect<State> = Exclude<MembershipEffect<State>, { kind: RunnerEffectKind }>
 
-export interface MachineRunnerHost<State> {
+export interface MachineRunnerCallbacks<State> {
   report(effect: ReportedEffect<State>): void
   /** Called for each valid message from a process that listens. */
   heard(from: Address): void
@@ -43,7 +43,7 @@ export class MachineRunner<State> {
   /** Passed to each machine. */
   marks: StartMarks | undefined
   readonly #storage: MemberStorage<State> | undefined
-  readonly #host: MachineRunnerHost<State>
+  readonly #callbacks: MachineRunnerCallbacks<State>
   readonly #lines: LogThrottle
   /** Also serves the other users of the clock. */
   readonly #resolution: ResolutionMeter
@@ -62,11 +62,11 @@ export class MachineRunner<State> {
   constructor(
     environment: Pick<Environment, 'clock' | 'transport' | 'log'>,
     storage: MemberStorage<State> | undefined,
-    host: MachineRunnerHost<State>
+    callbacks: MachineRunnerCallbacks<State>
   ) {
     this.#environment = environment
     this.#storage = storage
-    this.#host = host
+    this.#callbacks = callbacks
     this.#lines = new LogThrottle(environment)
     this.#resolution = new ResolutionMeter(environment.clock)
   }
@@ -162,7 +162,7 @@ export class MachineRunner<State> {
       return
     }
     this.counters.messagesReceived[message.kind]++
-    if (remote.address !== undefined) this.#host.heard(remote.address)
+    if (remote.address !== undefined) this.#callbacks.heard(remote.address)
     this.apply({ kind: 'message', peer: remote, message })
   }
 
@@ -172,7 +172,7 @@ export class MachineRunner<State> {
       effects = machine.apply(this.#environment.clock.now(), input)
     } catch (cause) {
       // An assertion failed, so the machine's state can no longer be trusted.
-      this.#host.halt(cause instanceof Error ? cause : new Error(String(cause)))
+      this.#callbacks.halt(cause instanceof Error ? cause : new Error(String(cause)))
       return
     }
     for (const effect of effects) {
@@ -213,7 +213,7 @@ export class MachineRunner<State> {
         })
         break
       default:
-        this.#host.report(effect)
+        this.#callbacks.report(effect)
     }
   }
 
@@ -233,7 +233,7 @@ export class MachineRunner<State> {
         await storage.write(record)
         this.counters.recordsWritten++
       } catch (cause) {
-        this.#host.halt(
+        this.#callbacks.halt(
           new MembershipError('MEMBERSHIP_STORAGE_FAILED', 'A membership record could not be written to disk.', {
             cause
           })

@@ -31,7 +31,7 @@ export interface ConsensusRunnerComponents {
   readonly out: Pick<MembershipEffectQueue<unknown>, 'persist' | 'warn' | 'counters'>
 }
 
-export interface ConsensusRunnerHost {
+export interface ConsensusRunnerCallbacks {
   send(to: MemberId, message: ConsensusMessage): void
   /** Sends to every other voter. */
   broadcast(message: ConsensusMessage): void
@@ -44,21 +44,21 @@ export class ConsensusRunner {
   /** The electorate index of the member that this process acts for. */
   readonly #self: number
   readonly #out: ConsensusRunnerComponents['out']
-  readonly #host: ConsensusRunnerHost
+  readonly #callbacks: ConsensusRunnerCallbacks
   /** For each write in flight, maps the machine's token to the token that `Consensus` assigned. */
   readonly #records = new Map<number, number>()
   #timerAtMs = Infinity
 
   constructor(
     { configuration, self, isFormer = false, durable, tuning, out }: ConsensusRunnerComponents,
-    host: ConsensusRunnerHost
+    callbacks: ConsensusRunnerCallbacks
   ) {
     const { recoveryTimeoutMs, recoveryRankDelayMs: rankDelayMs } = tuning
     const components = { configuration, self, isFormer, ...(durable === undefined ? {} : { durable }) }
     this.#consensus = new Consensus(components, { recoveryTimeoutMs, rankDelayMs })
     this.#self = Electorate.withAbsent(configuration).indexOf(self)
     this.#out = out
-    this.#host = host
+    this.#callbacks = callbacks
   }
 
   /** @throws {MembershipError} MEMBERSHIP_CONFLICT if a member has violated the protocol. The caller must stop. */
@@ -73,20 +73,20 @@ export class ConsensusRunner {
           this.#records.set(this.#out.persist({ kind: 'acceptor', record: effect.record }), effect.token)
           break
         case 'send':
-          this.#host.send(effect.to, effect.message)
+          this.#callbacks.send(effect.to, effect.message)
           break
         case 'broadcast':
           // Votes and prepares are broadcast only once (retransmissions are unicast), so they can be counted here.
           if (effect.message.kind === 'votes') counters.votesCast++
           else if (effect.message.kind === 'prepare') counters.ballotsBegun++
-          this.#host.broadcast(effect.message)
+          this.#callbacks.broadcast(effect.message)
           break
         case 'timer':
           this.#timerAtMs = effect.atMs
           break
         case 'decide':
           if (!effect.decision.fast && effect.decision.ballot.member === this.#self) counters.ballotsWon++
-          this.#host.decided(effect.decision)
+          this.#callbacks.decided(effect.decision)
           break
       }
     }

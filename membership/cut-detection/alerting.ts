@@ -45,7 +45,7 @@ import { RENEW_TIMEOUTS } from './tally-timeouts.ts'
 const CHECK_WINDOWS = 0.1
 
 /** Callbacks into the member that owns the `Alerting`. */
-export interface AlertingHost {
+export interface AlertingCallbacks {
   /** Proposes the cut. Called at most once per configuration. */
   propose(cut: Cut): void
   /** Probes the joiner at its advertised address, and reports it if it responds. */
@@ -69,7 +69,7 @@ export interface AlertingHost {
 export class Alerting {
   readonly #tuning: MembershipTuning
   readonly #counters: Counters
-  readonly #host: AlertingHost
+  readonly #callbacks: AlertingCallbacks
   #view!: View
   #detector!: CutDetector
   #broadcaster!: Broadcaster
@@ -77,7 +77,7 @@ export class Alerting {
   #delay!: ProposalDelay
   /** The reports already counted. Gossip delivers each report several times. */
   #heard!: ReportTable
-  /** Members that sent conflicting updates. The host is notified once per member. */
+  /** Members that sent conflicting updates. The owner is notified once per member. */
   #contradicted = new Set<MemberId>()
   /** When a tally last changed, in this or an earlier configuration. */
   #changedAtMs = 0
@@ -99,12 +99,12 @@ export class Alerting {
   firstAlertAtMs: number | undefined
   proposedAtMs: number | undefined
 
-  constructor(tuning: MembershipTuning, counters: Counters, host: AlertingHost) {
+  constructor(tuning: MembershipTuning, counters: Counters, callbacks: AlertingCallbacks) {
     this.#tuning = tuning
     this.#counters = counters
-    this.#host = host
+    this.#callbacks = callbacks
     this.#loneVoterProbe = new LoneVoterProbe(tuning, (joiner, sequence) => {
-      host.probe(joiner, sequence)
+      callbacks.probe(joiner, sequence)
     })
   }
 
@@ -115,7 +115,7 @@ export class Alerting {
     this.#detector = new CutDetector(view.configuration, view.overlay, {
       ...this.#tuning,
       delayedAddresses,
-      canRemove: members => this.#host.canRemove(members)
+      canRemove: members => this.#callbacks.canRemove(members)
     })
     this.#broadcaster = broadcaster
     this.#own = new OwnAlerts(this.#tuning, view, broadcaster)
@@ -300,13 +300,13 @@ export class Alerting {
    */
   #followAttempt({ joiner, attempt }: MergedReports): void {
     if (joiner === undefined || this.#view.votes) return
-    if (this.#own.followAttempt(`join ${joiner.id}`, attempt)) this.#host.verifyJoiner(joiner)
+    if (this.#own.followAttempt(`join ${joiner.id}`, attempt)) this.#callbacks.verifyJoiner(joiner)
   }
 
   #checkUpdate(update: Update | undefined): void {
     if (update === undefined || this.#contradicted.has(update.member) || !this.#heard.contradicts(update)) return
     this.#contradicted.add(update.member)
-    this.#host.contradicted(update)
+    this.#callbacks.contradicted(update)
   }
 
   /** @param fresh a bit mask of the observers whose report is new */
@@ -343,28 +343,29 @@ export class Alerting {
     const deadline = this.#detector.deadline()
     if (deadline === undefined || now < deadline) return
     const { removals, joins } = this.#detector.overdue(now)
-    if (removals.length > 0 && !this.#host.isCutOff()) this.#reinforce(now, removals)
-    for (const joiner of joins) if (!this.#own.has(`join ${joiner.id}`)) this.#host.verifyJoiner(joiner)
+    if (removals.length > 0 && !this.#callbacks.isCutOff()) this.#reinforce(now, removals)
+    for (const joiner of joins) if (!this.#own.has(`join ${joiner.id}`)) this.#callbacks.verifyJoiner(joiner)
     const { promoted, voided, lapsed, settled } = this.#detector.expire(now, this.#heardSubjects())
     if (promoted.length + voided.length + lapsed.length + settled.length > 0) this.version++
-    if (this.#view.votes) for (const settlement of settled) this.#host.settled(settlement)
+    if (this.#view.votes) for (const settlement of settled) this.#callbacks.settled(settlement)
     this.#counters.removalsPromoted += promoted.length
     this.#counters.joinsVoided += voided.length
     this.#counters.removalsLapsed += lapsed.length
     for (const joiner of voided) {
-      if (this.#own.forget(`join ${joiner.id}`)) this.#host.verifyJoiner(joiner)
+      if (this.#own.forget(`join ${joiner.id}`)) this.#callbacks.verifyJoiner(joiner)
     }
     for (const { subject, observers } of lapsed) {
       if (observers.includes(this.#view.self.id) && this.#own.forget(`remove ${subject}`))
-        this.#host.resetDetector(subject)
+        this.#callbacks.resetDetector(subject)
     }
   }
 
   #reinforce(now: number, overdue: readonly MemberId[]): void {
     // Detectors notice heavy loss at very different times. Members that are failing together belong in one cut.
-    const failingToo = this.#view.subjects.filter(subject => this.#host.hearing(subject) === 'rarely')
+    const failingToo = this.#view.subjects.filter(subject => this.#callbacks.hearing(subject) === 'rarely')
     for (const subject of [...overdue, ...failingToo])
-      if (this.#host.hearing(subject) !== 'well' && this.reportRemoval(now, subject)) this.#counters.alertsReinforced++
+      if (this.#callbacks.hearing(subject) !== 'well' && this.reportRemoval(now, subject))
+        this.#counters.alertsReinforced++
     const { votes, electorate } = this.#view
     if (this.#sends === 'all' || !votes || electorate.size > this.#tuning.unicastMembersMax) return
     this.#sends = 'all'
@@ -411,6 +412,6 @@ export class Alerting {
     this.#hasProposed = true
     this.#counters.proposals++
     this.proposedAtMs = now
-    this.#host.propose(cut)
+    this.#callbacks.propose(cut)
   }
 }

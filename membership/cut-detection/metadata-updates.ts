@@ -16,7 +16,7 @@ import { isSameMetadata, type Metadata, type Update } from '../model/configurati
 import type { MembershipTuning } from '../model/options.ts'
 import type { View } from '../model/view.ts'
 
-export interface MetadataUpdatesHost {
+export interface MetadataUpdatesCallbacks {
   /** Sends the update to the members of the current configuration. */
   announce(update: Update): void
   /** The current configuration contains the changes requested with these tokens. */
@@ -38,7 +38,7 @@ const merge = (earlier: UpdateRequest, later: UpdateRequest): UpdateRequest => (
 
 export class MetadataUpdates {
   readonly #tuning: Pick<MembershipTuning, 'batchWindowMs'>
-  readonly #host: MetadataUpdatesHost
+  readonly #callbacks: MetadataUpdatesCallbacks
   #view!: View
   /** Changes not yet announced in this configuration. */
   #waiting: UpdateRequest = NOTHING
@@ -49,9 +49,9 @@ export class MetadataUpdates {
   /** The end of the first batch window of this configuration. */
   #openAtMs = Infinity
 
-  constructor(tuning: Pick<MembershipTuning, 'batchWindowMs'>, host: MetadataUpdatesHost) {
+  constructor(tuning: Pick<MembershipTuning, 'batchWindowMs'>, callbacks: MetadataUpdatesCallbacks) {
     this.#tuning = tuning
-    this.#host = host
+    this.#callbacks = callbacks
   }
 
   /** @param change validated fields; omitted fields keep their values */
@@ -68,7 +68,7 @@ export class MetadataUpdates {
     this.#announced = undefined
     this.#openAtMs = now + this.#tuning.batchWindowMs
     if (announced !== undefined) {
-      if (view.self.metadataVersion >= announced.version) this.#host.completed(announced.request.tokens)
+      if (view.self.metadataVersion >= announced.version) this.#callbacks.completed(announced.request.tokens)
       else this.#waiting = merge(announced.request, this.#waiting)
     }
   }
@@ -87,11 +87,11 @@ export class MetadataUpdates {
     const { id, metadata } = this.#view.self
     const wanted = { ...metadata, ...request.change }
     if (isSameMetadata(metadata, wanted)) {
-      this.#host.completed(request.tokens)
+      this.#callbacks.completed(request.tokens)
       return
     }
     this.#version++
     this.#announced = { version: this.#version, request }
-    this.#host.announce({ member: id, version: this.#version, metadata: wanted })
+    this.#callbacks.announce({ member: id, version: this.#version, metadata: wanted })
   }
 }

@@ -53,7 +53,7 @@ interface PendingJoin {
 /** Why a joiner is refused: the metric label, and the message for the joiner. */
 type RefusalCause = readonly [why: JoinRefusalReason, reason: string]
 
-export interface AdmissionHost {
+export interface AdmissionCallbacks {
   /** Reports a joiner that has responded at its advertised address. */
   reachable(joiner: Member): void
   /** The fold's reason to refuse a joiner, if any. */
@@ -65,7 +65,7 @@ export interface AdmissionHost {
 export class Admission {
   readonly #tuning: MembershipTuning
   readonly #out: Mailbox
-  readonly #host: AdmissionHost
+  readonly #callbacks: AdmissionCallbacks
   #view!: View
   /** Joiners that this member would observe and has not yet reported. Invariant: size <= PENDING_JOINS_MAX. */
   #pending = new Map<MemberId, PendingJoin>()
@@ -74,10 +74,10 @@ export class Admission {
   /** The sequence number of the latest round of probes. */
   #rounds = 0
 
-  constructor(tuning: MembershipTuning, out: Mailbox, host: AdmissionHost) {
+  constructor(tuning: MembershipTuning, out: Mailbox, callbacks: AdmissionCallbacks) {
     this.#tuning = tuning
     this.#out = out
-    this.#host = host
+    this.#callbacks = callbacks
   }
 
   /** Enters a new configuration, in which undecided joiners have new observers (rule M7). */
@@ -90,7 +90,7 @@ export class Admission {
     this.#known = new Map()
     // The fold may now object to a joiner, which learns the reason when it retries.
     for (const joiner of known)
-      if (this.#host.objection(joiner) === undefined) this.consider(now, joiner, peers.get(joiner.id))
+      if (this.#callbacks.objection(joiner) === undefined) this.consider(now, joiner, peers.get(joiner.id))
     if (first) this.#offer(view)
   }
 
@@ -113,7 +113,7 @@ export class Admission {
     if (this.#view.member(joiner.id) !== undefined) {
       // A request of phase 2 goes to all observers, so they only offer the configuration.
       const offer = { kind: 'admitted', position: this.#view.position, member: joiner.id, offer: true } as const
-      this.#out.reply(peer, believed === undefined ? this.#host.snapshot() : offer)
+      this.#out.reply(peer, believed === undefined ? this.#callbacks.snapshot() : offer)
       return
     }
     if (this.#known.size >= PENDING_JOINS_MAX && !this.#known.has(joiner.id)) {
@@ -187,7 +187,7 @@ export class Admission {
     }
     // An existing member may retry because the response was lost. The fold's objections apply only to new members.
     if (ask.founding || this.#view.member(ask.member.id) !== undefined) return undefined
-    const objection = this.#host.objection(ask.member)
+    const objection = this.#callbacks.objection(ask.member)
     return objection === undefined ? undefined : ['fold', objection]
   }
 
@@ -226,7 +226,7 @@ export class Admission {
     const answer = pending?.round.replied(reply)
     if (answer === undefined) return
     this.#pending.delete(reply.to)
-    if (answer === 'present') this.#host.reachable(pending!.joiner)
+    if (answer === 'present') this.#callbacks.reachable(pending!.joiner)
     else this.#known.delete(reply.to)
   }
 
@@ -267,7 +267,7 @@ export class Admission {
    * Notifies the joiners admitted by a cut. One observer per joiner sends the configuration, and the others send only
    * `admitted`. An observer that has used up its budget also sends only `admitted`, and the joiner then fetches the
    * configuration from another new member.
-   * @param before the configuration that decided the cut. The host's `snapshot()` already returns `after`.
+   * @param before the configuration that decided the cut. The callback `snapshot()` already returns `after`.
    */
   notifyAdmitted(before: View, after: View, cut: Cut): void {
     let served = 0
@@ -277,7 +277,7 @@ export class Admission {
       if (!observers.includes(before.self.id)) continue
       const server = observers[hash32(joiner.id, 1n) % observers.length]
       if (server === before.self.id && (served < SERVED_MIN || servedBytes < SERVED_BYTES)) {
-        const snapshot = this.#host.snapshot()
+        const snapshot = this.#callbacks.snapshot()
         served++
         servedBytes += snapshot.configuration.length + snapshot.state.length
         this.#out.send(joiner.address, snapshot)

@@ -23,7 +23,7 @@ export const HELD_MAX = 65_536
  */
 const ROUND_TIMEOUTS_MAX = 4
 
-export interface GateHost {
+export interface GateCallbacks {
   probe(joiner: Member, sequence: number): void
   /** Admits joiners that have just responded. Returns false if none of them can be admitted. */
   admit(joiners: readonly Member[]): boolean
@@ -31,7 +31,7 @@ export interface GateHost {
 
 export class FormationGate {
   readonly #tuning: MembershipTuning
-  readonly #host: GateHost
+  readonly #callbacks: GateCallbacks
   /** The number of joiners to wait for, or undefined to admit any number. */
   readonly #expected: number | undefined
   readonly #deadlineMs: number
@@ -46,11 +46,11 @@ export class FormationGate {
   /** True once the vote is cast. The gate outlives this configuration only if the member is still alone afterwards. */
   #voted = false
 
-  constructor(expected: number | undefined, deadlineMs: number, tuning: MembershipTuning, host: GateHost) {
+  constructor(expected: number | undefined, deadlineMs: number, tuning: MembershipTuning, callbacks: GateCallbacks) {
     this.#expected = expected
     this.#deadlineMs = deadlineMs
     this.#tuning = tuning
-    this.#host = host
+    this.#callbacks = callbacks
   }
 
   /**
@@ -135,7 +135,7 @@ export class FormationGate {
       sequence: ++this.#rounds,
       probeTimeoutMs: this.#tuning.probeTimeoutMs,
       send: (joiner, sequence) => {
-        this.#host.probe(joiner, sequence)
+        this.#callbacks.probe(joiner, sequence)
       }
     })
     this.#round = { probes, begunMs: now }
@@ -149,7 +149,7 @@ export class FormationGate {
     for (const id of missing.keys()) this.#release(id)
     const joiners = [...this.#held.values()].filter(({ id }) => present.has(id))
     const complete = this.#expected === undefined || joiners.length >= this.#expected || now >= this.#deadlineMs
-    if (complete && joiners.length > 0) this.#voted = this.#host.admit(joiners)
+    if (complete && joiners.length > 0) this.#voted = this.#callbacks.admit(joiners)
     this.#firstHeldMs = this.#held.size > 0 ? now : undefined
   }
 

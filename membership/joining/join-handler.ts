@@ -13,7 +13,7 @@ import { BlockedJoins } from './blocked-joins.ts'
 import { isAbsentVoter, isVoter, type Cut, type Member, type MemberId } from '../model/configuration.ts'
 import type { Mailbox, Peer } from '../protocol/effects.ts'
 import { FormationGate } from './formation-gate.ts'
-import { JoinRelay, type JoinRelayHost } from './join-relay.ts'
+import { JoinRelay, type JoinRelayCallbacks } from './join-relay.ts'
 import {
   clusterOf,
   type ConfigurationSnapshot,
@@ -34,7 +34,7 @@ import { RETURNED_MAX } from '../protocol/fields.ts'
 /** How many probe timeouts a predecessor may stay silent before its successor is accepted (rule M20). */
 const SILENT_TIMEOUTS = 2
 
-export interface JoinHandlerHost extends Omit<JoinRelayHost, 'verify'> {
+export interface JoinHandlerCallbacks extends Omit<JoinRelayCallbacks, 'verify'> {
   /** Reports a joiner that has responded at its advertised address. */
   reportJoin(joiner: Member): void
   /** Retransmits this member's report of the joiner, if there is one. */
@@ -59,7 +59,7 @@ export class JoinHandler {
   readonly relay: JoinRelay
   readonly #options: ResolvedOptions
   readonly #out: Mailbox
-  readonly #host: JoinHandlerHost
+  readonly #callbacks: JoinHandlerCallbacks
   #view!: View
   /** Set while this member is alone in its configuration. */
   #gate: FormationGate | undefined
@@ -67,26 +67,26 @@ export class JoinHandler {
   #successors!: Successors
   #now = 0
 
-  constructor(components: SuccessorGuardComponents, host: JoinHandlerHost) {
+  constructor(components: SuccessorGuardComponents, callbacks: JoinHandlerCallbacks) {
     const { options, out } = components
     this.guard = new SuccessorGuard(components, {
       silenceMs: SILENT_TIMEOUTS * options.probeTimeoutMs,
-      standingOf: id => host.standingOf(id)
+      standingOf: id => callbacks.standingOf(id)
     })
     this.#options = options
     this.#out = out
-    this.#host = host
+    this.#callbacks = callbacks
     this.admission = new Admission(options, out, {
       reachable: joiner => {
-        host.reportJoin(joiner)
+        callbacks.reportJoin(joiner)
         this.relay.reached(joiner.id)
       },
-      objection: joiner => host.objection(joiner),
-      snapshot: () => host.snapshot()
+      objection: joiner => callbacks.objection(joiner),
+      snapshot: () => callbacks.snapshot()
     })
-    this.blocked = new BlockedJoins(options, out, joiner => host.missingReports(joiner))
+    this.blocked = new BlockedJoins(options, out, joiner => callbacks.missingReports(joiner))
     this.relay = new JoinRelay(options, out, {
-      ...host,
+      ...callbacks,
       verify: joiner => {
         this.admission.consider(this.#now, joiner)
       }
@@ -135,7 +135,7 @@ export class JoinHandler {
     this.#now = now
     this.#out.counters.joinRequests++
     // The joiner was admitted and removed without noticing. The configuration shows that it must vote under a new ID.
-    if (isAbsentVoter(this.#view.configuration, ask.member.id)) return this.#out.reply(peer, this.#host.snapshot())
+    if (isAbsentVoter(this.#view.configuration, ask.member.id)) return this.#out.reply(peer, this.#callbacks.snapshot())
     const refusal = this.admission.refusal(ask, believed)
     if (refusal !== undefined) return this.#out.reply(peer, refusal)
     if (ask.founding) return this.#answer(now, peer, ask, believed, isolated)
@@ -167,7 +167,7 @@ export class JoinHandler {
     // The joiner may have crashed before persisting this configuration, and the next decision may need its vote (rule
     // M4).
     if (isolated && this.#successors.formerOf(ask.member) !== undefined && !this.#successors.has(ask.member))
-      this.#out.reply(peer, this.#host.snapshot())
+      this.#out.reply(peer, this.#callbacks.snapshot())
   }
 
   /** Checks a relayed request like a direct one. This member reports the joiner if it can reach it (rule M22). */
@@ -175,7 +175,7 @@ export class JoinHandler {
     const refusal = this.admission.refusal(ask, position)
     if (refusal !== undefined) return this.#out.reply(peer, refusal)
     this.guard.screen(now, peer, ask, atMs => {
-      this.#host.repeatJoin(ask.member)
+      this.#callbacks.repeatJoin(ask.member)
       if (this.admission.probesInVain(ask.member.id)) this.relay.consent(peer, ask.member)
       else this.admission.consider(atMs, ask.member)
     })
@@ -198,7 +198,8 @@ export class JoinHandler {
     const { epoch, sender, position } = this.#view
     const ahead = message.position.epoch - epoch
     if (ahead === 0) this.guard.screen(now, peer, message, () => this.#succeed(peer, message))
-    else if (ahead < 0) this.#out.reply(peer, message.brief ? epochNotice(sender, position) : this.#host.snapshot())
+    else if (ahead < 0)
+      this.#out.reply(peer, message.brief ? epochNotice(sender, position) : this.#callbacks.snapshot())
   }
 
   /**
@@ -222,7 +223,7 @@ export class JoinHandler {
     }
     // Equivalent to a probe response from a later process of the same store (rule M10).
     const { clusterName } = view.configuration
-    this.#host.heard({
+    this.#callbacks.heard({
       kind: 'probe-reply',
       sender,
       position: NOWHERE,
@@ -239,7 +240,7 @@ export class JoinHandler {
         member => isVoter(member) || !isVoter(this.#successors.formerOf(member)!)
       )
       const cut = keepsVotes ? this.#successors.replacement(back, () => false) : undefined
-      if (cut !== undefined) this.#host.offer(cut)
+      if (cut !== undefined) this.#callbacks.offer(cut)
     }
     const others = (brief ? [] : [...this.#successors.returnedSince(-Infinity).values()])
       .filter(({ id }) => id !== member.id)
@@ -259,8 +260,8 @@ export class JoinHandler {
         this.admission.probe(joiner, sequence)
       },
       admit: joiners => {
-        for (const joiner of joiners) this.#host.reportJoin(joiner)
-        return this.#host.proposeNow()
+        for (const joiner of joiners) this.#callbacks.reportJoin(joiner)
+        return this.#callbacks.proposeNow()
       }
     })
   }

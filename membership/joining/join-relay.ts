@@ -17,7 +17,7 @@ import type { Mailbox, Peer } from '../protocol/effects.ts'
 import type { JoinAsk, JoinConsent, JoinRefused } from '../protocol/messages.ts'
 import { PENDING_JOINS_MAX } from './admission.ts'
 
-export interface JoinRelayHost {
+export interface JoinRelayCallbacks {
   /** Whether the fold allows this rule, because every member knows its messages. */
   relaysJoins(): boolean
   /** See `CutDetector.missingReports`. */
@@ -39,15 +39,15 @@ interface RelayedRequest {
 export class JoinRelay {
   readonly #tuning: MembershipTuning
   readonly #out: Mailbox
-  readonly #host: JoinRelayHost
+  readonly #callbacks: JoinRelayCallbacks
   #view!: View
   /** By the joiner's ID, in the order of the latest requests. Invariant: size <= PENDING_JOINS_MAX. */
   readonly #relayed = new Map<MemberId, RelayedRequest>()
 
-  constructor(tuning: MembershipTuning, out: Mailbox, host: JoinRelayHost) {
+  constructor(tuning: MembershipTuning, out: Mailbox, callbacks: JoinRelayCallbacks) {
     this.#tuning = tuning
     this.#out = out
-    this.#host = host
+    this.#callbacks = callbacks
   }
 
   enter(view: View): void {
@@ -70,7 +70,8 @@ export class JoinRelay {
   /** Consents to a joiner that this member has accepted but cannot reach, unless it has another broken link. */
   consent(peer: Peer, joiner: Member): void {
     const { sender, position } = this.#view
-    if (this.#host.reachesAll()) this.#out.reply(peer, { kind: 'join-consent', member: joiner.id, position, sender })
+    if (this.#callbacks.reachesAll())
+      this.#out.reply(peer, { kind: 'join-consent', member: joiner.id, position, sender })
   }
 
   /** Handles a consent that was given in this configuration. */
@@ -79,7 +80,7 @@ export class JoinRelay {
     if (relayed === undefined) return
     relayed.consenter = sender.id
     // The consent may be late, and the joiner dead.
-    this.#host.verify(relayed.joiner)
+    this.#callbacks.verify(relayed.joiner)
   }
 
   /** Passes the refusal of a relayed request on to the joiner. */
@@ -93,17 +94,17 @@ export class JoinRelay {
   /** Called when a joiner has responded to this member's probe. */
   reached(id: MemberId): void {
     const { joiner, consenter } = this.#relayed.get(id) ?? {}
-    if (consenter !== undefined && this.#soleBlocker(joiner!)?.id === consenter) this.#host.proposeAlone(joiner!)
+    if (consenter !== undefined && this.#soleBlocker(joiner!)?.id === consenter) this.#callbacks.proposeAlone(joiner!)
   }
 
   /** The only member that has not reported the joiner, if its consent may stand in for its report. */
   #soleBlocker(joiner: Member): Member | undefined {
     const view = this.#view
     // In a larger cluster, the joiner's observers are only a sample of the members.
-    if (view.size > this.#tuning.ringCount || !view.votes || !this.#host.relaysJoins()) return undefined
+    if (view.size > this.#tuning.ringCount || !view.votes || !this.#callbacks.relaysJoins()) return undefined
     // The predecessor must be removed first (rule M3).
     if (view.memberAt(joiner.address) !== undefined || view.holderOf(joiner.storeId) !== undefined) return undefined
-    const missing = this.#host.missingReports(joiner)
+    const missing = this.#callbacks.missingReports(joiner)
     return missing?.length === 1 && missing[0] !== view.self.id ? view.member(missing[0]!) : undefined
   }
 }

@@ -74,7 +74,7 @@ export interface RestartComponents<State> extends ProcessIdentity<State> {
   readonly out: MembershipEffectQueue<State>
 }
 
-export interface RestartHost<State> {
+export interface RestartCallbacks<State> {
   /** Called with a configuration that contains this process. It has not been persisted yet. */
   admitted(now: number, configuration: Configuration, state: State, origin: DecisionRecord | undefined): void
   /** Called with each configuration in which this process is about to act for its former member. */
@@ -97,20 +97,20 @@ export class Restart<State> {
   readonly guard: SuccessorGuard
   readonly #components: RestartComponents<State>
   readonly #out: MembershipEffectQueue<State>
-  readonly #host: RestartHost<State>
+  readonly #callbacks: RestartCallbacks<State>
   readonly #sender: Sender
   readonly #announcer: RestartAnnouncer
   /** Undefined while a process without a persisted configuration writes its first. */
   #current: Current<State> | undefined
   /** A later configuration that is being persisted. */
   #pending: { readonly token: number; readonly kept: StoredState<State> } | undefined
-  /** True once the host has been given the outcome. */
+  /** True once the owner has been given the outcome. */
   #isOver = false
 
-  constructor(components: RestartComponents<State>, host: RestartHost<State>) {
+  constructor(components: RestartComponents<State>, callbacks: RestartCallbacks<State>) {
     this.#components = components
     this.#out = components.out
-    this.#host = host
+    this.#callbacks = callbacks
     this.#sender = { id: components.self.id, address: components.self.address }
     this.#announcer = new RestartAnnouncer(components.self, components.options, components.out, components.marks?.own)
     this.guard = new SuccessorGuard(components, {
@@ -393,7 +393,7 @@ export class Restart<State> {
     const holder = configuration.members.find(({ storeId }) => storeId === self.storeId)
     if (holder?.id === self.id) {
       this.#isOver = true
-      this.#host.admitted(now, configuration, state, origin)
+      this.#callbacks.admitted(now, configuration, state, origin)
     } else if (holder !== undefined && holder.incarnation >= self.incarnation) {
       const text =
         `Store ${self.storeId} is a member with incarnation ${holder.incarnation}; this process has ${self.incarnation}: ` +
@@ -417,7 +417,7 @@ export class Restart<State> {
     this.#pending = undefined
     if (formerId === undefined || isExcluded) {
       this.#isOver = true
-      this.#host.released(kept)
+      this.#callbacks.released(kept)
       return
     }
     successors.add(self)
@@ -428,11 +428,11 @@ export class Restart<State> {
     this.#current = { kept, quorum, former }
     this.guard.enter(configuration, successors)
     this.#announcer.enter(now, quorum)
-    this.#host.entered?.(now, configuration)
+    this.#callbacks.entered?.(now, configuration)
   }
 
   #fail(error: MembershipError): void {
     this.#isOver = true
-    this.#host.failed(error)
+    this.#callbacks.failed(error)
   }
 }

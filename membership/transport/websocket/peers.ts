@@ -65,7 +65,7 @@ const MISMATCHES_LOGGED_MAX = 16
 
 const clientName = (connection: Connection): string => `client#${connection.id}`
 
-export interface PeersHost {
+export interface PeersCallbacks {
   /** This transport's own address; undefined if it does not listen, or has not started to. */
   address(): Address | undefined
   emit(event: LinkEvent): void
@@ -87,7 +87,7 @@ export class Peers implements ConnectionOwner {
   /** A socket outlives the request that needed it, and must not pass that request's async context to receivers. */
   readonly #openSocket = bindContext(dial)
   readonly #settings: WebSocketSettings
-  readonly #host: PeersHost
+  readonly #callbacks: PeersCallbacks
   readonly #lines: LogThrottle
   readonly #run: string
   readonly #links = new LinkTable()
@@ -113,10 +113,10 @@ export class Peers implements ConnectionOwner {
   readonly #lingering = new Set<Connection>()
   #onLingerEnd: () => void = () => {}
 
-  constructor(settings: WebSocketSettings, authenticator: Authenticator, host: PeersHost) {
+  constructor(settings: WebSocketSettings, authenticator: Authenticator, callbacks: PeersCallbacks) {
     this.authenticator = authenticator
     this.#settings = settings
-    this.#host = host
+    this.#callbacks = callbacks
     this.#lines = new LogThrottle(settings)
     this.clock = settings.clock
     this.stallClock = new StallClock(settings.clock, settings.answerTimeoutMs / STALL_TICKS)
@@ -132,7 +132,7 @@ export class Peers implements ConnectionOwner {
     })
     this.#run = settings.random.id()
     this.#socketSwitch = new SocketSwitch({
-      address: () => host.address(),
+      address: () => callbacks.address(),
       dial: (connection, to) => this.#attempt(to, { dialled: to, switches: connection }),
       forget: attempt => {
         this.#connections.delete(attempt)
@@ -142,7 +142,7 @@ export class Peers implements ConnectionOwner {
   }
 
   get address(): Address | undefined {
-    return this.#host.address()
+    return this.#callbacks.address()
   }
 
   get anonymousConnections(): number {
@@ -254,7 +254,8 @@ export class Peers implements ConnectionOwner {
   #attempt(to: Address, origin: ConnectionOrigin): Connection {
     const { clock, connectTimeoutMs, frameBytesMax, tls } = this.#settings
     const connection = this.#track(origin)
-    const role = this.#host.address() !== undefined ? 'member' : origin.switches !== undefined ? 'migration' : 'client'
+    const role =
+      this.#callbacks.address() !== undefined ? 'member' : origin.switches !== undefined ? 'migration' : 'client'
     const handshakeTimeoutMs = connectTimeoutMs * this.#dials.timeoutFactor(to)
     const options: DialOptions = {
       clock,
@@ -286,7 +287,7 @@ export class Peers implements ConnectionOwner {
    */
   checkStalls(): number {
     const { now } = this.stallClock
-    const pingsWhenIdle = this.#host.address() === undefined
+    const pingsWhenIdle = this.#callbacks.address() === undefined
     let ticksUntilCheck = PING_TICKS
     for (const connection of this.#checked) if (!connection.needsChecks) this.#checked.delete(connection)
     for (const connection of pingsWhenIdle ? this.#connections : this.#checked) {
@@ -349,7 +350,7 @@ export class Peers implements ConnectionOwner {
     if (waiting !== undefined) return waiting
     if (!isExpected) {
       if (this.#dials.hasFreeSlot) return this.#dial(to)
-      this.#dials.enqueue(to, this.#host.address())
+      this.#dials.enqueue(to, this.#callbacks.address())
     }
     return (this.#links.getOrCreate(to).waiting = new SendQueue(
       this.#settings.queueBytesMax,
@@ -384,7 +385,7 @@ export class Peers implements ConnectionOwner {
         'cannot dial an invalid address'
       )
       onNextTurn(() => {
-        if (!this.#closed) this.#host.emit({ kind: 'unreachable', address: to })
+        if (!this.#closed) this.#callbacks.emit({ kind: 'unreachable', address: to })
       })
       return undefined
     }
@@ -409,7 +410,7 @@ export class Peers implements ConnectionOwner {
 
   hello({ dialled, key, switches }: Connection): Hello {
     const connection = dialled === undefined ? undefined : (switches?.key ?? key)
-    return { address: this.#host.address(), run: this.#run, connection, received: switches?.received }
+    return { address: this.#callbacks.address(), run: this.#run, connection, received: switches?.received }
   }
 
   onHello(connection: Connection, hello: Hello): void {
@@ -431,13 +432,13 @@ export class Peers implements ConnectionOwner {
       connection.open()
       this.#socketSwitch.add(connection)
       this.#clients.add(connection)
-      this.#host.emit({ kind: 'opened', address: clientName(connection), connectionId: connection.id })
+      this.#callbacks.emit({ kind: 'opened', address: clientName(connection), connectionId: connection.id })
       return
     }
     const decision =
       dialled === undefined
-        ? this.#links.decideAccepted(connection, hello.address!, this.#host.address())
-        : this.#links.decideDialled(connection, hello.address, this.#host.address())
+        ? this.#links.decideAccepted(connection, hello.address!, this.#callbacks.address())
+        : this.#links.decideDialled(connection, hello.address, this.#callbacks.address())
     switch (decision.kind) {
       case 'refuse':
         connection.fail(decision.reason)
@@ -490,7 +491,7 @@ export class Peers implements ConnectionOwner {
     }
     if (link.open.includes(connection)) return
     link.open.push(connection)
-    if (link.open.length === 1) this.#host.emit({ kind: 'opened', address: link.address })
+    if (link.open.length === 1) this.#callbacks.emit({ kind: 'opened', address: link.address })
   }
 
   /** Removes a connection from all its links. */
@@ -498,7 +499,7 @@ export class Peers implements ConnectionOwner {
     for (const address of connection.addresses) {
       const link = this.#links.getOrCreate(address)
       link.open = link.open.filter(other => other !== connection)
-      if (link.open.length === 0) this.#host.emit({ kind: 'closed', address })
+      if (link.open.length === 0) this.#callbacks.emit({ kind: 'closed', address })
       this.#links.forgetIfUnused(link)
     }
     connection.addresses.clear()
@@ -517,7 +518,7 @@ export class Peers implements ConnectionOwner {
   }
 
   onMessage(connection: Connection, channel: Channel, message: unknown): void {
-    this.#host.message(connection, channel, message)
+    this.#callbacks.message(connection, channel, message)
   }
 
   onReplyDropped(connection: Connection, bytes: number): void {
@@ -555,7 +556,7 @@ export class Peers implements ConnectionOwner {
       )
     this.#unlink(connection)
     if (this.#clients.delete(connection))
-      this.#host.emit({ kind: 'closed', address: clientName(connection), connectionId: connection.id })
+      this.#callbacks.emit({ kind: 'closed', address: clientName(connection), connectionId: connection.id })
     const address = connection.dialled ?? connection.hello?.address
     const link = address === undefined ? undefined : this.#links.get(address)
     if (link === undefined) return
@@ -591,7 +592,7 @@ export class Peers implements ConnectionOwner {
     const kind = end.code === 'ECONNREFUSED' ? 'refused' : 'unreachable'
     // If this side has sent a frame, the TLS and WebSocket handshakes succeeded, so the peer has exited since then.
     const failure = connection.hasSentFrame ? {} : dialFailure(this.#settings.tls !== undefined, end.code, end.reason)
-    this.#host.emit({
+    this.#callbacks.emit({
       kind,
       address: link.address,
       ...(end.isDenied ? { reason: end.reason!, isDenied: true } : failure),

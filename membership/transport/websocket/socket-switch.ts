@@ -47,7 +47,7 @@ const OFFERS_MAX = 8
 /** After waiting this many ticks for a move, this side starts its own attempt too. */
 const OWN_ATTEMPT_TICKS = 12
 
-export interface SocketSwitchHost {
+export interface SocketSwitchCallbacks {
   /** This transport's own address; undefined if it does not listen. */
   address(): Address | undefined
   /** Starts an attempt to reach the peer of a connection. */
@@ -67,7 +67,7 @@ interface SwitchAttempt {
 }
 
 export class SocketSwitch {
-  readonly #host: SocketSwitchHost
+  readonly #callbacks: SocketSwitchCallbacks
   /** The connections that are open or being dialled, by their key. */
   readonly #byKey = new Map<string, Connection>()
   /** The attempts that this side dialled, by the connection that they switch. */
@@ -86,8 +86,8 @@ export class SocketSwitch {
    */
   readonly #behindSharedAddress = new WeakSet<Connection>()
 
-  constructor(host: SocketSwitchHost) {
-    this.#host = host
+  constructor(callbacks: SocketSwitchCallbacks) {
+    this.#callbacks = callbacks
   }
 
   /** Adds a connection that is open or being dialled. */
@@ -107,7 +107,7 @@ export class SocketSwitch {
     )
       return
     const ticks = this.#responseTicks.get(connection) ?? RESPONSE_TICKS
-    this.#dialled.set(connection, { carrier: this.#host.dial(connection, to), ticks })
+    this.#dialled.set(connection, { carrier: this.#callbacks.dial(connection, to), ticks })
   }
 
   /** True if there is no attempt, so that `tick` has nothing to do. */
@@ -166,7 +166,7 @@ export class SocketSwitch {
     connection.sendMove(attempt, hello.received)
     this.#dialled.delete(connection)
     this.#responseTicks.delete(connection)
-    this.#host.forget(attempt)
+    this.#callbacks.forget(attempt)
     this.#endOffers(connection)
   }
 
@@ -190,7 +190,7 @@ export class SocketSwitch {
     if (connection.hello === undefined) connection.adoptHello({ address: hello.address, run: hello.run })
     if (!connection.isOpen || hello.run !== connection.hello?.run) return attempt.sendHelloAndClose()
     const own = this.#dialled.get(connection)
-    const address = this.#host.address()
+    const address = this.#callbacks.address()
     if (
       own?.carrier.hasSentHello === true &&
       address !== undefined &&
@@ -219,7 +219,7 @@ export class SocketSwitch {
     const position = offers.findIndex(({ carrier }) => carrier === attempt)
     if (position < 0 || !connection.isOpen) return attempt.terminate()
     connection.receiveMove(attempt, move)
-    this.#host.forget(attempt)
+    this.#callbacks.forget(attempt)
     // The peer has one attempt at a time, so it is done with the earlier ones. It may already have moved to a later one.
     this.#setOffers(connection, offers.slice(position + 1))
     for (const { carrier } of offers.slice(0, position)) carrier.terminate()

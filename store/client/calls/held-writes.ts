@@ -17,7 +17,7 @@ import type { Wait, WriteTurn } from './turn.ts'
 
 export type WaitLimits = Pick<FilledCoreOptions, 'deadlineMs' | 'operationsInFlightMax' | 'operationsWaitingMax'>
 
-export interface HeldWritesHost {
+export interface HeldWritesCallbacks {
   readonly submit: (calls: readonly Call[]) => void
   /** Fails a call that has not been submitted. */
   readonly fail: (call: Call, error: StoreError) => void
@@ -32,13 +32,13 @@ const STILL_WAITING =
 export class HeldWrites {
   readonly #clock: Clock
   readonly #limits: WaitLimits
-  readonly #host: HeldWritesHost
+  readonly #callbacks: HeldWritesCallbacks
   #size = 0
 
-  constructor(clock: Clock, limits: WaitLimits, host: HeldWritesHost) {
+  constructor(clock: Clock, limits: WaitLimits, callbacks: HeldWritesCallbacks) {
     this.#clock = clock
     this.#limits = limits
-    this.#host = host
+    this.#callbacks = callbacks
   }
 
   get size(): number {
@@ -54,9 +54,9 @@ export class HeldWrites {
     call.submittedAt = this.#clock.now()
     const start = (since: number): void => {
       if (options?.deadlineMs === undefined) call.deadline = since + this.#limits.deadlineMs
-      this.#host.submit([call])
+      this.#callbacks.submit([call])
     }
-    this.#startWait(turn, options, start, error => this.#host.fail(call, error))
+    this.#startWait(turn, options, start, error => this.#callbacks.fail(call, error))
   }
 
   /** Resolves when a turn is started, with the time at which its deadline starts. */
@@ -127,7 +127,7 @@ export class HeldWrites {
 
   /** Names an outage of the partition if one is known, because the earlier write is waiting for it too. */
   #deadlineError({ call, timeout }: WriteTurn<Call>): StoreError {
-    const cause = timeout?.error ?? (call === undefined ? undefined : this.#host.deadlineError(call))
+    const cause = timeout?.error ?? (call === undefined ? undefined : this.#callbacks.deadlineError(call))
     if (cause === undefined || (timeout === undefined && cause.code === 'STORE_DEADLINE_EXCEEDED'))
       return new StoreError('STORE_DEADLINE_EXCEEDED', STILL_WAITING)
     return new StoreError(cause.code, cause.message, { cause, waitingFor: cause.waitingFor })

@@ -14,7 +14,7 @@ import type { Call } from './call.ts'
 /** Longer than any pause between the calls of one operation. */
 const QUIET_MS = 1000
 
-interface OrphanHost {
+interface OrphanCallbacks {
   readonly isOrphaned: () => boolean
   readonly calls: () => readonly Call[]
   /** True while a caller waits for a view. */
@@ -25,14 +25,14 @@ interface OrphanHost {
 
 export class Orphan {
   readonly #clock: DetachableClock
-  readonly #host: OrphanHost
+  readonly #callbacks: OrphanCallbacks
   /** When the latest call of each kind has failed. */
   readonly #failedAt = { awaited: -Infinity, background: -Infinity }
   #cancelTimer: CancelTimer | undefined
 
-  constructor(clock: DetachableClock, host: OrphanHost) {
+  constructor(clock: DetachableClock, callbacks: OrphanCallbacks) {
     this.#clock = clock
-    this.#host = host
+    this.#callbacks = callbacks
   }
 
   /** Called when no node has responded for the client's deadline. */
@@ -55,14 +55,16 @@ export class Orphan {
   /** The program continues when an operation reaches its deadline, and may then start the node. */
   #isAwaited(): boolean {
     const hasJustFailed = this.#failedAt.awaited > this.#clock.now() - QUIET_MS
-    return hasJustFailed || this.#host.isRefreshing() || this.#host.calls().some(call => call.traits.isAwaited)
+    return (
+      hasJustFailed || this.#callbacks.isRefreshing() || this.#callbacks.calls().some(call => call.traits.isAwaited)
+    )
   }
 
   #onIdle(isAwaited: boolean): void {
-    const host = this.#host
-    if (!host.isOrphaned()) return this.end()
-    const [calls, quietFrom] = [host.calls(), this.#clock.now() - QUIET_MS]
-    const hasEndedAny = !isAwaited && host.lockOut()
+    const callbacks = this.#callbacks
+    if (!callbacks.isOrphaned()) return this.end()
+    const [calls, quietFrom] = [callbacks.calls(), this.#clock.now() - QUIET_MS]
+    const hasEndedAny = !isAwaited && callbacks.lockOut()
     if (isAwaited || hasEndedAny || calls.length > 0 || this.#failedAt.background > quietFrom)
       this.#cancelTimer = this.#clock.attached.setTimer(QUIET_MS, () => {})
   }

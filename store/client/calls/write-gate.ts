@@ -10,7 +10,7 @@
  */
 import type { CancelTimer, Clock } from '../../../membership/environment/index.ts'
 import type { Call } from './call.ts'
-import type { WriteOrderHost } from './write-order.ts'
+import type { WriteOrderCallbacks } from './write-order.ts'
 
 export interface Barrier {
   /** The only partition that the snapshot has, if it is limited to a tag. */
@@ -28,13 +28,13 @@ interface WaitingWrite {
 export class WriteGate {
   readonly #clock: Clock
   readonly #waitMsMax: number
-  readonly #submit: WriteOrderHost['submit']
-  readonly #failCall: WriteOrderHost['fail']
+  readonly #submit: WriteOrderCallbacks['submit']
+  readonly #failCall: WriteOrderCallbacks['fail']
   readonly #barriers = new Set<Barrier>()
   /** In order of arrival. */
   readonly #waiting = new Set<WaitingWrite>()
 
-  constructor(clock: Clock, deadlineMs: number, { submit, fail }: Pick<WriteOrderHost, 'submit' | 'fail'>) {
+  constructor(clock: Clock, deadlineMs: number, { submit, fail }: Pick<WriteOrderCallbacks, 'submit' | 'fail'>) {
     this.#clock = clock
     this.#waitMsMax = Math.ceil(deadlineMs / 2)
     this.#submit = submit

@@ -23,12 +23,12 @@ import { StoreError } from '../../base/errors.ts'
 import { isBelow, isWithin, type KeyRange, keyText, sameKey, tagOfRange } from '../../protocol/records/key-range.ts'
 import { RESTORE_UNFINISHED } from '../../protocol/cluster/restore-state.ts'
 import type { Call } from './call.ts'
-import { HeldWrites, type HeldWritesHost, type WaitLimits } from './held-writes.ts'
+import { HeldWrites, type HeldWritesCallbacks, type WaitLimits } from './held-writes.ts'
 import { type KeySlot, KeyTable } from './key-table.ts'
 import { callDeadlineMs, type CallOptions } from '../base/options.ts'
 import { WriteTurn } from './turn.ts'
 
-export interface WriteOrderHost extends HeldWritesHost {
+export interface WriteOrderCallbacks extends HeldWritesCallbacks {
   /** True if a small write that is sent to the call's partition now cannot arrive before the call. */
   readonly isUnderway: (call: Call) => boolean
   /** True if `call` is queued because calls miss their deadlines at a busy node, and `next` would be queued with it. */
@@ -69,7 +69,7 @@ const overloaded = (): StoreError =>
 export class WriteOrder {
   readonly #clock: Clock
   readonly #limits: WaitLimits
-  readonly #host: WriteOrderHost
+  readonly #callbacks: WriteOrderCallbacks
   readonly #held: HeldWrites
   /** By key, the latest unfinished write. */
   readonly #latest = new KeyTable<Turn>()
@@ -89,11 +89,11 @@ export class WriteOrder {
   readonly #deferred = new Map<string, () => void>()
   #isAdvancing = false
 
-  constructor(clock: Clock, limits: WaitLimits, host: WriteOrderHost) {
+  constructor(clock: Clock, limits: WaitLimits, callbacks: WriteOrderCallbacks) {
     this.#clock = clock
     this.#limits = limits
-    this.#host = host
-    this.#held = new HeldWrites(clock, limits, host)
+    this.#callbacks = callbacks
+    this.#held = new HeldWrites(clock, limits, callbacks)
   }
 
   /** True if no write is in the order. For tests. */
@@ -108,7 +108,7 @@ export class WriteOrder {
     for (const call of calls) {
       if (!isOrdered(call)) continue
       if (this.#deferred.size > 0) this.#sendDeferred(call.purpose === 'userCode' ? undefined : keysOf(call))
-      if (this.#held.isFull) this.#host.fail(call, overloaded())
+      if (this.#held.isFull) this.#callbacks.fail(call, overloaded())
       else {
         const turn = this.#enter(call, options)
         if (turn.blockers === 0) continue
@@ -117,7 +117,7 @@ export class WriteOrder {
       areReady = false
     }
     const ready = areReady ? calls : calls.filter(({ turn, state }) => turn?.wait === undefined && state !== 'settled')
-    if (ready.length > 0) this.#host.submit(ready)
+    if (ready.length > 0) this.#callbacks.submit(ready)
   }
 
   /**
@@ -198,7 +198,7 @@ export class WriteOrder {
 
   /** A batch or a `clear` may spend its deadline waiting in this client, where no response tells it of a restore. */
   #withCause(error: StoreError): StoreError {
-    if (error.code !== 'STORE_DEADLINE_EXCEEDED' || !this.#host.isRestoring()) return error
+    if (error.code !== 'STORE_DEADLINE_EXCEEDED' || !this.#callbacks.isRestoring()) return error
     return new StoreError('STORE_RESTORING', RESTORE_UNFINISHED, { definite: error.definite, cause: error })
   }
 
@@ -291,8 +291,8 @@ export class WriteOrder {
   /** A node keeps the order of writes, and of the commands of one tag. But a write overtakes a command. */
   #mayFollow(earlier: Turn, { call }: Turn): boolean {
     if (call === undefined || earlier.call === undefined) return false
-    const staysBehind = call.isSmall && this.#host.isUnderway(earlier.call)
-    if (!staysBehind && !this.#host.isCongested(earlier.call, call)) return false
+    const staysBehind = call.isSmall && this.#callbacks.isUnderway(earlier.call)
+    if (!staysBehind && !this.#callbacks.isCongested(earlier.call, call)) return false
     const { payload } = earlier.call
     return payload.kind !== 'run' || (call.payload.kind === 'run' && sameKey(call.payload.tag, payload.tag))
   }

@@ -7,7 +7,7 @@
  * `deadlineMs`, while the client keeps asking for a view.
  *
  * That the program has closed the client's own node is an outage too, because the program may start it again. If that
- * lasts as long, the host is told (../calls/orphan.ts).
+ * lasts as long, the owner is told (../calls/orphan.ts).
  *
  * Pure: time is an argument.
  */
@@ -18,7 +18,7 @@ import type { Router } from './router.ts'
 /** How often the nodes are asked for a view before the evidence counts. */
 const CHECKS = 10
 
-interface LockoutHost {
+interface LockoutCallbacks {
   /** Asks the known nodes for a view. */
   readonly refresh: (now: number) => void
   readonly lockedOut: (rejection: Rejection) => void
@@ -43,15 +43,15 @@ export class Lockout {
   readonly #router: Router
   readonly #health: NodeHealth
   readonly #patienceMs: number
-  readonly #host: LockoutHost
+  readonly #callbacks: LockoutCallbacks
   /** When the evidence was first seen. */
   #since: number | undefined
 
-  constructor(router: Router, health: NodeHealth, patienceMs: number, host: LockoutHost) {
+  constructor(router: Router, health: NodeHealth, patienceMs: number, callbacks: LockoutCallbacks) {
     this.#router = router
     this.#health = health
     this.#patienceMs = patienceMs
-    this.#host = host
+    this.#callbacks = callbacks
   }
 
   /** Called at `wakeAt`, and whenever a node may have failed. */
@@ -62,9 +62,11 @@ export class Lockout {
     const endsAt = this.#since + this.#patienceMs
     if (now >= endsAt) {
       this.reset()
-      return rejection.code === 'STORE_CLOSED' ? this.#host.orphaned(rejection) : this.#host.lockedOut(rejection)
+      return rejection.code === 'STORE_CLOSED'
+        ? this.#callbacks.orphaned(rejection)
+        : this.#callbacks.lockedOut(rejection)
     }
-    if (now >= this.wakeAt) this.#host.refresh(now)
+    if (now >= this.wakeAt) this.#callbacks.refresh(now)
     else if (this.wakeAt < Infinity) return
     this.wakeAt = Math.min(endsAt, now + this.#patienceMs / CHECKS)
   }

@@ -11,7 +11,7 @@ import type { Address, CancelTimer, Clock, Log, SeedList } from '../../../member
 const DELAY_MS = 250
 const DELAY_MAX_MS = 5000
 
-interface SeedFinderHost {
+interface SeedFinderCallbacks {
   found(addresses: readonly Address[]): void
   /** True while a caller is waiting for a view. The lookup is then repeated. */
   isWaiting(): boolean
@@ -20,7 +20,7 @@ interface SeedFinderHost {
 export class SeedFinder {
   readonly #list: SeedList
   readonly #components: { readonly clock: Clock; readonly log: Log }
-  readonly #host: SeedFinderHost
+  readonly #callbacks: SeedFinderCallbacks
   #problems: readonly string[] = []
   /** The number of lookups since the last long idle period, for the backoff. */
   #lookups = 0
@@ -29,10 +29,14 @@ export class SeedFinder {
   #cancel: CancelTimer | undefined
   #closed = false
 
-  constructor(list: SeedList, components: { readonly clock: Clock; readonly log: Log }, host: SeedFinderHost) {
+  constructor(
+    list: SeedList,
+    components: { readonly clock: Clock; readonly log: Log },
+    callbacks: SeedFinderCallbacks
+  ) {
     this.#list = list
     this.#components = components
-    this.#host = host
+    this.#callbacks = callbacks
   }
 
   /** Describes the seeds and their problems, for an error message. */
@@ -72,7 +76,7 @@ export class SeedFinder {
     for (const problem of problems)
       if (!this.#problems.includes(problem)) this.#components.log.warn({ seeds: addresses.length }, problem)
     this.#problems = problems
-    this.#host.found(addresses)
-    if (this.#host.isWaiting()) this.resolveSoon()
+    this.#callbacks.found(addresses)
+    if (this.#callbacks.isWaiting()) this.resolveSoon()
   }
 }

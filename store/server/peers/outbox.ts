@@ -31,7 +31,7 @@ interface OpenPacket {
   bytes: number
 }
 
-export interface PeerOutboxHost {
+export interface PeerOutboxCallbacks {
   send(to: Address, channel: Channel, packet: Packet, stream: number): void
   /** True while a large message of this stream is in flight, which other streams may overtake. */
   isBusy(to: Address, channel: Channel, stream: number): boolean
@@ -39,7 +39,7 @@ export interface PeerOutboxHost {
 
 export class PeerOutbox {
   readonly #bodies: BodyBytes
-  readonly #host: PeerOutboxHost
+  readonly #callbacks: PeerOutboxCallbacks
   readonly #open = new Map<Address, OpenPacket>()
   /**
    * For each peer, the partitions with large messages that are in flight or were sent in this turn. Invariant: no set
@@ -47,9 +47,9 @@ export class PeerOutbox {
    */
   readonly #large = new Map<Address, Set<number>>()
 
-  constructor(bodies: BodyBytes, host: PeerOutboxHost) {
+  constructor(bodies: BodyBytes, callbacks: PeerOutboxCallbacks) {
     this.#bodies = bodies
-    this.#host = host
+    this.#callbacks = callbacks
   }
 
   add(to: Address, partition: number, message: GroupMessage, isBulk = isBulkData(message)): void {
@@ -100,14 +100,16 @@ export class PeerOutbox {
   /** True while a large message of the partition is in flight to the peer. */
   hasLargeInFlight(to: Address, partition: number): boolean {
     if (this.#large.size === 0) return false
-    return this.#large.get(to)?.has(partition) === true && this.#host.isBusy(to, CHANNELS.store, streamOf(partition))
+    return (
+      this.#large.get(to)?.has(partition) === true && this.#callbacks.isBusy(to, CHANNELS.store, streamOf(partition))
+    )
   }
 
   /** Forgets the large messages that are no longer in flight. */
   #pruneLarge(): void {
     for (const [to, partitions] of this.#large) {
       for (const partition of partitions)
-        if (!this.#host.isBusy(to, CHANNELS.store, streamOf(partition))) partitions.delete(partition)
+        if (!this.#callbacks.isBusy(to, CHANNELS.store, streamOf(partition))) partitions.delete(partition)
       if (partitions.size === 0) this.#large.delete(to)
     }
   }
@@ -115,12 +117,12 @@ export class PeerOutbox {
   #sendAlone(to: Address, channel: Channel, partition: number, message: GroupMessage): void {
     const builder = new PacketBuilder(this.#bodies)
     builder.add(partition, message)
-    this.#host.send(to, channel, builder.build(), streamOf(partition))
+    this.#callbacks.send(to, channel, builder.build(), streamOf(partition))
   }
 
   #close(to: Address, { builder }: OpenPacket): void {
     this.#open.delete(to)
-    this.#host.send(to, CHANNELS.store, builder.build(), 0)
+    this.#callbacks.send(to, CHANNELS.store, builder.build(), 0)
   }
 
   /** Sends everything that was queued in this turn. */

@@ -33,7 +33,7 @@ import { unfitStores, whoMayLead } from '../liveness/evidence/who-may-lead.ts'
 import type { EffectQueue } from './protocol/effects.ts'
 import type { Ballot } from '../../protocol/records/log-position.ts'
 import { compareBallots, NO_BALLOT, sameMembers } from '../log/entries.ts'
-import type { ReplicaHost } from './state/inputs.ts'
+import type { ReplicaCallbacks } from './state/inputs.ts'
 import type { ReplicaState } from './state/replica-state.ts'
 import { RetryTimer } from './state/retry-timer.ts'
 import type { SurplusReplica } from './transfer/replica-release.ts'
@@ -67,7 +67,7 @@ type Seen = typeof NONE | (Sighting & ({ kind: 'working' } | { kind: 'stopping';
 export class Election {
   readonly #state: ReplicaState
   readonly #out: EffectQueue
-  readonly #host: ReplicaHost
+  readonly #callbacks: ReplicaCallbacks
   readonly #surplus: SurplusReplica
   /** The next request, if one is needed, follows this wait. Its length is multiplied by the slowdown at each tick. */
   #waitingSince = -Infinity
@@ -79,10 +79,10 @@ export class Election {
   /** The latest ballot that another member has reported while its owner was unreachable from here. */
   #beyondCut: Ballot | undefined
 
-  constructor(state: ReplicaState, out: EffectQueue, host: ReplicaHost, surplus: SurplusReplica) {
+  constructor(state: ReplicaState, out: EffectQueue, callbacks: ReplicaCallbacks, surplus: SurplusReplica) {
     this.#state = state
     this.#out = out
-    this.#host = host
+    this.#callbacks = callbacks
     this.#surplus = surplus
     this.#retryTimer = new RetryTimer(state.options.retryMs, RETRY_FACTOR_MAX)
   }
@@ -123,7 +123,9 @@ export class Election {
 
   /** True if this store would be expected to start leading, but is slow. It asks a fit member instead. */
   get #declines(): boolean {
-    return this.#state.highestBallot.store === this.#state.self && !this.#host.isLeading && this.#successors.length > 0
+    return (
+      this.#state.highestBallot.store === this.#state.self && !this.#callbacks.isLeading && this.#successors.length > 0
+    )
   }
 
   /** This store's position among the members that may take over from a slow leader, or -1. */
@@ -152,12 +154,12 @@ export class Election {
     const state = this.#state
     const { view, highestBallot, self } = state
     if (state.closing.stores.has(self)) return
-    if (state.superseded || this.#host.isLeading || !state.isMember) return
+    if (state.superseded || this.#callbacks.isLeading || !state.isMember) return
     if (!force && this.expected() !== self) return
     if (view === undefined || state.missingMajority() !== undefined || this.isStranded) return
     const epoch = Math.max(view.epoch, highestBallot.epoch)
     const attempt = highestBallot.epoch === epoch ? highestBallot.attempt + 1 : 1
-    this.#host.startLeading(now, { epoch, attempt, store: self }, false)
+    this.#callbacks.startLeading(now, { epoch, attempt, store: self }, false)
   }
 
   /**
@@ -174,13 +176,13 @@ export class Election {
     else if (successor !== undefined) this.#ask(successor, highestBallot)
     if (ballot.store !== self || this.#declines || compareBallots(highestBallot, ballot) !== 0) return
     if (this.#state.missingMajority() !== undefined || !hasBase || view?.live.has(self) !== true) return
-    this.#host.startLeading(now, ballot, true)
+    this.#callbacks.startLeading(now, ballot, true)
   }
 
   /** True if this store may have to lead if `store` crashes: `store` leads, or precedes it in the group's order. */
   mayLeadAfter(store: StoreId): boolean {
     const { group, isMember, self } = this.#state
-    if (!isMember || this.#host.isLeading) return false
+    if (!isMember || this.#callbacks.isLeading) return false
     const { members } = group!
     return this.expected() === store || (members.includes(store) && members.indexOf(store) < members.indexOf(self))
   }
@@ -278,10 +280,10 @@ export class Election {
 
   tick(now: number): void {
     const { options, hasBase, slowdown, self } = this.#state
-    if (this.#host.isLeading) return
+    if (this.#callbacks.isLeading) return
     this.lead(now)
     this.#relieveSlowLeader(now)
-    if (this.#host.isLeading) return
+    if (this.#callbacks.isLeading) return
     if (now >= this.#waitingSince + this.#waitMs * slowdown.factor) this.sendRequest(now)
     if (this.#request.kind === 'none') return
     // After a repair, the leader gets the full time to respond.
@@ -307,7 +309,7 @@ export class Election {
   /** True if no leader is known, the group does not match the latest placement yet, or this replica may be surplus. */
   get #needsRequest(): boolean {
     const { group, view, highestBallot, self, superseded } = this.#state
-    if (view === undefined || this.#host.isLeading || !view.live.has(self)) return false
+    if (view === undefined || this.#callbacks.isLeading || !view.live.has(self)) return false
     if (superseded) return true
     // A store has no group if it lost its slot during a transfer, before it learned of any group.
     const isSurplus = this.#surplus.present
@@ -374,7 +376,7 @@ export class Election {
 
   /** Handles a request to lead while this store is not leading. `seen` is the highest ballot that the sender knows. */
   onTransferLeader(now: number, from: StoreId, seen: Ballot): void {
-    this.#host.observeBallot(now, seen)
+    this.#callbacks.observeBallot(now, seen)
     const { highestBallot, group } = this.#state
     // A sender that knows only a lower ballot cannot know who should lead. Otherwise a stale message could depose a
     // healthy leader. A stranded store refuses with the sender's own ballot, so that the sender does not wait for it.
@@ -388,7 +390,7 @@ export class Election {
 
   /** Handles a store's announcement that it leads with `ballot`. */
   onLeading(now: number, ballot: Ballot): void {
-    this.#host.observeBallot(now, ballot)
+    this.#callbacks.observeBallot(now, ballot)
     if (compareBallots(ballot, this.#state.highestBallot) === 0) this.heardFromLeader()
   }
 

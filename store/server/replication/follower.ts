@@ -19,7 +19,7 @@ import type { RunHeader } from '../log/entry-block.ts'
 import type { ReceivedBlock } from '../log/received-block.ts'
 import type { GroupMessage } from './protocol/messages.ts'
 import type { ReplicaDisk } from './state/disk.ts'
-import type { ReplicaHost } from './state/inputs.ts'
+import type { ReplicaCallbacks } from './state/inputs.ts'
 import type { BlockCount } from './protocol/open-block.ts'
 import type { ReplicaState } from './state/replica-state.ts'
 import type { ReplicaSlot } from './transfer/replica-slot.ts'
@@ -31,7 +31,7 @@ export class Follower {
   readonly #state: ReplicaState
   readonly #disk: ReplicaDisk
   readonly #out: EffectQueue
-  readonly #host: ReplicaHost
+  readonly #callbacks: ReplicaCallbacks
   readonly #slot: ReplicaSlot
   /** True for a restarted member until it has logged all entries up to a leader's commit index. */
   mayBeBehind: boolean
@@ -43,11 +43,17 @@ export class Follower {
   /** The latest report of damage: the leader's ballot, and the time. */
   #reported: { readonly ballot: Ballot; readonly at: number } | undefined
 
-  constructor(state: ReplicaState, disk: ReplicaDisk, out: EffectQueue, host: ReplicaHost, slot: ReplicaSlot) {
+  constructor(
+    state: ReplicaState,
+    disk: ReplicaDisk,
+    out: EffectQueue,
+    callbacks: ReplicaCallbacks,
+    slot: ReplicaSlot
+  ) {
     this.#state = state
     this.#disk = disk
     this.#out = out
-    this.#host = host
+    this.#callbacks = callbacks
     this.#slot = slot
     this.mayBeBehind = state.isMember
   }
@@ -76,7 +82,7 @@ export class Follower {
       this.#reject(from)
       return
     }
-    this.#host.observeBallot(now, ballot)
+    this.#callbacks.observeBallot(now, ballot)
     state.promise(ballot)
     const { group, lastPosition: last, hasBase, data } = state
     const { generation } = group!
@@ -133,10 +139,10 @@ export class Follower {
       this.#reject(from)
       return
     }
-    this.#host.observeBallot(now, ballot)
+    this.#callbacks.observeBallot(now, ballot)
     const raised = compareBallots(ballot, state.promised) > 0
     if (raised) state.promise(ballot)
-    this.#host.heardFromLeader()
+    this.#callbacks.heardFromLeader()
     if (state.isDamaged) this.#reportDamage(now)
     const { data, incarnation } = state
     if (data === undefined || !state.hasBase) {
@@ -208,11 +214,11 @@ export class Follower {
   #beginRuns(now: number, run: RunHeader): boolean {
     const state = this.#state
     if (!this.#follows(run.generation, run.ballot)) return false
-    if (!this.#hasEntry(run.ballot, run.first - 1) || !state.hasBase || this.#host.isLeading) return false
+    if (!this.#hasEntry(run.ballot, run.first - 1) || !state.hasBase || this.#callbacks.isLeading) return false
     // These need a report to the leader, or a new state record.
     if (state.isDamaged || state.mayLackEntries || state.slot?.completed === false) return false
     state.beginInput(now)
-    this.#host.heardFromLeader()
+    this.#callbacks.heardFromLeader()
     this.mayBeBehind = false
     this.#runGeneration = run.generation
     this.#runBallot = state.promised
@@ -271,14 +277,14 @@ export class Follower {
     const body = data.log.decodedBody(commit)
     if (body?.kind !== 'stop' || body.next.generation <= this.#state.group!.generation) return
     this.endRuns()
-    this.#host.adoptGroup(now, body.next)
+    this.#callbacks.adoptGroup(now, body.next)
   }
 
   /** Applies committed entries that no other batch has applied within `applyDelayMs`. */
   tick(now: number): void {
     const { data, options, isDamaged } = this.#state
     if (isDamaged) this.#reportDamage(now)
-    if (data?.hasUnapplied === true && !this.#host.isLeading && now - this.#unappliedSince >= options.applyDelayMs)
+    if (data?.hasUnapplied === true && !this.#callbacks.isLeading && now - this.#unappliedSince >= options.applyDelayMs)
       this.#disk.applyCommitted()
   }
 }

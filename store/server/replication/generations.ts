@@ -31,7 +31,7 @@ import type { Ballot } from '../../protocol/records/log-position.ts'
 import { compareBallots, type Entry, ERA_NUMBERS, type Group, NO_BALLOT } from '../log/entries.ts'
 import type { ForcedRecovery } from '../../protocol/agreed-state.ts'
 import type { ReplicaDisk } from './state/disk.ts'
-import type { ReplicaHost } from './state/inputs.ts'
+import type { ReplicaCallbacks } from './state/inputs.ts'
 import type { ReplicaState } from './state/replica-state.ts'
 import type { TransferReceiver } from './transfer/receiver.ts'
 
@@ -39,14 +39,20 @@ export class Generations {
   readonly #state: ReplicaState
   readonly #disk: ReplicaDisk
   readonly #out: EffectQueue
-  readonly #host: ReplicaHost
+  readonly #callbacks: ReplicaCallbacks
   readonly #receiver: TransferReceiver
 
-  constructor(state: ReplicaState, disk: ReplicaDisk, out: EffectQueue, host: ReplicaHost, receiver: TransferReceiver) {
+  constructor(
+    state: ReplicaState,
+    disk: ReplicaDisk,
+    out: EffectQueue,
+    callbacks: ReplicaCallbacks,
+    receiver: TransferReceiver
+  ) {
     this.#state = state
     this.#disk = disk
     this.#out = out
-    this.#host = host
+    this.#callbacks = callbacks
     this.#receiver = receiver
   }
 
@@ -58,7 +64,7 @@ export class Generations {
     if (forceEpoch < (view?.forced?.epoch ?? 0)) return
     // Only a restore creates a forced group with several members. Its base is empty, so a member needs no transfer.
     if (group.generation === forceEpoch && group.members.length > 1 && group.members.includes(this.#state.self)) {
-      this.#host.stepDown(now)
+      this.#callbacks.stepDown(now)
       this.#receiver.forget()
       this.#startEmpty(now, group, known)
       return
@@ -83,12 +89,12 @@ export class Generations {
     }
     // Uncommitted entries belong to a generation that has ended, and their ballots are meaningless in the new one.
     if (data !== undefined && data.log.last > data.commit) this.#disk.truncate(data, data.commit + 1, writes)
-    this.#host.enterGeneration(now, shapedLikeGenesis(group), known, writes)
+    this.#callbacks.enterGeneration(now, shapedLikeGenesis(group), known, writes)
   }
 
   /** Handles a forced recovery. The chosen store continues alone, and every other store stops. */
   applyForce(now: number, force: ForcedRecovery, genesis: Group): void {
-    this.#host.stepDown(now)
+    this.#callbacks.stepDown(now)
     this.#receiver.forget()
     if (genesis.forced === force.epoch) {
       if (genesis.members.includes(this.#state.self)) this.#startEmpty(now, genesis, NO_BALLOT)
@@ -108,7 +114,7 @@ export class Generations {
     if (state.data !== undefined) this.#disk.deleteData(state.data)
     const forced = forcedData(state.takeDataId(), group, state.options)
     state.replaceData(forced.data)
-    this.#host.enterGeneration(now, group, known, forced.writes)
+    this.#callbacks.enterGeneration(now, group, known, forced.writes)
   }
 
   /** Starts the forced generation with this store as its only member. */
@@ -123,7 +129,7 @@ export class Generations {
       state.replaceData(forced.data)
       // The changes of the old log are neither in memory nor on disk until the next batch is written.
       const installed = forced.data.beginInstall()
-      this.#host.enterGeneration(now, group, NO_BALLOT, forced.writes)
+      this.#callbacks.enterGeneration(now, group, NO_BALLOT, forced.writes)
       this.#disk.persist([], installed)
     } else
       this.#out.push({

@@ -7,8 +7,8 @@
  * choose the leader (rule S4), so one membership decision replaces thousands of competing elections. A generation ends
  * with a stop sign that names the next group (rule S5), as in Lamport, Malkhi and Zhou's reconfiguration.
  *
- * This class routes inputs to the replica's modules, and implements `ReplicaHost`, through which they call each other.
- * Their shared state is in state/replica-state.ts.
+ * This class routes inputs to the replica's modules, and implements `ReplicaCallbacks`, through which they call each
+ * other. Their shared state is in state/replica-state.ts.
  *
  * Pure: `apply(now, input)` returns effects. No clock, randomness or I/O.
  */
@@ -28,7 +28,7 @@ import { Leader } from './leader/leader.ts'
 import { FollowerReads } from './follower-reads.ts'
 import { type ClosingStores, NONE_CLOSING } from '../liveness/evidence/roster.ts'
 import { ReplicaDisk } from './state/disk.ts'
-import type { ReplicaHost, ReplicaInput, Request } from './state/inputs.ts'
+import type { ReplicaCallbacks, ReplicaInput, Request } from './state/inputs.ts'
 import { NO_LEASES, type ReplicaLeases } from './state/leases.ts'
 import type { BlockCount } from './protocol/open-block.ts'
 import { redirect } from './state/rejections.ts'
@@ -92,7 +92,7 @@ export interface ReplicaComponents {
  */
 const LATE_RESPONSES: ReadonlySet<GroupMessage['kind']> = new Set(['release', 'appended', 'confirmed'])
 
-export class Replica implements ReplicaHost {
+export class Replica implements ReplicaCallbacks {
   readonly state: ReplicaState
   readonly out = new EffectQueue()
   readonly disk: ReplicaDisk

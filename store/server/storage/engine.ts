@@ -79,7 +79,7 @@ export interface EngineOptions {
 }
 
 /** Callbacks from the engine to the replicas. */
-export interface EngineHost {
+export interface EngineCallbacks {
   /** The values of a replica's entries up to `entry` are about to be deleted. */
   dropValues(entry: LogEntryId): void
   /**
@@ -124,7 +124,7 @@ export class StorageEngine {
   /** Invariant: the number of `#states` that name a replica. */
   #replicas = 0
   readonly #background = new Set<Promise<void>>()
-  #host: EngineHost | undefined
+  #callbacks: EngineCallbacks | undefined
   #writtenBytes = 0
   /** The most recent measurement of the write load. */
   #measured: { readonly at: number; readonly bytes: number; readonly isBusy: boolean }
@@ -167,7 +167,7 @@ export class StorageEngine {
       compactor,
       pace: records => {
         components.progressed?.()
-        return this.#isDeletionUrgent ? undefined : this.#host?.paceDeletion?.(records)
+        return this.#isDeletionUrgent ? undefined : this.#callbacks?.paceDeletion?.(records)
       }
     })
     this.pins = new Pins({
@@ -193,11 +193,11 @@ export class StorageEngine {
         return state?.dataId === dataId && seq > state.applied
       },
       dropValues: entry => {
-        this.#host?.dropValues(entry)
+        this.#callbacks?.dropValues(entry)
       },
       remove: segment => this.#remove(segment),
       salvaged: what => {
-        this.#host?.salvaged?.(what)
+        this.#callbacks?.salvaged?.(what)
       }
     })
   }
@@ -310,8 +310,8 @@ export class StorageEngine {
   }
 
   /** Enables the background work that `tick` drives. */
-  start(host: EngineHost): void {
-    this.#host = host
+  start(callbacks: EngineCallbacks): void {
+    this.#callbacks = callbacks
     this.pins.start()
     this.#run(this.#compactor.estimate(this.#components.clock.now(), [...this.#states.keys()], this.#index.recordBytes))
   }
@@ -349,7 +349,7 @@ export class StorageEngine {
   #deleteIfDue(now: number): void {
     const chunks = this.reader.chunks + this.journal.chunks
     if (chunks > this.#moved.chunks) this.#moved = { chunks, at: now }
-    if (this.deleter.pending === 0 || this.#host === undefined) return
+    if (this.deleter.pending === 0 || this.#callbacks === undefined) return
     const isUrgent = this.#isDeletionUrgent
     if (isUrgent) this.deleter.hurry()
     const since = this.deleter.waitingSince
@@ -416,7 +416,7 @@ export class StorageEngine {
 
   #written(bytes: number): void {
     this.#writtenBytes += bytes
-    if (this.#host !== undefined && this.#index.isCheckpointDue(this.#components.clock.now()))
+    if (this.#callbacks !== undefined && this.#index.isCheckpointDue(this.#components.clock.now()))
       this.#run(this.#index.checkpoint())
   }
 
@@ -426,7 +426,7 @@ export class StorageEngine {
    */
   tick(now: number, isLate = false): void {
     if (isLate) this.#index.postponeCheckpoint(now)
-    if (this.#host === undefined) return
+    if (this.#callbacks === undefined) return
     if (this.#index.isCheckpointDue(now)) this.#run(this.#index.checkpoint())
     this.#deleteIfDue(now)
     if (this.#compactor.due(now) && (!this.#isSending || this.#roomBytes === 0))
@@ -478,7 +478,7 @@ export class StorageEngine {
   #run(work: Promise<void>): void {
     const settled = work
       .catch((error: unknown) => {
-        this.#host?.failed(error)
+        this.#callbacks?.failed(error)
       })
       .finally(() => {
         this.#background.delete(settled)
@@ -488,7 +488,7 @@ export class StorageEngine {
 
   /** Stops starting background work, and waits for the work in progress. */
   async stop(): Promise<void> {
-    this.#host = undefined
+    this.#callbacks = undefined
     this.reader.stop()
     this.deleter.stop()
     this.pins.stop()

@@ -25,7 +25,7 @@ interface Sized {
   readonly bytes: number
 }
 
-export interface SendBufferHost<Packet extends Sized> {
+export interface SendBufferCallbacks<Packet extends Sized> {
   now(): number
   /** Calls `then` with the other side, once that has read what has been transmitted so far. */
   atPeer(then: (peer: SendBuffer<Packet>) => void): void
@@ -49,7 +49,7 @@ interface Frame<Packet extends Sized> {
 }
 
 export class SendBuffer<Packet extends Sized> {
-  readonly #host: SendBufferHost<Packet>
+  readonly #callbacks: SendBufferCallbacks<Packet>
   readonly #queue = new SendQueue(QUEUE_BYTES_MAX, QUEUE_BYTES_MAX)
   /** The queued messages, by the blank bytes that stand for them in the send queue. */
   readonly #packets = new Map<ArrayBufferLike, Packet>()
@@ -63,8 +63,8 @@ export class SendBuffer<Packet extends Sized> {
   #progressAt = -Infinity
   #receiptAt = -Infinity
 
-  constructor(host: SendBufferHost<Packet>) {
-    this.#host = host
+  constructor(callbacks: SendBufferCallbacks<Packet>) {
+    this.#callbacks = callbacks
   }
 
   get bytes(): number {
@@ -72,7 +72,7 @@ export class SendBuffer<Packet extends Sized> {
   }
 
   get sinceProgressMs(): number {
-    return this.#host.now() - this.#progressAt
+    return this.#callbacks.now() - this.#progressAt
   }
 
   isBusy(channel: Channel, stream: number): boolean {
@@ -101,10 +101,10 @@ export class SendBuffer<Packet extends Sized> {
         this.#packets.delete(bytes.buffer)
       }
       const { pacedBytes } = contents
-      if (this.#window.start(this.#host.now(), pacedBytes, this.#frameCount)) this.#ping()
+      if (this.#window.start(this.#callbacks.now(), pacedBytes, this.#frameCount)) this.#ping()
       this.#written += contents.bytes
       this.#frames.push({ end: this.#written, packets, isLarge: contents.bytes >= LARGE_FRAME_BYTES })
-      if (this.#window.sent(this.#host.now(), pacedBytes, ++this.#frameCount)) this.#ping()
+      if (this.#window.sent(this.#callbacks.now(), pacedBytes, ++this.#frameCount)) this.#ping()
     }
     this.#carry()
   }
@@ -121,34 +121,35 @@ export class SendBuffer<Packet extends Sized> {
   }
 
   #onPong(count: number): void {
-    if (!this.#window.acked(this.#host.now(), count)) return
-    this.#progressAt = this.#host.now()
+    if (!this.#window.acked(this.#callbacks.now(), count)) return
+    this.#progressAt = this.#callbacks.now()
     this.#write()
   }
 
   #onIncomingData(bytes: number): void {
     if (this.#window.received(bytes)) this.#write()
-    this.#progressAt = this.#host.now()
+    this.#progressAt = this.#callbacks.now()
     if (this.#progressAt - this.#receiptAt < RECEIPT_INTERVAL_MS) return
     this.#receiptAt = this.#progressAt
-    this.#writeControl(peer => (peer.#progressAt = peer.#host.now()))
+    this.#writeControl(peer => (peer.#progressAt = peer.#callbacks.now()))
   }
 
   #carry(): void {
     const bytes = Math.min(BURST_BYTES, this.#written - this.#transmitted)
     if (this.#isCarrying || bytes === 0) return
     this.#isCarrying = true
-    this.#host.carry(bytes, () => {
+    this.#callbacks.carry(bytes, () => {
       this.#isCarrying = false
       this.#transmitted += bytes
-      if (bytes === BURST_BYTES || this.#frames.peek()!.isLarge) this.#host.atPeer(peer => peer.#onIncomingData(bytes))
+      if (bytes === BURST_BYTES || this.#frames.peek()!.isLarge)
+        this.#callbacks.atPeer(peer => peer.#onIncomingData(bytes))
       while ((this.#frames.peek()?.end ?? Infinity) <= this.#transmitted) {
         const { packets, control } = this.#frames.shift()!
-        for (const packet of packets) this.#host.onTransmitted(packet)
-        if (control !== undefined) this.#host.atPeer(control)
+        for (const packet of packets) this.#callbacks.onTransmitted(packet)
+        if (control !== undefined) this.#callbacks.atPeer(control)
       }
-      if (this.bytes === 0) return this.#host.onDrained()
-      this.#host.whenRunning(() => this.#write())
+      if (this.bytes === 0) return this.#callbacks.onDrained()
+      this.#callbacks.whenRunning(() => this.#write())
       this.#carry()
     })
   }

@@ -71,7 +71,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a run is no sign of life from the leader',
     rule: 'S17',
     file: 'store/server/replication/follower.ts',
-    find: 'this.#host.heardFromLeader() this.mayBeBehind = false',
+    find: 'this.#callbacks.heardFromLeader() this.mayBeBehind = false',
     replace: 'this.mayBeBehind = false',
     test: RUNS
   },
@@ -128,7 +128,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     rule: 'S17',
     file: 'store/server/replication/state/disk.ts',
     find: '&& !this.#mayApplyLater) this.applyCommitted()',
-    replace: '&& this.#host.isSending) this.applyCommitted()',
+    replace: '&& this.#callbacks.isSending) this.applyCommitted()',
     test: RUNS
   },
   {
@@ -145,7 +145,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/leader.ts',
     find: 'block.addRun(run, id, log)',
     replace:
-      'run.logged = () => { this.#host.leader?.members.ownDurable(run.last); return true }; block.addRun(run, id, log)',
+      'run.logged = () => { this.#callbacks.leader?.members.ownDurable(run.last); return true }; block.addRun(run, id, log)',
     test: RUNS
   },
   {

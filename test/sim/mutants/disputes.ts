@@ -10,7 +10,7 @@ export const DISPUTE_MUTANTS: readonly Mutant[] = [
     name: 'a witness reinforces the reports of the other side',
     rule: 'M21',
     file: 'membership/cut-detection/alerting.ts',
-    find: "this.#host.hearing(subject) !== 'well' && ",
+    find: "this.#callbacks.hearing(subject) !== 'well' && ",
     replace: '',
     test: CLUSTERS
   },

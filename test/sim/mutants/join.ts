@@ -22,15 +22,20 @@ const COST = 'test/sim/store/rebalance/join-cost.test.ts'
 const mutant = mutantsOf('join')
 
 export const JOIN_MUTANTS: readonly Mutant[] = [
-  mutant('a member with a broken link consents to a joiner', RELAY, 'if (this.#host.reachesAll()) ', ''),
+  mutant('a member with a broken link consents to a joiner', RELAY, 'if (this.#callbacks.reachesAll()) ', ''),
   mutant(
     'one consent stands in for two reports',
     RELAY,
     'missing?.length === 1',
     'missing !== undefined && missing.length > 0'
   ),
-  mutant('a late consent admits a dead joiner', RELAY, 'this.#host.verify(relayed.joiner)', 'this.reached(member)'),
-  mutant('joins are relayed at every level', { ...RELAY, test: RELAY_STORE }, ' || !this.#host.relaysJoins()', ''),
+  mutant(
+    'a late consent admits a dead joiner',
+    RELAY,
+    'this.#callbacks.verify(relayed.joiner)',
+    'this.reached(member)'
+  ),
+  mutant('joins are relayed at every level', { ...RELAY, test: RELAY_STORE }, ' || !this.#callbacks.relaysJoins()', ''),
   mutant(
     'a relayed request hides the write mark',
     { ...RELAY, test: RELAY_STORE },
@@ -40,7 +45,7 @@ export const JOIN_MUTANTS: readonly Mutant[] = [
   mutant(
     'a lost report is not repeated for a relayed request',
     { ...RELAY, file: 'membership/joining/join-handler.ts' },
-    'this.#host.repeatJoin(ask.member)',
+    'this.#callbacks.repeatJoin(ask.member)',
     ''
   ),
   mutant(

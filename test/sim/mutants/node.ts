@@ -269,8 +269,8 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     name: 'a large write can overtake a load',
     rule: 'S9',
     file: 'store/client/calls/write-order.ts',
-    find: 'call.isSmall && this.#host.isUnderway(earlier.call)',
-    replace: 'this.#host.isUnderway(earlier.call)',
+    find: 'call.isSmall && this.#callbacks.isUnderway(earlier.call)',
+    replace: 'this.#callbacks.isUnderway(earlier.call)',
     test: 'test/unit/store/client/writes/loads.test.ts'
   },
   {

@@ -50,7 +50,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'appends of a deposed leader are accepted',
     rule: 'S4',
     file: 'store/server/replication/follower.ts',
-    find: 'if (compareBallots(ballot, state.promised) < 0) {\nthis.#reject(from)\nreturn\n}\nthis.#host.observeBallot(now, ballot)\nconst raised = compareBallots(ballot, state.promised) > 0',
+    find: 'if (compareBallots(ballot, state.promised) < 0) {\nthis.#reject(from)\nreturn\n}\nthis.#callbacks.observeBallot(now, ballot)\nconst raised = compareBallots(ballot, state.promised) > 0',
     replace: 'const raised = compareBallots(ballot, state.promised) > 0'
   },
   {
@@ -799,7 +799,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/election.ts',
     find: 'if (!force && this.expected() !== self) return\n',
     replace:
-      'if (!force && this.expected() !== self) return\nif (highestBallot.attempt === 0 && highestBallot.store === self && state.hasBase) { this.#host.startLeading(now, highestBallot, true); return }\n',
+      'if (!force && this.expected() !== self) return\nif (highestBallot.attempt === 0 && highestBallot.store === self && state.hasBase) { this.#callbacks.startLeading(now, highestBallot, true); return }\n',
     test: 'test/unit/store/server/replication/inherited-ballot.test.ts'
   },
   {

@@ -24,7 +24,7 @@ type DiskEffect = Effect & {
   kind: 'readKeys' | 'readChunk' | 'readLog' | 'readPage' | 'readExpiryIndex' | 'trimExpiryIndex'
 }
 
-export interface DiskTasksHost {
+export interface DiskTasksCallbacks {
   /** Delivers the result of a read to a partition's replica. */
   found(partition: number, input: ReplicaInput): void
   failed(cause: unknown): void
@@ -45,7 +45,7 @@ const SYNC_READ_MS_MAX = 2
 export class DiskTasks {
   readonly #reader: StoreReader
   readonly #deleter: Deleter
-  readonly #host: DiskTasksHost
+  readonly #callbacks: DiskTasksCallbacks
   readonly #clock: Clock
   readonly #cost = new ReadCost()
   /** When each task began, oldest first. */
@@ -56,12 +56,12 @@ export class DiskTasks {
   constructor(
     { reader, deleter }: { readonly reader: StoreReader; readonly deleter: Deleter },
     clock: Clock,
-    host: DiskTasksHost
+    callbacks: DiskTasksCallbacks
   ) {
     this.#reader = reader
     this.#deleter = deleter
     this.#clock = clock
-    this.#host = host
+    this.#callbacks = callbacks
   }
 
   /** When the oldest task in flight began, or Infinity. */
@@ -112,7 +112,7 @@ export class DiskTasks {
           left.push(fetch)
           continue
         }
-        this.#host.failed(error)
+        this.#callbacks.failed(error)
         return []
       }
       const before = now
@@ -130,12 +130,12 @@ export class DiskTasks {
       keys,
       bytesMax,
       skipsValues,
-      isCancelled: () => ticket !== undefined && this.#host.isCancelled(ticket)
+      isCancelled: () => ticket !== undefined && this.#callbacks.isCancelled(ticket)
     }
   }
 
   #deliver({ partition, token }: KeyRead, values: StoredValues): void {
-    this.#host.found(partition, { kind: 'keysRead', token, values })
+    this.#callbacks.found(partition, { kind: 'keysRead', token, values })
   }
 
   async #readOnThread(reads: readonly KeyRead[]): Promise<void> {
@@ -167,7 +167,7 @@ export class DiskTasks {
     const { dataId } = effect
     switch (effect.kind) {
       case 'readChunk':
-        this.#host.found(partition, {
+        this.#callbacks.found(partition, {
           kind: 'chunkRead',
           token: effect.token,
           chunk: await this.#readChunk(partition, effect)
@@ -175,7 +175,7 @@ export class DiskTasks {
         return
       case 'readLog': {
         const { token } = effect
-        this.#host.found(partition, {
+        this.#callbacks.found(partition, {
           kind: 'logRead',
           token,
           entries: await this.#reader.entries(partition, dataId, effect)
@@ -189,7 +189,7 @@ export class DiskTasks {
         const overdueTimes = new Map(overdueTime === undefined ? [] : [[partition, overdueTime]])
         const skips = new Map([[partition, effect.skips]])
         const unapplied = [{ partition, changes }]
-        const onStep = (): void => this.#host.working?.(partition)
+        const onStep = (): void => this.#callbacks.working?.(partition)
         const source = {
           partitions: [partition],
           dataIds,
@@ -199,12 +199,16 @@ export class DiskTasks {
           remainingMs: () => 0,
           onStep
         }
-        this.#host.found(partition, { kind: 'pageRead', token, page: await this.#reader.pages.read(range, source) })
+        this.#callbacks.found(partition, {
+          kind: 'pageRead',
+          token,
+          page: await this.#reader.pages.read(range, source)
+        })
         return
       }
       case 'readExpiryIndex': {
         const { token, after, limit } = effect
-        this.#host.found(partition, {
+        this.#callbacks.found(partition, {
           kind: 'expiryIndexRead',
           token,
           records: await this.#reader.expiring(partition, dataId, after, limit)
@@ -219,7 +223,7 @@ export class DiskTasks {
   /** Starts work on the disk. It is retried after a transient error, and any other error stops the node. */
   run(work: () => Promise<void>): void {
     const settled = retryTransient(this.#clock, work, () => this.#stopped).catch((error: unknown) => {
-      this.#host.failed(error)
+      this.#callbacks.failed(error)
     })
     this.#inFlight.set(settled, this.#clock.now())
     void settled.finally(() => {

@@ -24,7 +24,13 @@ import { compareBallots, type Entry, type EntryBody, type Group, isStamp, sameMe
 import { BLOCK_BYTES } from '../../log/entry-block.ts'
 import type { GroupMessage } from '../protocol/messages.ts'
 import type { ReplicaDisk } from '../state/disk.ts'
-import type { ReplicaHost, Request, TransactionRequest, TwoPhaseRequest, ValidateRequest } from '../state/inputs.ts'
+import type {
+  ReplicaCallbacks,
+  Request,
+  TransactionRequest,
+  TwoPhaseRequest,
+  ValidateRequest
+} from '../state/inputs.ts'
 import type { OpenBlock } from '../protocol/open-block.ts'
 import { cancelled, definiteError, indefiniteError, unavailable } from '../state/rejections.ts'
 import { isUntouched, type PartitionView, type ReplicaState } from '../state/replica-state.ts'
@@ -67,7 +73,7 @@ export class Leader implements Term {
   readonly #state: ReplicaState
   readonly #disk: ReplicaDisk
   readonly #out: EffectQueue
-  readonly #host: ReplicaHost
+  readonly #callbacks: ReplicaCallbacks
   readonly #check: LeadershipCheck
   readonly #conditions: Conditions
   readonly #writes: Writes
@@ -106,7 +112,7 @@ export class Leader implements Term {
     state: ReplicaState,
     disk: ReplicaDisk,
     out: EffectQueue,
-    host: ReplicaHost,
+    callbacks: ReplicaCallbacks,
     slot: ReplicaSlot,
     ballot: Ballot,
     now: number
@@ -114,7 +120,7 @@ export class Leader implements Term {
     this.#state = state
     this.#disk = disk
     this.#out = out
-    this.#host = host
+    this.#callbacks = callbacks
     this.ballot = ballot
     this.startedAt = now
     this.group = state.group!
@@ -605,7 +611,7 @@ export class Leader implements Term {
       const body = data.log.decodedBody(committed)
       if (body?.kind === 'stop' && body.next.generation > this.group.generation) {
         this.handover.announce(body.next)
-        this.#host.adoptGroup(now, body.next)
+        this.#callbacks.adoptGroup(now, body.next)
         return
       }
       this.handover.committed(now)
@@ -692,7 +698,7 @@ export class Leader implements Term {
           if (!this.#candidacy.promises.has(member)) this.#state.peers.doubt(member)
         this.#ask(now)
         this.#elect(now)
-      } else this.#host.stepDown(now, true)
+      } else this.#callbacks.stepDown(now, true)
       return
     }
     for (const module of this.#modules) module.tick?.(now)

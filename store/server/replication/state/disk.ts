@@ -11,7 +11,7 @@ import type { ReplicaData } from '../../log/replica-data.ts'
 import type { Durability, EffectQueue } from '../protocol/effects.ts'
 import type { DurableState, StoreWrite } from '../../log/store-writes.ts'
 import { compareBallots, type Entry, type Group, isStamp, NO_BALLOT } from '../../log/entries.ts'
-import type { ReplicaHost } from './inputs.ts'
+import type { ReplicaCallbacks } from './inputs.ts'
 import type { BlockCount } from '../protocol/open-block.ts'
 import type { ReplicaState } from './replica-state.ts'
 
@@ -89,7 +89,7 @@ class SyncedLog {
 export class ReplicaDisk {
   readonly #state: ReplicaState
   readonly #out: EffectQueue
-  readonly #host: ReplicaHost
+  readonly #callbacks: ReplicaCallbacks
   readonly #syncedLog: SyncedLog
   /** The latest state record handed to the disk. */
   #recorded: DurableState | undefined
@@ -104,13 +104,13 @@ export class ReplicaDisk {
   constructor(
     state: ReplicaState,
     out: EffectQueue,
-    host: ReplicaHost,
+    callbacks: ReplicaCallbacks,
     durability: Durability,
     stored: DurableState | undefined
   ) {
     this.#state = state
     this.#out = out
-    this.#host = host
+    this.#callbacks = callbacks
     this.#recorded = this.#durable = stored
     this.#syncedLog = new SyncedLog(durability, state.data)
   }
@@ -181,7 +181,7 @@ export class ReplicaDisk {
 
   get #mayApplyLater(): boolean {
     const { data, options } = this.#state
-    if (data === undefined || this.#host.isSending) return false
+    if (data === undefined || this.#callbacks.isSending) return false
     return (
       data.commit - data.applying < options.batchEntriesMax &&
       data.log.bytesBetween(data.applying, data.commit) < UNAPPLIED_BYTES_MAX
@@ -193,7 +193,7 @@ export class ReplicaDisk {
     const { data } = state
     const out = this.#out
     const applied = data?.applying ?? 0
-    const compacted = data?.compact(data.exceedsLimits ? this.#host.neededAfter : undefined) ?? []
+    const compacted = data?.compact(data.exceedsLimits ? this.#callbacks.neededAfter : undefined) ?? []
     const change = this.#stateChange(applied)
     const record = change === 'nothing' ? this.#recorded! : state.record(applied)
     const sync = synced || change === 'more' || this.#syncedLog.mustSync(writes)

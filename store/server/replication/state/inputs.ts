@@ -146,7 +146,7 @@ export type ReplicaInput =
   | { readonly kind: 'advance' }
   | { readonly kind: 'tick' }
 
-export interface ReplicaHost {
+export interface ReplicaCallbacks {
   /** True while this store is a leader or a candidate. */
   readonly isLeading: boolean
   /** True while this store, as the leader, is sending a transfer. */

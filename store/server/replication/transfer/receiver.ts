@@ -28,7 +28,7 @@ import { packItems, summarizeItems, unpackItems } from '../../log/item-block.ts'
 import type { GroupMessage } from '../protocol/messages.ts'
 import { archiveDedupRecords } from '../../log/entry-summary.ts'
 import type { ReplicaDisk } from '../state/disk.ts'
-import type { ReplicaHost } from '../state/inputs.ts'
+import type { ReplicaCallbacks } from '../state/inputs.ts'
 import type { PartitionView, ReplicaState } from '../state/replica-state.ts'
 import type { SurplusReplica } from './replica-release.ts'
 import type { ReplicaSlot } from './replica-slot.ts'
@@ -67,7 +67,7 @@ export class TransferReceiver {
   readonly #state: ReplicaState
   readonly #disk: ReplicaDisk
   readonly #out: EffectQueue
-  readonly #host: ReplicaHost
+  readonly #callbacks: ReplicaCallbacks
   readonly #slot: ReplicaSlot
   readonly #surplus: SurplusReplica
   #partial: PartialData | undefined
@@ -87,14 +87,14 @@ export class TransferReceiver {
     state: ReplicaState,
     disk: ReplicaDisk,
     out: EffectQueue,
-    host: ReplicaHost,
+    callbacks: ReplicaCallbacks,
     slot: ReplicaSlot,
     surplus: SurplusReplica
   ) {
     this.#state = state
     this.#disk = disk
     this.#out = out
-    this.#host = host
+    this.#callbacks = callbacks
     this.#slot = slot
     this.#surplus = surplus
   }
@@ -171,7 +171,7 @@ export class TransferReceiver {
         this.#out.send(from, { kind: 'groupRequest', generation: known })
         return false
       }
-      this.#host.adoptGroup(now, message.group, ballot)
+      this.#callbacks.adoptGroup(now, message.group, ballot)
       // The group is not adopted if a forced recovery has ended its history.
       if (this.#state.group?.generation !== generation) return false
     }
@@ -183,7 +183,7 @@ export class TransferReceiver {
       return false
     }
     // A leader that receives a transfer must step down, because its data may be replaced.
-    this.#host.observeBallot(now, ballot)
+    this.#callbacks.observeBallot(now, ballot)
     if (this.#generation !== generation || compareBallots(ballot, own) > 0) this.#round = 0
     this.#generation = generation
     this.#ballot = ballot

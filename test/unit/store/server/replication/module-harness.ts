@@ -1,6 +1,6 @@
 /**
- * Runs one module of a replica in isolation, with a real `ReplicaState` and `ReplicaDisk`, and a host and a term that
- * only record calls.
+ * Runs one module of a replica in isolation, with a real `ReplicaState` and `ReplicaDisk`, and callbacks and a term
+ * that only record calls.
  */
 import type { StoreId } from '../../../../../membership/model/configuration.ts'
 import { ReplicaData } from '../../../../../store/server/log/replica-data.ts'
@@ -16,7 +16,7 @@ import {
 } from '../../../../../store/server/log/entries.ts'
 import type { GroupMessage } from '../../../../../store/server/replication/protocol/messages.ts'
 import { ReplicaDisk } from '../../../../../store/server/replication/state/disk.ts'
-import type { ReplicaHost, Request } from '../../../../../store/server/replication/state/inputs.ts'
+import type { ReplicaCallbacks, Request } from '../../../../../store/server/replication/state/inputs.ts'
 import { NONE_CLOSING } from '../../../../../store/server/liveness/evidence/roster.ts'
 import { NO_LEASES } from '../../../../../store/server/replication/state/leases.ts'
 import { type PartitionView, ReplicaState } from '../../../../../store/server/replication/state/replica-state.ts'
@@ -46,11 +46,11 @@ export const viewOf = (live: string, epoch = 1): PartitionView => ({
 })
 
 /** The environment of one module. */
-export class FakeHost implements ReplicaHost {
+export class FakeHost implements ReplicaCallbacks {
   readonly state: ReplicaState
   readonly out = new EffectQueue()
   readonly disk: ReplicaDisk
-  /** The module's calls to its host, in order. */
+  /** The module's calls to its callbacks, in order. */
   readonly asked: string[] = []
   isLeading = false
   readonly isSending = false
