@@ -14,7 +14,13 @@ import type { TransactionStep, TwoPhaseMessage } from '../../../../protocol/clie
 import type { DecidedPart } from '../../../../protocol/snapshot-messages.ts'
 import { ageOf } from '../../../../protocol/transaction-parts.ts'
 import type { EffectQueue, ReplicaResponse } from '../../protocol/effects.ts'
-import type { Request, ReserveRequest, TransactionRequest, TwoPhaseRequest, ValidateRequest } from '../../state/inputs.ts'
+import type {
+  Request,
+  ReserveRequest,
+  TransactionRequest,
+  TwoPhaseRequest,
+  ValidateRequest
+} from '../../state/inputs.ts'
 import { conditionFailed, definiteError } from '../../state/rejections.ts'
 import type { ReplicaState } from '../../state/replica-state.ts'
 import type { LeaderModule, Term } from '../../state/term.ts'
