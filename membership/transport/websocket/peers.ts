@@ -42,7 +42,7 @@ import type { Hello, MoveFrame } from './hello.ts'
 import { type Link, LinkTable } from './link-table.ts'
 import { linger } from './linger.ts'
 import { SendQueue } from '../framing/send-queue.ts'
-import { Migrations } from './migrations.ts'
+import { SocketSwitch } from './socket-switch.ts'
 import { TrafficCounter } from './traffic.ts'
 import { setIoTimeout } from '../../environment/io-timeout.ts'
 import type { WebSocketSettings } from './options.ts'
@@ -65,7 +65,7 @@ const MISMATCHES_LOGGED_MAX = 16
 
 const clientName = (connection: Connection): string => `client#${connection.id}`
 
-export interface PeersHost {
+export interface PeersCallbacks {
   /** This transport's own address; undefined if it does not listen, or has not started to. */
   address(): Address | undefined
   emit(event: LinkEvent): void
@@ -87,7 +87,7 @@ export class Peers implements ConnectionOwner {
   /** A socket outlives the request that needed it, and must not pass that request's async context to receivers. */
   readonly #openSocket = bindContext(dial)
   readonly #settings: WebSocketSettings
-  readonly #host: PeersHost
+  readonly #callbacks: PeersCallbacks
   readonly #lines: LogThrottle
   readonly #run: string
   readonly #links = new LinkTable()
@@ -105,7 +105,7 @@ export class Peers implements ConnectionOwner {
   /** See `Transport.onWork`. */
   onWork: (() => void) | undefined
   readonly #flushes = new FlushSchedule()
-  readonly #migrations: Migrations
+  readonly #socketSwitch: SocketSwitch
   #dialledSockets = 0
   #mismatches = { logged: new Set<string>(), endMs: -Infinity }
   #closed = false
@@ -113,10 +113,10 @@ export class Peers implements ConnectionOwner {
   readonly #lingering = new Set<Connection>()
   #onLingerEnd: () => void = () => {}
 
-  constructor(settings: WebSocketSettings, authenticator: Authenticator, host: PeersHost) {
+  constructor(settings: WebSocketSettings, authenticator: Authenticator, callbacks: PeersCallbacks) {
     this.authenticator = authenticator
     this.#settings = settings
-    this.#host = host
+    this.#callbacks = callbacks
     this.#lines = new LogThrottle(settings)
     this.clock = settings.clock
     this.stallClock = new StallClock(settings.clock, settings.answerTimeoutMs / STALL_TICKS)
@@ -131,9 +131,9 @@ export class Peers implements ConnectionOwner {
       if (!this.#closed && this.#links.get(address)?.waiting !== undefined) this.#dial(address)
     })
     this.#run = settings.random.id()
-    this.#migrations = new Migrations({
-      address: () => host.address(),
-      dial: (connection, to) => this.#attempt(to, { dialled: to, migrates: connection }),
+    this.#socketSwitch = new SocketSwitch({
+      address: () => callbacks.address(),
+      dial: (connection, to) => this.#attempt(to, { dialled: to, switches: connection }),
       forget: attempt => {
         this.#connections.delete(attempt)
       }
@@ -142,7 +142,7 @@ export class Peers implements ConnectionOwner {
   }
 
   get address(): Address | undefined {
-    return this.#host.address()
+    return this.#callbacks.address()
   }
 
   get anonymousConnections(): number {
@@ -152,7 +152,7 @@ export class Peers implements ConnectionOwner {
 
   /**
    * Closes the connections whose credentials have lapsed. After a change of the secrets, connections between nodes are
-   * migrated, so that they are proved with the new secret before the old secret is removed.
+   * switched, so that they are proved with the new secret before the old secret is removed.
    */
   #audit(): void {
     const { authenticator } = this
@@ -166,7 +166,7 @@ export class Peers implements ConnectionOwner {
           `closed a connection: ${lapse.reason}`
         )
         connection.terminate()
-      } else if (this.#hasOldProof(connection)) this.#migrations.onStalled(connection)
+      } else if (this.#hasOldProof(connection)) this.#socketSwitch.onStalled(connection)
     }
   }
 
@@ -254,7 +254,8 @@ export class Peers implements ConnectionOwner {
   #attempt(to: Address, origin: ConnectionOrigin): Connection {
     const { clock, connectTimeoutMs, frameBytesMax, tls } = this.#settings
     const connection = this.#track(origin)
-    const role = this.#host.address() !== undefined ? 'member' : origin.migrates !== undefined ? 'migration' : 'client'
+    const role =
+      this.#callbacks.address() !== undefined ? 'member' : origin.switches !== undefined ? 'migration' : 'client'
     const handshakeTimeoutMs = connectTimeoutMs * this.#dials.timeoutFactor(to)
     const options: DialOptions = {
       clock,
@@ -281,20 +282,20 @@ export class Peers implements ConnectionOwner {
   }
 
   /**
-   * Checks for stalled connections, and starts migrating them.
+   * Checks for stalled connections, and starts switching them.
    * @returns the maximum number of ticks until the next check
    */
   checkStalls(): number {
     const { now } = this.stallClock
-    const pingsWhenIdle = this.#host.address() === undefined
+    const pingsWhenIdle = this.#callbacks.address() === undefined
     let ticksUntilCheck = PING_TICKS
     for (const connection of this.#checked) if (!connection.needsChecks) this.#checked.delete(connection)
     for (const connection of pingsWhenIdle ? this.#connections : this.#checked) {
-      if (connection.checkStall(now, pingsWhenIdle)) this.#migrations.onStalled(connection)
+      if (connection.checkStall(now, pingsWhenIdle)) this.#socketSwitch.onStalled(connection)
       ticksUntilCheck = Math.min(ticksUntilCheck, connection.ticksUntilCheck(now, pingsWhenIdle))
     }
-    this.#migrations.tick()
-    return this.#migrations.isIdle ? ticksUntilCheck : 1
+    this.#socketSwitch.tick()
+    return this.#socketSwitch.isIdle ? ticksUntilCheck : 1
   }
 
   /** Pings idle connections, and closes connections that have been silent for too long. */
@@ -349,7 +350,7 @@ export class Peers implements ConnectionOwner {
     if (waiting !== undefined) return waiting
     if (!isExpected) {
       if (this.#dials.hasFreeSlot) return this.#dial(to)
-      this.#dials.enqueue(to, this.#host.address())
+      this.#dials.enqueue(to, this.#callbacks.address())
     }
     return (this.#links.getOrCreate(to).waiting = new SendQueue(
       this.#settings.queueBytesMax,
@@ -384,13 +385,13 @@ export class Peers implements ConnectionOwner {
         'cannot dial an invalid address'
       )
       onNextTurn(() => {
-        if (!this.#closed) this.#host.emit({ kind: 'unreachable', address: to })
+        if (!this.#closed) this.#callbacks.emit({ kind: 'unreachable', address: to })
       })
       return undefined
     }
     this.#expected.delete(to)
     const connection = this.#attempt(to, { dialled: to, key: this.#settings.random.id() })
-    this.#migrations.add(connection)
+    this.#socketSwitch.add(connection)
     const link = this.#links.getOrCreate(to)
     link.dial = connection
     link.waiting?.drainInto(connection.queue)
@@ -407,9 +408,9 @@ export class Peers implements ConnectionOwner {
 
   // Connection events
 
-  hello({ dialled, key, migrates }: Connection): Hello {
-    const connection = dialled === undefined ? undefined : (migrates?.key ?? key)
-    return { address: this.#host.address(), run: this.#run, connection, received: migrates?.received }
+  hello({ dialled, key, switches }: Connection): Hello {
+    const connection = dialled === undefined ? undefined : (switches?.key ?? key)
+    return { address: this.#callbacks.address(), run: this.#run, connection, received: switches?.received }
   }
 
   onHello(connection: Connection, hello: Hello): void {
@@ -419,25 +420,25 @@ export class Peers implements ConnectionOwner {
         if (dial.dialled !== undefined && dial.key === hello.connection) dial.isToSelf = true
       return connection.terminate()
     }
-    if (connection.migrates !== undefined) return this.#migrations.onResponse(connection, hello)
+    if (connection.switches !== undefined) return this.#socketSwitch.onResponse(connection, hello)
     const dialled = connection.dialled
     if (dialled === undefined) {
-      if (hello.received !== undefined) return this.#migrations.onOffer(connection, hello)
+      if (hello.received !== undefined) return this.#socketSwitch.onOffer(connection, hello)
       connection.key = hello.connection
     }
     this.#dialEnded(connection)
     if (dialled === undefined && hello.address === undefined) {
       connection.sendHello()
       connection.open()
-      this.#migrations.add(connection)
+      this.#socketSwitch.add(connection)
       this.#clients.add(connection)
-      this.#host.emit({ kind: 'opened', address: clientName(connection), connectionId: connection.id })
+      this.#callbacks.emit({ kind: 'opened', address: clientName(connection), connectionId: connection.id })
       return
     }
     const decision =
       dialled === undefined
-        ? this.#links.decideAccepted(connection, hello.address!, this.#host.address())
-        : this.#links.decideDialled(connection, hello.address, this.#host.address())
+        ? this.#links.decideAccepted(connection, hello.address!, this.#callbacks.address())
+        : this.#links.decideDialled(connection, hello.address, this.#callbacks.address())
     switch (decision.kind) {
       case 'refuse':
         connection.fail(decision.reason)
@@ -468,7 +469,7 @@ export class Peers implements ConnectionOwner {
     superseded?.queue.drainInto(connection.queue)
     if (connection.dialled === undefined) connection.sendHello()
     connection.open()
-    this.#migrations.add(connection)
+    this.#socketSwitch.add(connection)
     this.#addToLink(this.#links.getOrCreate(address), superseded ?? connection, connection)
     if (connection.dialled !== undefined && connection.dialled !== address)
       this.#addToLink(this.#links.getOrCreate(connection.dialled), connection, connection)
@@ -490,7 +491,7 @@ export class Peers implements ConnectionOwner {
     }
     if (link.open.includes(connection)) return
     link.open.push(connection)
-    if (link.open.length === 1) this.#host.emit({ kind: 'opened', address: link.address })
+    if (link.open.length === 1) this.#callbacks.emit({ kind: 'opened', address: link.address })
   }
 
   /** Removes a connection from all its links. */
@@ -498,26 +499,26 @@ export class Peers implements ConnectionOwner {
     for (const address of connection.addresses) {
       const link = this.#links.getOrCreate(address)
       link.open = link.open.filter(other => other !== connection)
-      if (link.open.length === 0) this.#host.emit({ kind: 'closed', address })
+      if (link.open.length === 0) this.#callbacks.emit({ kind: 'closed', address })
       this.#links.forgetIfUnused(link)
     }
     connection.addresses.clear()
   }
 
   onMove(connection: Connection, move: MoveFrame): void {
-    this.#migrations.onMove(connection, move)
+    this.#socketSwitch.onMove(connection, move)
   }
 
   onRecovered(connection: Connection): void {
-    this.#migrations.onRecovered(connection)
+    this.#socketSwitch.onRecovered(connection)
   }
 
   mayMove(connection: Connection): boolean {
-    return !this.#closed && this.#migrations.mayMove(connection)
+    return !this.#closed && this.#socketSwitch.mayMove(connection)
   }
 
   onMessage(connection: Connection, channel: Channel, message: unknown): void {
-    this.#host.message(connection, channel, message)
+    this.#callbacks.message(connection, channel, message)
   }
 
   onReplyDropped(connection: Connection, bytes: number): void {
@@ -533,8 +534,8 @@ export class Peers implements ConnectionOwner {
     this.#connections.delete(connection)
     if (this.#lingering.delete(connection) && this.#lingering.size === 0) this.#onLingerEnd()
     if (this.#closed) return
-    this.#migrations.onEnd(connection)
-    if (connection.migrates !== undefined) return
+    this.#socketSwitch.onEnd(connection)
+    if (connection.switches !== undefined) return
     this.#dialEnded(connection)
     if (connection.isStranger && end.isFailure && !end.isOtherVersion) {
       this.authenticator.refusals.add(
@@ -555,7 +556,7 @@ export class Peers implements ConnectionOwner {
       )
     this.#unlink(connection)
     if (this.#clients.delete(connection))
-      this.#host.emit({ kind: 'closed', address: clientName(connection), connectionId: connection.id })
+      this.#callbacks.emit({ kind: 'closed', address: clientName(connection), connectionId: connection.id })
     const address = connection.dialled ?? connection.hello?.address
     const link = address === undefined ? undefined : this.#links.get(address)
     if (link === undefined) return
@@ -591,7 +592,7 @@ export class Peers implements ConnectionOwner {
     const kind = end.code === 'ECONNREFUSED' ? 'refused' : 'unreachable'
     // If this side has sent a frame, the TLS and WebSocket handshakes succeeded, so the peer has exited since then.
     const failure = connection.hasSentFrame ? {} : dialFailure(this.#settings.tls !== undefined, end.code, end.reason)
-    this.#host.emit({
+    this.#callbacks.emit({
       kind,
       address: link.address,
       ...(end.isDenied ? { reason: end.reason!, isDenied: true } : failure),

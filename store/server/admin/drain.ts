@@ -18,7 +18,7 @@ import type { Placement } from '../../../ring/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import type { AgreedState } from '../../protocol/agreed-state.ts'
 import { heldWeightsOf } from '../../protocol/cluster/announcement.ts'
-import { homeOf } from '../../protocol/cluster/cluster-change.ts'
+import { ownerPlacementOf } from '../../protocol/cluster/cluster-change.ts'
 import type { ServiceStatus } from '../../protocol/service/service-status.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { OwnWeight, SendWeight } from './own-weight.ts'
@@ -83,8 +83,8 @@ export class Drain {
       if (replica.isMember) members++
       if (replica.data !== undefined || replica.receiver.active) copies++
     }
-    const seats = this.#placement?.partitionsOf(self).length ?? 0
-    const isDone = leading + members + copies + seats === 0 && this.#components.isStorageEmpty()
+    const slots = this.#placement?.partitionsOf(self).length ?? 0
+    const isDone = leading + members + copies + slots === 0 && this.#components.isStorageEmpty()
     // The placement does not show the weight while a change is announced.
     const isDraining = membership.configuration.members.some(
       ({ storeId, metadata }) => storeId === self && metadata.weight === 0
@@ -99,7 +99,7 @@ export class Drain {
     const { self, membership } = this.#components
     const { placement, controls } = membership.state
     if (placement === undefined) return undefined
-    const held = new Map(Object.entries(heldWeightsOf(homeOf(membership.state)!, membership.configuration)))
+    const held = new Map(Object.entries(heldWeightsOf(ownerPlacementOf(membership.state)!, membership.configuration)))
     return drainShortage({ placement, leaving: new Set([self]), announcement: controls.announcement, held })
   }
 

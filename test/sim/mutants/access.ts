@@ -53,7 +53,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   {
     name: 'a connection moves to a WebSocket with other credentials',
     rule: 'A1',
-    file: 'membership/transport/websocket/migrations.ts',
+    file: 'membership/transport/websocket/socket-switch.ts',
     find: 'connection === undefined || !isSamePeer(attempt.authentication, connection.authentication)',
     replace: 'connection === undefined',
     test: 'test/unit/membership/transport/access/transport.test.ts'
@@ -182,7 +182,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     name: 'nodes do not prove a new secret on their open connections',
     rule: 'A5',
     file: 'membership/transport/websocket/peers.ts',
-    find: 'if (this.#hasOldProof(connection)) this.#migrations.onStalled(connection)',
+    find: 'if (this.#hasOldProof(connection)) this.#socketSwitch.onStalled(connection)',
     replace: 'connection.authentication = { ...authentication, secrets: authenticator.settings.keyring!.secrets }',
     test: 'test/unit/store/server/access/rotation.test.ts'
   }

@@ -29,17 +29,17 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'survivors of a recovery do not look for the lost nodes',
     rule: 'M17',
-    file: 'membership/view-change/fence.ts',
+    file: 'membership/view-change/abandoned-stores.ts',
     find: 'if (now < this.nextAtMs) return',
     replace: 'if (now < this.nextAtMs) return\n    this.#addresses = []',
     test: 'test/sim/store/failures/lost-quorum.test.ts'
   },
   {
-    name: 'a fenced node forgets the recovery when it restarts',
+    name: 'an abandoned node forgets the recovery when it restarts',
     rule: 'M17',
     file: 'membership/lifecycle.ts',
-    find: 'storeId !== undefined && isFenced(stored.configuration, storeId)',
-    replace: 'storeId !== undefined && isFenced(stored.configuration, storeId) && stored.configuration.epoch < 0',
+    find: 'storeId !== undefined && isAbandoned(stored.configuration, storeId)',
+    replace: 'storeId !== undefined && isAbandoned(stored.configuration, storeId) && stored.configuration.epoch < 0',
     test: 'test/sim/store/failures/lost-quorum.test.ts'
   },
   {
@@ -181,7 +181,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'the marks that expose a rolled-back node are not stored',
     rule: 'S15',
-    file: 'store/server/partitions/host.ts',
+    file: 'store/server/partitions/disk/replica-disk.ts',
     find: 'if (marks !== undefined) journal.put(marksKey, marks)',
     replace: '',
     test: 'test/sim/store/failures/file-snapshots.test.ts'

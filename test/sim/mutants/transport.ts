@@ -3,20 +3,20 @@ import type { Mutant } from './mutant.ts'
 
 export const TRANSPORT_MUTANTS: readonly Mutant[] = [
   {
-    name: 'duplicate frames are delivered after a migration',
+    name: 'duplicate frames are delivered after a socket switch',
     rule: 'wire',
     file: 'membership/transport/framing/resend-buffer.ts',
     find: 'this.#duplicates = duplicates\n',
     replace: 'this.#duplicates = 0\n',
-    test: 'test/unit/membership/transport/websocket/migration-races.test.ts'
+    test: 'test/unit/membership/transport/websocket/socket-switch-races.test.ts'
   },
   {
-    name: 'unacknowledged frames are not resent after a migration',
+    name: 'unacknowledged frames are not resent after a socket switch',
     rule: 'wire',
     file: 'membership/transport/websocket/connection.ts',
     find: 'this.#takeSocket(attempt, this.#frames.move(received, from))',
     replace: 'this.#frames.move(received, from)\nthis.#takeSocket(attempt, [])',
-    test: 'test/unit/membership/transport/websocket/migration-races.test.ts'
+    test: 'test/unit/membership/transport/websocket/socket-switch-races.test.ts'
   },
   {
     name: 'the stall clock advances while the process is suspended',
@@ -83,7 +83,7 @@ export const TRANSPORT_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/membership/transport/websocket/awaited-acks.test.ts'
   },
   {
-    name: 'slow link: the send window stays full after a migration',
+    name: 'slow link: the send window stays full after a socket switch',
     rule: 'wire',
     file: 'membership/transport/websocket/frame-exchange.ts',
     find: 'this.#window = new SendWindow()',

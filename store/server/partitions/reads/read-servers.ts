@@ -9,7 +9,7 @@ import type { StoreId } from '../../../../membership/model/index.ts'
 import type { ReplicaResponse, Ticket } from '../../replication/protocol/effects.ts'
 import type { LeaseMessage } from '../../replication/protocol/lease-messages.ts'
 import type { Replica } from '../../replication/replica.ts'
-import type { ReplicaInput } from '../../replication/state/host.ts'
+import type { ReplicaInput } from '../../replication/state/inputs.ts'
 import type { Leases } from '../../replication/state/leases.ts'
 import type { StorageEngine } from '../../storage/engine.ts'
 import { LeaderVerifier } from './leader-verifier.ts'
@@ -49,7 +49,7 @@ export interface ReadServersComponents {
 export class ReadServers {
   /** Serves the pages of scans. */
   readonly scans: ScanServer
-  /** Holds and pins partitions for snapshots, and serves reads from the pins. */
+  /** Stops and pins partitions for snapshots, and serves reads from the pins. */
   readonly snapshots: SnapshotServer
   /** Verifies for snapshots, watches and progress checks that this node leads a partition. */
   readonly verifier: LeaderVerifier

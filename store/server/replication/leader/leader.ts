@@ -24,7 +24,13 @@ import { compareBallots, type Entry, type EntryBody, type Group, isStamp, sameMe
 import { BLOCK_BYTES } from '../../log/entry-block.ts'
 import type { GroupMessage } from '../protocol/messages.ts'
 import type { ReplicaDisk } from '../state/disk.ts'
-import type { ReplicaHost, Request, TransactionRequest, TwoPhaseRequest, ValidateRequest } from '../state/host.ts'
+import type {
+  ReplicaCallbacks,
+  Request,
+  TransactionRequest,
+  TwoPhaseRequest,
+  ValidateRequest
+} from '../state/inputs.ts'
 import type { OpenBlock } from '../protocol/open-block.ts'
 import { cancelled, definiteError, indefiniteError, unavailable } from '../state/rejections.ts'
 import { isUntouched, type PartitionView, type ReplicaState } from '../state/replica-state.ts'
@@ -36,7 +42,7 @@ import type { ReplicaSlot } from '../transfer/replica-slot.ts'
 import { Conditions } from './guards/conditions.ts'
 import { Expiry } from './guards/expiry.ts'
 import { Followers } from './followers.ts'
-import { LeaderHold } from './hold.ts'
+import { CommitBarrier } from './commit-barrier.ts'
 import { CommandReads } from './command-reads.ts'
 import { LeadershipCheck } from './leadership-check.ts'
 import { Candidacy } from './candidacy.ts'
@@ -63,11 +69,11 @@ export class Leader implements Term {
   readonly clock: PartitionClock
   readonly expiry: Expiry
   readonly locks: LockTable
-  readonly hold = new LeaderHold()
+  readonly barrier = new CommitBarrier()
   readonly #state: ReplicaState
   readonly #disk: ReplicaDisk
   readonly #out: EffectQueue
-  readonly #host: ReplicaHost
+  readonly #callbacks: ReplicaCallbacks
   readonly #check: LeadershipCheck
   readonly #conditions: Conditions
   readonly #writes: Writes
@@ -106,7 +112,7 @@ export class Leader implements Term {
     state: ReplicaState,
     disk: ReplicaDisk,
     out: EffectQueue,
-    host: ReplicaHost,
+    callbacks: ReplicaCallbacks,
     slot: ReplicaSlot,
     ballot: Ballot,
     now: number
@@ -114,7 +120,7 @@ export class Leader implements Term {
     this.#state = state
     this.#disk = disk
     this.#out = out
-    this.#host = host
+    this.#callbacks = callbacks
     this.ballot = ballot
     this.startedAt = now
     this.group = state.group!
@@ -594,7 +600,7 @@ export class Leader implements Term {
   progress(now: number): void {
     if (this.#isElecting) return
     const { data } = this
-    const mayCommit = data.commit < data.log.last && !this.hold.stopsCommits
+    const mayCommit = data.commit < data.log.last && !this.barrier.stopsCommits
     const committed = mayCommit ? Math.min(this.members.committed(), data.log.last) : data.commit
     if (committed > data.commit && committed >= this.#firstOwnIndex && !this.lease.waits(now)) {
       data.advanceCommit(committed)
@@ -605,14 +611,14 @@ export class Leader implements Term {
       const body = data.log.decodedBody(committed)
       if (body?.kind === 'stop' && body.next.generation > this.group.generation) {
         this.handover.announce(body.next)
-        this.#host.adoptGroup(now, body.next)
+        this.#callbacks.adoptGroup(now, body.next)
         return
       }
       this.handover.committed(now)
       if (this.#logsRuns) this.#disk.applyIfDue()
     }
     if (this.#confirmedEpoch < this.#firstEpoch && data.commit >= this.#firstOwnIndex) this.#onFirstCommit(now)
-    if (!this.hold.stopsHandover) this.handover.progress(now)
+    if (!this.barrier.stopsHandover) this.handover.progress(now)
     if (!this.#ended) this.#releases.tick(now)
   }
 
@@ -692,7 +698,7 @@ export class Leader implements Term {
           if (!this.#candidacy.promises.has(member)) this.#state.peers.doubt(member)
         this.#ask(now)
         this.#elect(now)
-      } else this.#host.stepDown(now, true)
+      } else this.#callbacks.stepDown(now, true)
       return
     }
     for (const module of this.#modules) module.tick?.(now)
