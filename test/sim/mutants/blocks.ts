@@ -280,7 +280,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a block is not synced',
     rule: 'S17',
-    file: 'store/server/partitions/disk/replica-disk.ts',
+    file: 'store/server/partitions/disk/node-disk.ts',
     find: "done, this.#components.durability === 'sync')",
     replace: 'done, false)',
     test: SIM

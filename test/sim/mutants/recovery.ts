@@ -181,7 +181,7 @@ export const RECOVERY_MUTANTS: readonly Mutant[] = [
   {
     name: 'the marks that expose a rolled-back node are not stored',
     rule: 'S15',
-    file: 'store/server/partitions/disk/replica-disk.ts',
+    file: 'store/server/partitions/disk/node-disk.ts',
     find: 'if (marks !== undefined) journal.put(marksKey, marks)',
     replace: '',
     test: 'test/sim/store/failures/file-snapshots.test.ts'

@@ -374,7 +374,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'a slow disk applies no backpressure',
     rule: 'S8',
-    file: 'store/server/partitions/disk/replica-disk.ts',
+    file: 'store/server/partitions/disk/node-disk.ts',
     find: 'this.unwrittenBytes > unwrittenBytesMax ||',
     replace: '',
     test: 'test/sim/store/liveness/slow-disk.test.ts'
@@ -382,7 +382,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'a stalled follower accepts any number of small records',
     rule: 'S8',
-    file: 'store/server/partitions/disk/replica-disk.ts',
+    file: 'store/server/partitions/disk/node-disk.ts',
     find: 'this.unwrittenRecords > unwrittenRecordsMax(unwrittenBytesMax)',
     replace: 'false',
     test: 'test/sim/store/rebalance/small-records.test.ts'

@@ -100,7 +100,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     name: "storage: an empty batch writes an unsynced frame with durability 'sync'",
     rule: 'S8',
-    file: 'store/server/partitions/disk/replica-disk.ts',
+    file: 'store/server/partitions/disk/node-disk.ts',
     find: "effect.synced || this.#components.durability === 'sync'",
     replace: 'effect.synced'
   },
