@@ -33,8 +33,11 @@ export class ReplicaData {
   readonly log: PartitionLog
   readonly #account: LogAccount
   readonly #unapplied: UnappliedChanges
+  /** Invariant: never decreases, and `#commit <= log.last`. Changes only in `#setCommit`. */
   #commit: number
+  /** Invariant: never decreases, and `#applied <= #applying`. Changes only in `#setApplied`. */
   #applied: number
+  /** Invariant: `#applying <= #commit`, because it only ever moves to the commit index. */
   #applying: number
   /** The entries up to this index, and their changes, are on disk. */
   #stored: number
@@ -83,15 +86,31 @@ export class ReplicaData {
     return this.#applying
   }
 
+  #setCommit(seq: number): void {
+    const { last } = this.log
+    if (seq < this.#commit) throw new Error(`invariant: the commit index falls from ${this.#commit} to ${seq}`)
+    if (seq > last) throw new Error(`invariant: commit index ${seq} is beyond the last entry ${last}`)
+    this.#commit = seq
+  }
+
+  /** Callers only raise the index: a late batch is ignored, and an installed entry is committed first. */
+  #setApplied(seq: number): void {
+    if (seq > this.#applying)
+      throw new Error(`invariant: entry ${seq} is applied, but only those up to ${this.#applying} went to the disk`)
+    for (let next = this.#applied + 1; next <= seq; next++) this.#sweep(this.log.decodedBody(next))
+    this.#applied = seq
+  }
+
+  /** Commits the entries up to `seq`. A lower index than the current one is old news, and is ignored. */
   advanceCommit(seq: number): void {
     const { log } = this
-    if (seq > log.last) throw new Error(`invariant: commit index ${seq} is beyond the last entry ${log.last}`)
-    for (let next = this.#commit + 1; next <= seq; next++) {
+    const before = this.#commit
+    if (seq > before) this.#setCommit(seq)
+    for (let next = before + 1; next <= seq; next++) {
       const body = log.decodedBody(next)
       if (body?.kind === 'write' && body.operations === null)
         throw new Error(`invariant: entry ${next} was committed without its values`)
     }
-    if (seq > this.#commit) this.#commit = seq
     // These changes must be retained even after they are applied, and by then the log may have dropped their values.
     if (this.#retentions.length > 0) this.#indexUnapplied()
   }
@@ -167,8 +186,7 @@ export class ReplicaData {
   markApplied(seq: number): void {
     this.#stored = Math.max(this.#stored, seq)
     if (seq <= this.#applied) return
-    for (let next = this.#applied + 1; next <= seq; next++) this.#sweep(this.log.decodedBody(next))
-    this.#applied = seq
+    this.#setApplied(seq)
     this.#unapplied.drop(this.#beforeRetained(seq))
   }
 
@@ -205,8 +223,9 @@ export class ReplicaData {
       throw new Error(
         `invariant: entries ${this.#applying + 1} to ${this.#commit} of data ${this.id} would never be applied`
       )
-    for (let next = this.#applied + 1; next <= seq; next++) this.#sweep(this.log.decodedBody(next))
-    this.#commit = this.#applied = this.#applying = seq
+    this.#setCommit(seq)
+    this.#applying = seq
+    this.#setApplied(seq)
     this.#unapplied.drop(Infinity)
   }
 

@@ -38,8 +38,8 @@ export class FollowerProgress {
   timer: Timer = { kind: 'unset' }
   /** Acks from earlier incarnations do not count, because the disk may have lost entries across the restart. */
   incarnation: number
-  /** The follower's durable log matches the leader's up to this index. Undefined before its first ack. */
-  match: number | undefined
+  /** Invariant: never decreases, and never passes the end of the leader's log. Changes only in `#raiseMatch`. */
+  #match: number | undefined
   /** The part of `match` that would survive a power loss. Invariant: `synced <= match`. */
   synced = 0
   /** The next entry to send. Invariant: `match < next <= last + 1`. */
@@ -67,6 +67,18 @@ export class FollowerProgress {
     this.retryTimer = retryTimer
   }
 
+  /** The follower's durable log matches the leader's up to this index. Undefined before its first ack. */
+  get match(): number | undefined {
+    return this.#match
+  }
+
+  /** The leader's log ends at `last`. */
+  #raiseMatch(seq: number, last: number): void {
+    if (seq > last)
+      throw new Error(`invariant: a follower matches up to ${seq}, beyond the leader's last entry ${last}`)
+    this.#match = Math.max(this.#match ?? 0, seq)
+  }
+
   /** The mode that the follower is in, or that it resumes if it is lagging. */
   get mode(): Mode {
     return this.flow.kind === 'lagging' ? this.flow.resumes : this.flow.kind
@@ -84,7 +96,7 @@ export class FollowerProgress {
 
   /** True if the follower is known to have the entries up to `seq`. */
   has(seq: number): boolean {
-    return this.match !== undefined && this.match >= seq
+    return this.#match !== undefined && this.#match >= seq
   }
 
   /** Gives up the entries in flight, and continues at `next`. */
@@ -121,13 +133,16 @@ export class FollowerProgress {
     return incarnation === this.incarnation && lease === this.lease && this.flow.kind === 'replicating'
   }
 
-  /** Records that the follower has the entries up to `seq`, and knows this commit index and settled epoch. */
-  acknowledged(now: number, seq: number, commit: number, settled: number, isSynced: boolean): void {
+  /**
+   * Records that the follower has the entries up to `seq`, and knows this commit index and settled epoch. The leader's
+   * log ends at `last`.
+   */
+  acknowledged(now: number, seq: number, commit: number, settled: number, isSynced: boolean, last: number): void {
     this.knownCommit = Math.max(this.knownCommit, commit)
     this.settled = Math.max(this.settled, settled)
     if (!this.has(seq)) {
       if (this.timer.kind !== 'unset') this.retryTimer.answered(now - this.timer.since)
-      this.match = seq
+      this.#raiseMatch(seq, last)
       this.misses = 0
       this.restartTimer(now)
     }
@@ -138,6 +153,15 @@ export class FollowerProgress {
       this.mode = 'replicating'
     }
     this.next = Math.max(this.next, seq + 1)
+  }
+
+  /** Records that a transfer has synced the follower's log up to `seq`. The leader's log ends at `last`. */
+  caughtUp(seq: number, last: number): void {
+    this.#raiseMatch(seq, last)
+    this.setLagging(false)
+    this.misses = 0
+    this.synced = Math.max(this.synced, seq)
+    this.rewind(this.#match! + 1)
   }
 
   /** Throws if an invariant is broken. The leader's log ends at `last`, and its generation began at `base`. */

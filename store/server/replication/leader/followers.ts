@@ -351,7 +351,7 @@ export class Followers implements MemberProgress, LeaderModule {
     if (ack.seq >= log.valuesCompactedIndex) follower.setLagging(false)
     if (follower.timer.kind === 'overdue') follower.timer.kind = 'running'
     follower.lease = ack.lease
-    follower.acknowledged(now, ack.seq, ack.commit, ack.settled, ack.unsynced === undefined)
+    follower.acknowledged(now, ack.seq, ack.commit, ack.settled, ack.unsynced === undefined, log.last)
   }
 
   /** Handles a follower's report that its log does not match at `prev`. */
@@ -374,11 +374,7 @@ export class Followers implements MemberProgress, LeaderModule {
   caughtUp(now: number, member: StoreId, position: number): void {
     const follower = this.#followers.get(member)
     if (follower === undefined || position < this.#term.group.base || !this.#canAppendAfter(position)) return
-    follower.setLagging(false)
-    follower.misses = 0
-    follower.match = Math.max(follower.match ?? 0, position)
-    follower.synced = Math.max(follower.synced, position)
-    follower.rewind(follower.match + 1)
+    follower.caughtUp(position, this.#term.data.log.last)
     this.#send(now, member, follower)
   }
 

@@ -52,7 +52,8 @@ export class LeaderRun implements PendingRun<FollowerProgress> {
 
   acknowledged(now: number, follower: FollowerProgress, ack: RunAck): 'nothing' | 'advance' | 'message' {
     if (!this.#leader.isSteady || !follower.expects(ack)) return 'message'
-    follower.acknowledged(now, this.last, this.commit, this.settled, !ack.unsynced)
+    // The log reached `last` in this run's term. A later term may have truncated it since.
+    follower.acknowledged(now, this.last, this.commit, this.settled, !ack.unsynced, this.last)
     return this.#mayCommit ? 'advance' : 'nothing'
   }
 

@@ -350,7 +350,10 @@ export class ReplicaState implements ReplicaContext {
   get view(): PartitionView | undefined {
     return this.#view
   }
-  /** The group of the newest generation that this store knows. */
+  /**
+   * The group of the newest generation that this store knows. Invariant: every change raises `generation`, or else
+   * `forced`. A forced recovery is agreed, so it takes effect whatever generation a peer has reported before.
+   */
   get group(): Group | undefined {
     return this.#group
   }
@@ -529,6 +532,10 @@ export class ReplicaState implements ReplicaContext {
 
   /** Promises to reject lower ballots. The caller must persist the promise before sending it. */
   promise(ballot: Ballot): void {
+    if (compareBallots(ballot, this.#promised) < 0)
+      throw new Error(
+        `invariant: the promise falls from ${JSON.stringify(this.#promised)} to ${JSON.stringify(ballot)}`
+      )
     this.earlierLeaders.promised(this.#promised, ballot)
     this.#promised = ballot
     this.observeBallot(ballot)
@@ -539,6 +546,9 @@ export class ReplicaState implements ReplicaContext {
    * cannot lack acknowledged entries. `known` is a ballot already seen in the generation.
    */
   enterGeneration(group: Group, known: Ballot = NO_BALLOT): void {
+    const before = this.#group
+    if (before !== undefined && group.generation <= before.generation && (group.forced ?? 0) <= (before.forced ?? 0))
+      throw new Error(`invariant: generation ${group.generation} is entered after generation ${before.generation}`)
     this.#group = group
     this.#isMember = group.members.includes(this.self)
     this.#hasMajority = false

@@ -144,6 +144,8 @@ export class ReplicaNet {
   hasPermits = true
   /** Applies to later views. */
   splitEpoch: number | undefined
+  /** Applies to later views. */
+  forced: PartitionView['forced']
   /** The stores that want other replicas first. */
   readonly deferring = new Set<string>()
   /** How long each store wants its senders to wait before a chunk. */
@@ -230,6 +232,7 @@ export class ReplicaNet {
       digest: `placement ${slots}`,
       departed: this.#departed(epoch, live),
       genesis,
+      forced: this.forced,
       splitEpoch: this.splitEpoch
     }
     for (const name of at) {
@@ -460,8 +463,14 @@ export class ReplicaNet {
   #discardValues({ replica, disk }: Store): void {
     for (const data of [replica.data, replica.receiver.data]) {
       const log = data === undefined ? undefined : disk.logs.get(data.id)
+      // A forced recovery starts a new log while the batch that applies the old one is still in flight.
+      const applied = disk.state?.dataId === data?.id ? (disk.state?.applied ?? 0) : Infinity
       for (const [seq, entry] of log ?? [])
-        if (seq <= data!.log.valuesCompactedIndex && entry.body.kind === 'write' && !isKeysOnly(entry))
+        if (
+          seq <= Math.min(applied, data!.log.valuesCompactedIndex) &&
+          entry.body.kind === 'write' &&
+          !isKeysOnly(entry)
+        )
           log!.set(seq, compacted(entry))
     }
   }

@@ -100,7 +100,7 @@ describe('an election', () => {
     host.state.observeBallot(ballot(2, 1, 'C'))
     election.askForLeader(0)
     election.invariants()
-    host.state.enterGeneration(host.state.group!)
+    host.state.enterGeneration({ ...host.state.group!, generation: 1 })
     expect(() => election.invariants()).toThrow('a known ballot of the current generation')
     election.leaderChanged()
     election.invariants()

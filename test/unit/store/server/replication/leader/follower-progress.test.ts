@@ -10,7 +10,7 @@ const LAST = 5
 function replicating(): FollowerProgress {
   const follower = new FollowerProgress(1, 1, 0, new RetryTimer(100, 8))
   follower.recordSent(0, 2)
-  follower.acknowledged(1, 2, 0, 0, true)
+  follower.acknowledged(1, 2, 0, 0, true, LAST)
   follower.recordSent(2, 2)
   return follower
 }
