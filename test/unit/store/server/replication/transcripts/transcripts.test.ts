@@ -7,7 +7,9 @@ import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
 import { transcribe } from './transcript.ts'
 
-test.each(['election.txt', 'handover.txt'])('%s records what its commands do', async name => {
+const SCRIPTS = ['election.txt', 'handover.txt', 'transfer.txt', 'lease.txt', 'force.txt']
+
+test.each(SCRIPTS)('%s records what its commands do', async name => {
   const path = fileURLToPath(new URL(name, import.meta.url))
   await expect(transcribe(readFileSync(path, 'utf8'))).toMatchFileSnapshot(path)
 })
