@@ -104,13 +104,12 @@ export class ReplicaData {
   /** Commits the entries up to `seq`. A lower index than the current one is old news, and is ignored. */
   advanceCommit(seq: number): void {
     const { log } = this
-    const before = this.#commit
-    if (seq > before) this.#setCommit(seq)
-    for (let next = before + 1; next <= seq; next++) {
+    for (let next = this.#commit + 1, to = Math.min(seq, log.last); next <= to; next++) {
       const body = log.decodedBody(next)
       if (body?.kind === 'write' && body.operations === null)
         throw new Error(`invariant: entry ${next} was committed without its values`)
     }
+    if (seq > this.#commit) this.#setCommit(seq)
     // These changes must be retained even after they are applied, and by then the log may have dropped their values.
     if (this.#retentions.length > 0) this.#indexUnapplied()
   }
