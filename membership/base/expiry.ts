@@ -3,8 +3,7 @@
  *
  * Pure.
  */
-
-export const DAY_MS = 86_400_000
+import { DAY_MS } from './durations.ts'
 
 /** The earliest that a warning comes before an expiry. */
 const NOTICE_MS_MAX = 30 * DAY_MS

@@ -20,6 +20,7 @@
  * Pure: time is an argument.
  */
 import type { Filled } from '../base/validation.ts'
+import { DAY_MS } from '../base/durations.ts'
 import { optionChecks } from '../base/option-validation.ts'
 import type { Member } from '../model/configuration.ts'
 import type { MembershipTuning } from '../model/options.ts'
@@ -63,7 +64,6 @@ export interface PhiAccrualOptions {
   readonly silenceMaxMs?: number | undefined
 }
 
-const DAY_MS = 86_400_000
 const DEFAULT_THRESHOLD = 8
 
 const BOUNDS: Readonly<Record<keyof PhiAccrualOptions, readonly [number, number]>> = Object.freeze({

@@ -6,14 +6,13 @@
  */
 import { randomBytes } from 'node:crypto'
 import { performance as realPerformance } from 'node:perf_hooks'
+import { TIMER_MS_MAX } from '../base/durations.ts'
 import { plainCount } from '../base/words.ts'
 import { type Optional, describeValue } from '../base/validation.ts'
 import { optionChecks } from '../base/option-validation.ts'
 import type { Clock, Database, Environment, Log, Random } from './environment.ts'
 import { realTimers, type Timers } from './real-timers.ts'
 
-/** Maximum delay of a Node.js timer. A longer delay would fire at once. */
-const TIMER_DELAY_MAX_MS = 2 ** 31 - 1
 /** Random bytes are read from the system in blocks of this size, which is much faster than a few at a time. */
 const RANDOM_BLOCK_BYTES = 4096
 
@@ -108,7 +107,7 @@ function clockOn(timers: Timers, unref: boolean): Clock {
       // A Node.js timer may fire early, and has a maximum delay. Set another timer for the remainder.
       const arm = (): void => {
         const leftMs = Math.max(0, Math.ceil(lastMs - timers.now()))
-        clear = timers.after(Math.min(leftMs < PADDED_FROM_MS ? leftMs : leftMs + 1, TIMER_DELAY_MAX_MS), fire, unref)
+        clear = timers.after(Math.min(leftMs < PADDED_FROM_MS ? leftMs : leftMs + 1, TIMER_MS_MAX), fire, unref)
       }
       const fire = (): void => {
         if (timers.now() < lastMs) {

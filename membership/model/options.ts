@@ -9,6 +9,7 @@
 import { isAddress } from '../environment/address.ts'
 import type { Address } from '../environment/environment.ts'
 import type { Checks, Optional } from '../base/validation.ts'
+import { DAY_MS } from '../base/durations.ts'
 import { optionChecks } from '../base/option-validation.ts'
 import { unknownNameProblem } from '../base/option-names.ts'
 import { seedsProblem, type Seeds } from '../environment/seeds.ts'
@@ -380,7 +381,6 @@ const COUNT_BOUNDS: Readonly<Record<string, readonly [number, number]>> = Object
   probeWindow: [1, 1000],
   probeFailures: [1, 1000]
 })
-const DAY_MS = 86_400_000
 
 const { fail: refuse, record } = optionChecks as Checks
 

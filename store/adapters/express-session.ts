@@ -4,6 +4,7 @@
  * A TTL may expire late, so it only reclaims space. Each record also holds its expiry time, which every read checks.
  */
 import { isDeepStrictEqual } from 'node:util'
+import { DAY_MS } from '../../membership/base/index.ts'
 import { optionChecks } from '../base/validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import type { VersionedEntry } from '../client/requests/versions.ts'
@@ -70,7 +71,6 @@ interface Origin {
 type Callback<Result> = (error: unknown, result?: Result) => void
 
 const RECORD = Object.freeze({ keyEncoding: 'utf8', valueEncoding: 'json' } as const)
-const DAY_MS = 86_400_000
 const TOUCH_AFTER_MAX = Math.floor(WIRE_LIMITS.ttlMsMax / 1000)
 
 const OUTDATED_COPY =

@@ -7,7 +7,7 @@
  *
  * Owns the signal, the running and queued calls, and their timers.
  */
-import { backoff, plainCount } from '../../membership/base/index.ts'
+import { backoff, plainCount, TIMER_MS_MAX } from '../../membership/base/index.ts'
 import { BoundAbortController, type CancelTimer, type Clock, delay } from '../../membership/environment/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
 import { StoreError } from '../base/errors.ts'
@@ -83,7 +83,6 @@ const RETRY_MAX_MS = 2000
 const FAILURES_WITH_STATE = 8
 /** If `acquire` takes longer than this to fail, the likely cause is an outage of a dependency and not a bad state. */
 const QUICK_FAILURE_MS = 100
-const TIMER_MS_MAX = 2 ** 31 - 1
 const ABANDONED = Symbol('abandoned')
 
 export class Activation<Held> {

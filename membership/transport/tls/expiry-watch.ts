@@ -6,7 +6,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { messageOf } from '../../base/callbacks.ts'
-import { DAY_MS } from '../../base/expiry.ts'
+import { DAY_MS } from '../../base/durations.ts'
 import type { CancelTimer, Clock, Log } from '../../environment/environment.ts'
 import { type ChainLink, chainOf, hiddenIssuers } from './chain.ts'
 import type { TransportTls } from './options.ts'

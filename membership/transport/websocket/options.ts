@@ -3,6 +3,7 @@ import type { RequestListener } from 'node:http'
 import type { Address, Clock, Log, Random } from '../../environment/environment.ts'
 import { withSystemDefaults } from '../../environment/system.ts'
 import { guardedLog } from '../../environment/user-callbacks.ts'
+import { TIMER_MS_MAX } from '../../base/durations.ts'
 import { TransportError } from '../../base/errors.ts'
 import { type Filled, describeValue } from '../../base/validation.ts'
 import { checkEnvironment } from '../../environment/checks.ts'
@@ -171,8 +172,6 @@ const NAMES = Object.freeze([
 const HOST_LENGTH_MAX = 255
 /** `ws` stores its size limit as a 32-bit integer. */
 const FRAME_BYTES_MAX = 2 ** 31 - 1
-/** The maximum delay of a Node.js timer, 24 days. Longer options, such as Infinity, are clamped to it. */
-const TIME_MAX_MS = 2 ** 31 - 1
 
 export type WebSocketSettings = Filled<
   Pick<WebSocketTransportOptions, keyof typeof DEFAULTS | 'clock' | 'random' | 'log'>
@@ -234,7 +233,7 @@ export function resolveWebSocketOptions(options: WebSocketTransportOptions): Web
   const time = (name: keyof typeof DEFAULTS & `${string}Ms`, minimum = 1): number =>
     options[name] === undefined
       ? DEFAULTS[name]
-      : Math.min(optionChecks.number(options[name], name, minimum), TIME_MAX_MS)
+      : Math.min(optionChecks.number(options[name], name, minimum), TIMER_MS_MAX)
   if (listen !== undefined && options.token !== undefined)
     optionChecks.fail('token is only for a transport that does not listen: members prove the secret')
   const currentTls = tls === undefined ? undefined : reloadingTls(tls, log)

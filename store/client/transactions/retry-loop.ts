@@ -14,7 +14,7 @@
  *
  * Owns a timer and signal listeners while the function runs.
  */
-import { count, whenAborted } from '../../../membership/base/index.ts'
+import { count, whenAborted, TIMER_MS_MAX } from '../../../membership/base/index.ts'
 import type { Clock } from '../../../membership/environment/index.ts'
 import { callSignal, optionChecks } from '../../base/validation.ts'
 import { fromApplication } from '../../base/caller-stack.ts'
@@ -206,7 +206,7 @@ export class RetryLoop<T> {
         reject(this.#reasonToStop()!)
       }
       const cancels = [
-        clock.setTimer(Math.min(2 ** 31 - 1, this.#deadline - clock.now() + INTERRUPT_AFTER_MS), interrupt),
+        clock.setTimer(Math.min(TIMER_MS_MAX, this.#deadline - clock.now() + INTERRUPT_AFTER_MS), interrupt),
         whenAborted(closing, interrupt),
         ...(this.#signal === undefined ? [] : [whenAborted(this.#signal, interrupt)])
       ]

@@ -4,7 +4,7 @@
  *
  * Owns one timer, a read of the state, and a pass over the inbox.
  */
-import { backoff, type Semaphore } from '../../../../membership/base/index.ts'
+import { backoff, type Semaphore, TIMER_MS_MAX } from '../../../../membership/base/index.ts'
 import type { CancelTimer, Environment, LogThrottle } from '../../../../membership/environment/index.ts'
 import { StoreError } from '../../../base/errors.ts'
 import type { CommandScope } from '../../commands/run.ts'
@@ -47,7 +47,6 @@ interface Chore {
 /** The client that has committed a job has this long to name it in a command. */
 const INBOX_WAIT_MS = STEP_MS
 const RETRY_MS = Object.freeze({ first: 50, max: 2000 })
-const TIMER_MS_MAX = 2 ** 31 - 1
 
 export class FollowedShard {
   readonly number: number

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, expect, onTestFinished, test, vi } from 'vitest'
-import { DAY_MS } from '../../../../membership/base/expiry.ts'
+import { DAY_MS } from '../../../../membership/base/durations.ts'
 import { silentLog } from '../../../../membership/environment/system.ts'
 import { parseSecrets } from '../../../../membership/transport/access/secrets.ts'
 import {
