@@ -15,7 +15,7 @@
  *
  * Pure.
  */
-import { h32Raw } from '../../../membership/base/index.ts'
+import { h32Raw, VARINT_BYTES_MAX, VarintReader, writeVarint } from '../../../membership/base/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
 import { read16, read32, write16, write32 } from './big-endian.ts'
 import { ByteWriter, copyBytes } from './byte-writer.ts'
@@ -24,7 +24,6 @@ import type { Ballot } from '../../protocol/records/log-position.ts'
 import { type Entry, NO_BALLOT } from './entries.ts'
 import { encodeBody } from './entry-codec.ts'
 import { storedForm } from './entry-summary.ts'
-import { VARINT_BYTES_MAX, VarintReader, writeVarint } from './varint.ts'
 
 /** The data ID of a run that this node has not logged as part of the block. No replica has this ID. */
 export const NOT_LOGGED = 0

@@ -12,6 +12,7 @@
  *
  * Pure.
  */
+import { VARINT_BYTES_MAX, VarintReader, writeVarint } from '../../../membership/base/index.ts'
 import { hash64, type StoreId } from '../../../membership/model/index.ts'
 import { joinMessage } from '../../../membership/transport/index.ts'
 import { checks } from '../../base/validation.ts'
@@ -21,7 +22,6 @@ import type { BytePool } from '../log/byte-pool.ts'
 import { NUMBER_MAX } from '../log/entries.ts'
 import type { RunHeader } from '../log/entry-block.ts'
 import { ReceivedBlock } from '../log/received-block.ts'
-import { VARINT_BYTES_MAX, VarintReader, writeVarint } from '../log/varint.ts'
 import type { GroupMessage } from '../replication/protocol/messages.ts'
 import type { RunAck } from '../replication/protocol/open-block.ts'
 

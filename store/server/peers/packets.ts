@@ -3,7 +3,7 @@
  * transport message, a packet.
  *
  * Hundreds of partitions send nearly identical messages in a turn. So the four kinds that writes and reads need are
- * encoded as a column of numbers (../log/varint.ts), and their small ordinary writes as a column of bytes
+ * encoded as a column of varints, and their small ordinary writes as a column of bytes
  * (../log/encoded-write.ts). Everything else is an attachment. A packet is the list
  *
  *     [<length of the writes:4> <writes> <numbers>, ...attachments]
@@ -25,6 +25,7 @@
  *
  * Pure.
  */
+import { varintBytes, VarintReader, writeVarint } from '../../../membership/base/index.ts'
 import { PARTITIONS_MAX } from '../../../ring/index.ts'
 import { checks } from '../../base/validation.ts'
 import { StoreError } from '../../base/errors.ts'
@@ -36,7 +37,6 @@ import { decodeBody } from '../log/entry-codec.ts'
 import type { Ballot } from '../../protocol/records/log-position.ts'
 import { compareBallots, type Entry, type EntryBody } from '../log/entries.ts'
 import { validateStoreId } from '../log/entry-validation.ts'
-import { varintBytes, VarintReader, writeVarint } from '../log/varint.ts'
 import {
   decodeGroupMessage,
   encodeGroupMessage,

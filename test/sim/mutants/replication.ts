@@ -208,7 +208,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'a number column is one value short',
     rule: 'wire',
-    file: 'store/server/log/varint.ts',
+    file: 'membership/base/varint.ts',
     find: 'number >= limit',
     replace: 'number > limit',
     test: 'test/unit/store/server/peers/packets.test.ts'
