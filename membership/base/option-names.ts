@@ -5,7 +5,7 @@
  */
 
 /** The edit distance between two words, counting insertions, deletions, substitutions and adjacent transpositions. */
-export function editDistance(a: string, b: string): number {
+function editDistance(a: string, b: string): number {
   const rows = [Array.from({ length: b.length + 1 }, (_, column) => column)]
   for (let line = 1; line <= a.length; line++) {
     const row = [line]
@@ -21,15 +21,18 @@ export function editDistance(a: string, b: string): number {
   return rows[a.length]![b.length]!
 }
 
-/** The known name that was probably meant, if one is similar enough. */
-function nearest(name: string, known: readonly string[]): string | undefined {
+/**
+ * The known name that was probably meant: at most a third of its letters differ, or one.
+ * @param lengthMax longer names are allowed no more edits than a name of this length
+ */
+export function nearest(name: string, known: readonly string[], lengthMax = Infinity): string | undefined {
   // The distance takes memory for each letter, and the name may come from a request.
   if (known.every(candidate => name.length > 2 * candidate.length)) return undefined
   const given = name.toLowerCase()
   const [best] = known
     .map(candidate => ({ candidate, letters: editDistance(given, candidate.toLowerCase()) }))
     .sort((a, b) => a.letters - b.letters)
-  return best !== undefined && best.letters <= Math.max(1, Math.floor(best.candidate.length / 3))
+  return best !== undefined && best.letters <= Math.max(1, Math.floor(Math.min(best.candidate.length, lengthMax) / 3))
     ? best.candidate
     : undefined
 }

@@ -47,7 +47,7 @@ import { forceCommand } from './commands/force.ts'
 import { startCommand } from './commands/start.ts'
 import { adviceIfUnavailable, statusCommand } from './commands/status.ts'
 import { type CommandGroup, commandHelp, generalHelp } from './base/help.ts'
-import { jsonLine, nearest, printableLine } from './base/text.ts'
+import { jsonLine, suggestWord, printableLine } from './base/text.ts'
 import { updateCommand } from './commands/update.ts'
 import { upgradeCommand } from './commands/upgrade.ts'
 import { verifyCommand } from './commands/verify.ts'
@@ -156,7 +156,7 @@ function commandOf(name: string): CliCommand {
   }
   const meant =
     (Object.hasOwn(OTHER_NAMES, name) ? OTHER_NAMES[name] : undefined) ??
-    nearest(
+    suggestWord(
       name,
       COMMANDS.map(known => known.name)
     )

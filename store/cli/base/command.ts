@@ -8,7 +8,7 @@ import type { Readable } from 'node:stream'
 import { parseArgs } from 'node:util'
 import { parseDuration, type DEFAULT_UNIT_MS } from '../../../membership/base/index.ts'
 import { replacementOf } from './removed-options.ts'
-import { nearest } from './text.ts'
+import { suggestWord } from './text.ts'
 
 /** Process exit codes. Scripts rely on these values. */
 export const EXIT = Object.freeze({
@@ -272,7 +272,7 @@ function checkOption(
         `write --${instead.name} ${instead.value}${instead.note}`
       )
     }
-    const meant = nearest(name, Object.keys(specs))
+    const meant = suggestWord(name, Object.keys(specs))
     const key =
       command.positionals[1] > 0
         ? `; put '--' before an argument that starts with '-': coterie ${command.name} -- ${rawName}`

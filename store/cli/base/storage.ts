@@ -8,7 +8,7 @@ import { join, resolve } from 'node:path'
 import type { StorageFactory } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import { messageOf, UsageError } from './command.ts'
-import { nearest } from './text.ts'
+import { suggestWord } from './text.ts'
 import { isObject } from '../../base/module-exports.ts'
 import { loadUserModule } from './user-module.ts'
 
@@ -60,7 +60,7 @@ function builtInEngine(value: string): BuiltInEngine | undefined {
   const name = value.toLowerCase().replace(/^leveldb$/, 'level')
   const engine = ENGINES.find(engine => engine.name === name)
   if (engine !== undefined || /[./\\]/.test(value)) return engine
-  const meant = nearest(name, ENGINE_NAMES)
+  const meant = suggestWord(name, ENGINE_NAMES)
   throw new UsageError(
     `--storage must be ${CHOICES}, not '${value}'${meant === undefined ? '' : `; did you mean ${meant}?`}`,
     'for example: --storage sqlite, or --storage ./my-engine.mjs'

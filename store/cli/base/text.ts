@@ -3,7 +3,7 @@
  *
  * Pure.
  */
-import { editDistance } from '../../../membership/base/index.ts'
+import { nearest } from '../../../membership/base/index.ts'
 
 /** Control characters, bidirectional controls, and line and paragraph separators. */
 const CONTROLS = /[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}]/gu
@@ -59,17 +59,9 @@ export function jsonLine(value: unknown): string {
   return JSON.stringify(value).replace(CONTROLS_IN_JSON, character => `\\u${hexadecimal(character.codePointAt(0)!, 4)}`)
 }
 
-/** Longer words get no suggestion. */
-const WORD_MAX = 64
-
-/** Returns the known word closest to `word`, if any is similar enough. */
-export function nearest(word: string, known: readonly string[]): string | undefined {
-  if (word.length > WORD_MAX) return undefined
+/** Returns the only known word that starts with `word`, or else the one of which it is a misspelling. */
+export function suggestWord(word: string, known: readonly string[]): string | undefined {
   const lower = word.toLowerCase()
   const beginning = known.filter(name => lower.length >= 3 && name.startsWith(lower))
-  if (beginning.length === 1) return beginning[0]
-  const [best] = known.map(name => ({ name, edits: editDistance(lower, name) })).sort((a, b) => a.edits - b.edits)
-  return best !== undefined && best.edits <= Math.max(1, Math.floor(Math.min(word.length, best.name.length) / 3))
-    ? best.name
-    : undefined
+  return beginning.length === 1 ? beginning[0] : nearest(word, known, word.length)
 }

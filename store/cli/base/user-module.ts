@@ -10,7 +10,7 @@ import { fileURLToPath, pathToFileURL } from 'node:url'
 import { createSystemClock, unlessAborted } from '../../../membership/environment/index.ts'
 import { exportsOf } from '../../base/module-exports.ts'
 import { UsageError } from './command.ts'
-import { nearest } from './text.ts'
+import { suggestWord } from './text.ts'
 
 /** Timeout for loading the module, whose top-level `await` may never settle. */
 const LOAD_MS_MAX = 60_000
@@ -43,7 +43,7 @@ export function checkFile(file: string, { option }: Pick<ModuleKind, 'option'>):
   } catch {
     // The directory is unreadable too, so no similar name can be suggested.
   }
-  const meant = nearest(
+  const meant = suggestWord(
     basename(file),
     names.filter(name => /\.[cm]?[jt]s$/.test(name))
   )

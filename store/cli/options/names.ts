@@ -3,7 +3,7 @@
  *
  * Pure.
  */
-import { nearest } from '../base/text.ts'
+import { suggestWord } from '../base/text.ts'
 
 /** Words that people add to an option's name without changing its meaning. */
 const FILLERS: ReadonlySet<string> = new Set([
@@ -81,7 +81,7 @@ export function nearMissOf(name: string, known: readonly string[]): string | und
     if (found !== undefined) return found
   }
   const word = wordsOf(name).join('-')
-  const found = nearest(word, known)
+  const found = suggestWord(word, known)
   return found !== undefined && found.length <= SHORT_NAME_MAX && found.slice(1) === word.slice(1) ? undefined : found
 }
 
@@ -91,5 +91,5 @@ export function suggestOption(name: string, known: readonly string[]): string | 
     const found = spelledAs(form, known) ?? known.find(option => SYNONYMS[option]?.includes(form))
     if (found !== undefined) return found
   }
-  return nearest(wordsOf(name).join('-'), known)
+  return suggestWord(wordsOf(name).join('-'), known)
 }

@@ -3,7 +3,7 @@ import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { outlivesTerminal } from '../../../../../store/cli/base/hangup.ts'
 import { definitionList, table } from '../../../../../store/cli/base/table.ts'
-import { jsonLine, nearest, printableFields, printableLine } from '../../../../../store/cli/base/text.ts'
+import { jsonLine, suggestWord, printableFields, printableLine } from '../../../../../store/cli/base/text.ts'
 import { count, duration, list } from '../../../../../membership/base/words.ts'
 
 const CONTROL_CHARACTERS = /[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}]/u
@@ -88,7 +88,7 @@ test('suggests the intended word for a typo', () => {
     x: undefined,
     table: undefined
   }
-  for (const [word, name] of Object.entries(meant)) expect(nearest(word, known), word).toBe(name)
+  for (const [word, name] of Object.entries(meant)) expect(suggestWord(word, known), word).toBe(name)
 })
 
 test('detects nohup from its traces', () => {
