@@ -12,7 +12,6 @@
 import { Packr } from 'msgpackr/pack'
 import type { TransportErrorCode } from '../../base/errors.ts'
 import { objectWith } from '../../base/sparse.ts'
-import { encodeSmall } from './small-messages.ts'
 
 /** Maximum nesting depth of arrays and objects. */
 const DEPTH_MAX = 64
@@ -220,8 +219,6 @@ export function encodeMessage(message: unknown): Uint8Array {
   let bytes: Uint8Array | undefined
   let cause: unknown
   try {
-    const small = encodeSmall(message, DEPTH_MAX)
-    if (small !== undefined) return small
     bytes = packr.pack(message)
   } catch (error) {
     cause = error
