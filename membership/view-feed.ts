@@ -71,7 +71,7 @@ export class ViewFeed<State> {
  * Node's `events.on` does not fit: its queue is unbounded, and an abort signal makes the loop throw instead of ending
  * it.
  */
-export class ChangeStream<Value> implements AsyncIterableIterator<Value> {
+class ChangeStream<Value> implements AsyncIterableIterator<Value> {
   readonly #queue: Value[] = []
   readonly #onEnd: () => void
   #waiting: { resolve: (result: IteratorResult<Value>) => void; reject: (error: unknown) => void } | undefined

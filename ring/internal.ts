@@ -3,6 +3,5 @@ export { decodeOwnership, type EncodedOwnership, encodeOwnership } from './owner
 export type { Ownership } from './ownership-data.ts'
 export { absentOwners, initialOwnership, nextOwnership } from './ownership.ts'
 export { reassign, type WeightedStore } from './reassign.ts'
-export type { Loan } from './substitutes.ts'
 export { keepOrder } from './keep-order.ts'
 export { identify, strategyOf } from './strategy-trial.ts'

@@ -19,7 +19,7 @@ const VIEW_CHANGE_SOURCES = Object.freeze([
 ] as const)
 
 /** Why a joiner was refused; see `Counters.joinsRefused`. */
-export const REFUSALS = Object.freeze([
+const REFUSALS = Object.freeze([
   'protocol',
   'cluster',
   'settings',

@@ -12,7 +12,7 @@ import { Fifo } from '../../base/fifo.ts'
 import type { FramePart, QueuedMessage } from './frame-codec.ts'
 import { SEGMENT_BYTES, SLOTS, UNSEGMENTED_BYTES_MAX } from './segments.ts'
 
-export const isLarge = (message: QueuedMessage): boolean => message.bytes.length > UNSEGMENTED_BYTES_MAX
+const isLarge = (message: QueuedMessage): boolean => message.bytes.length > UNSEGMENTED_BYTES_MAX
 
 interface Stream {
   readonly id: number

@@ -89,7 +89,7 @@ export interface Overview {
 }
 
 /** What the serving node knows without querying the cluster. */
-export interface LocalFacts {
+interface LocalFacts {
   readonly status: NodeStatus
   readonly atMs: number
   readonly changes: readonly ViewChangeEntry[]

@@ -23,7 +23,7 @@ import type { ChangeSummary } from '../../health/change-summary.ts'
 import type { Membership } from '../../../membership/index.ts'
 import type { FormerMembers } from './former-members.ts'
 
-export const hasWork = (now: number, { state, leader }: Replica): boolean =>
+const hasWork = (now: number, { state, leader }: Replica): boolean =>
   state.slot?.completed === false || leader?.handover.waitsFor(now) !== undefined
 
 export class BurstTracker {
@@ -184,7 +184,7 @@ export function surveyRows(
   })
 }
 
-export function replicaFields({ state, out, leader }: Replica): Omit<SurveyRow, 'partition' | 'seats' | 'former'> {
+function replicaFields({ state, out, leader }: Replica): Omit<SurveyRow, 'partition' | 'seats' | 'former'> {
   const { group, data, hasBase: level, lastPosition: last, mayLackEntries: doubted, view } = state
   const body =
     view === undefined && data !== undefined && last.seq > data.commit ? data.log.entry(last.seq)?.body : undefined

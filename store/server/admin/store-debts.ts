@@ -13,7 +13,7 @@ import type { StoreId } from '../../../membership/model/index.ts'
 /** The interval at which a node looks for stuck stores. */
 export const SAMPLE_MS = 5000
 /** The members act up to this many samples apart, so that few of them make the same proposal. */
-export const TURNS = 8
+const TURNS = 8
 /** The lowest debt at which a store is sick, and the time for which it must then be well. */
 const LIMIT_MS_MIN = 120_000
 const WELL_MS_MAX = 3_600_000

@@ -28,7 +28,7 @@ export type ChildCall = readonly [method: keyof IndexCalls, ...parameters: unkno
 export type ChildResult = { readonly value: unknown } | { readonly error: CommandError }
 
 /** The process of a call that takes longer is killed. Opening has no limit, because it may load a large file. */
-export const CALL_MS_MAX = 60_000
+const CALL_MS_MAX = 60_000
 
 /** The child's descriptor of a pipe that closes when the node ends, however it does. */
 export const LIFELINE = 4

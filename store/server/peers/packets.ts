@@ -64,7 +64,7 @@ const CONFIRMED = 4
 const HEADER_BYTES = 4
 
 /** Maximum number of messages in one packet: a few for each partition. */
-export const PACKET_MESSAGES_MAX = 4 * PARTITIONS_MAX
+const PACKET_MESSAGES_MAX = 4 * PARTITIONS_MAX
 
 const { fail } = checks(problem => new StoreError('STORE_INVALID_MESSAGE', `invalid packet: ${problem}`))
 

@@ -15,7 +15,7 @@ import type { Remote } from '../../../../membership/environment/index.ts'
 import type { ReplicaResponse } from '../../replication/protocol/effects.ts'
 
 /** The limit per connection. It is below the 64 MiB that a transport queues per peer, so that errors always fit. */
-export const CONNECTION_BYTES_MAX = 56 * 1024 * 1024
+const CONNECTION_BYTES_MAX = 56 * 1024 * 1024
 /** A response above this size counts as large. */
 const LARGE_BYTES = 64 * 1024
 /** The fraction of each limit that large responses may use. */

@@ -16,7 +16,7 @@ import {
 import { type EntryChanges, KeyFilter, VALUES_DROPPED } from './entry-changes.ts'
 
 /** A batch takes no further entries once it has this many bytes. */
-export const BATCH_BYTES_MAX = 1024 * 1024
+const BATCH_BYTES_MAX = 1024 * 1024
 
 /** Values of `#scanned` for partitions that the stream does not carry. */
 const UNSUBSCRIBED = -1

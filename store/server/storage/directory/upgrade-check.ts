@@ -43,7 +43,7 @@ import { entriesOf, isEntryOf, stepsOf } from '../reads/key-index-check.ts'
 import { writeIdentity } from './identity.ts'
 import type { StoredPartition } from '../partition-loader.ts'
 
-export const SUSPECT_KEYS_FILE = 'suspect-keys.jsonl'
+const SUSPECT_KEYS_FILE = 'suspect-keys.jsonl'
 /** How often the progress is logged. */
 const PROGRESS_MS = 5000
 /** The most characters of a key that the log shows. */

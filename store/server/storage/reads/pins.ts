@@ -16,7 +16,7 @@ import type { UndoComponents } from './undo-layer.ts'
 import { UndoLog, type UndoView } from './undo-log.ts'
 
 /** No pin opens while the changes that the open pins have captured take more memory than this, in bytes. */
-export const PINS_BYTES_MAX = 128 * 1024 * 1024
+const PINS_BYTES_MAX = 128 * 1024 * 1024
 
 export interface PinsComponents extends PinComponents {
   readonly database: Database
