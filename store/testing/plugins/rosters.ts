@@ -1,4 +1,4 @@
-/** Builds rosters and counts replicas, for the placement suite and for the ring's tests. */
+/** Builds rosters, for the placement suite and for the ring's tests. */
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { PartitionIndex, Placement, Roster, RosterEntry } from '../../../ring/index.ts'
 
@@ -22,17 +22,3 @@ export function racks(zones: number, size: number, from = 0): RosterEntry[] {
 }
 
 export const flat = (stores: number): RosterEntry[] => Array.from({ length: stores }, (_, index) => entry(`s${index}`))
-
-/** Counts the partitions that each present store holds and leads. */
-export function counts(placement: Placement): Map<StoreId, { seats: number; leads: number }> {
-  const result = new Map(placement.stores.map(store => [store, { seats: 0, leads: 0 }]))
-  for (const partition of partitionIndexes(placement)) {
-    for (const [index, store] of placement.seats(partition).entries()) {
-      const count = result.get(store)
-      if (count === undefined) continue
-      count.seats++
-      if (index === 0) count.leads++
-    }
-  }
-  return result
-}

@@ -18,7 +18,8 @@ import {
 } from '../../../ring/index.ts'
 import { identify } from '../../../ring/strategy-trial.ts'
 import { placementConformance } from '../conformance.ts'
-import { counts, flat, partitionIndexes, racks, roster, storeId } from '../../../store/testing/plugins/rosters.ts'
+import { flat, partitionIndexes, racks, roster, storeId } from '../../../store/testing/plugins/rosters.ts'
+import { counts } from './model.ts'
 
 const HOT = 5 as PartitionIndex
 const tagged = (name: string, tags: Record<string, string>): RosterEntry => ({

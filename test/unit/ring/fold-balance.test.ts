@@ -11,16 +11,8 @@ import { describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import { foldPlacement, type FoldState, type PartitionIndex, plan, type RosterEntry } from '../../../ring/index.ts'
 import { scaled } from '../../effort.ts'
-import {
-  counts,
-  entry,
-  flat,
-  partitionIndexes,
-  racks,
-  roster,
-  storeId
-} from '../../../store/testing/plugins/rosters.ts'
-import { expectRules, expectStep } from './model.ts'
+import { entry, flat, partitionIndexes, racks, roster, storeId } from '../../../store/testing/plugins/rosters.ts'
+import { counts, expectRules, expectStep } from './model.ts'
 
 /**
  * Applies configurations in order, and checks every placement and every step. Returns the last placement and its plan.

@@ -6,7 +6,21 @@ import { expect } from 'vitest'
 import type { StoreId } from '../../../membership/model/configuration.ts'
 import type { Placement, Roster, RosterEntry } from '../../../ring/index.ts'
 import { violationsOfStep } from '../../../store/testing/plugins/placement.ts'
-import { counts, partitionIndexes } from '../../../store/testing/plugins/rosters.ts'
+import { partitionIndexes } from '../../../store/testing/plugins/rosters.ts'
+
+/** Counts the partitions that each present store holds and leads. */
+export function counts(placement: Placement): Map<StoreId, { seats: number; leads: number }> {
+  const result = new Map(placement.stores.map(store => [store, { seats: 0, leads: 0 }]))
+  for (const partition of partitionIndexes(placement)) {
+    for (const [index, store] of placement.seats(partition).entries()) {
+      const count = result.get(store)
+      if (count === undefined) continue
+      count.seats++
+      if (index === 0) count.leads++
+    }
+  }
+  return result
+}
 
 function groupBy<Item, Key>(items: readonly Item[], keyOf: (item: Item) => Key): Map<Key, Item[]> {
   const groups = new Map<Key, Item[]>()

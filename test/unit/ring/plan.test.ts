@@ -7,16 +7,8 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { foldPlacement, type PartitionIndex, type Placement, plan, tokenRing, whatIf } from '../../../ring/index.ts'
-import {
-  counts,
-  entry,
-  flat,
-  partitionIndexes,
-  racks,
-  roster,
-  storeId
-} from '../../../store/testing/plugins/rosters.ts'
-import { modelShares } from './model.ts'
+import { entry, flat, partitionIndexes, racks, roster, storeId } from '../../../store/testing/plugins/rosters.ts'
+import { counts, modelShares } from './model.ts'
 
 /** The smallest number of moves, found by trying every way to round the shares. */
 function exhaustiveBound(

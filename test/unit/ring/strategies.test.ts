@@ -9,7 +9,8 @@ import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import { foldPlacement, type PartitionIndex, placementFold, tokenRing } from '../../../ring/index.ts'
 import type { Configuration } from '../../../membership/model/configuration.ts'
 import { placementConformance } from '../conformance.ts'
-import { counts, entry, flat, partitionIndexes, racks, roster } from '../../../store/testing/plugins/rosters.ts'
+import { entry, flat, partitionIndexes, racks, roster } from '../../../store/testing/plugins/rosters.ts'
+import { counts } from './model.ts'
 
 placementConformance('foldPlacement', foldPlacement)
 placementConformance('tokenRing', tokenRing)
