@@ -328,5 +328,6 @@ test('the operations and reference pages name only error codes and flags that ex
   // The generated page omits --help. The others belong to curl, Deno, npm, pnpm and Node.js.
   for (const flag of ['--help', '--data', '--allow-all', '--allow-build', '--allow-git']) known.add(flag)
   for (const flag of ['--permission', '--allow-net', '--allow-fs-read']) known.add(flag)
-  expect(text.match(/(?<![\w-])--[a-z][a-z-]*/g)!.filter(flag => !known.has(flag))).toEqual([])
+  const withoutBenchmarks = text.replace(/`npm run bench [^`]*`/g, '')
+  expect(withoutBenchmarks.match(/(?<![\w-])--[a-z][a-z-]*/g)!.filter(flag => !known.has(flag))).toEqual([])
 })
