@@ -12,7 +12,7 @@ import { Fifo } from '../../base/fifo.ts'
 import type { FramePart, QueuedMessage } from './frame-codec.ts'
 import { FRAGMENT_BYTES, SLOTS, UNFRAGMENTED_BYTES_MAX } from './fragments.ts'
 
-export const isLarge = (message: QueuedMessage): boolean => message.bytes.length > UNFRAGMENTED_BYTES_MAX
+const isLarge = (message: QueuedMessage): boolean => message.bytes.length > UNFRAGMENTED_BYTES_MAX
 
 interface Stream {
   readonly id: number
