@@ -67,7 +67,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     ...READER,
     name: 'scan: a page lacks the memtable',
     rule: 'S10',
-    find: 'this.#index.bufferedRange(replicas, scan)',
+    find: 'this.#index.bufferedRange(keysOfReplicas(source), scan)',
     replace: '[]'
   },
   {
@@ -91,6 +91,13 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     file: 'store/server/storage/database/store-index.ts',
     find: 'this.#version++',
     replace: ''
+  },
+  {
+    ...READER,
+    name: 'scan: a dead span outlasts a checkpoint that writes a key into it',
+    rule: 'S10',
+    find: 'changes.every(([, record]) => record === null)',
+    replace: 'true'
   },
   {
     ...READER,

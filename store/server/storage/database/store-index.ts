@@ -99,6 +99,8 @@ export interface DatabaseUpdate {
 }
 
 export class StoreIndex {
+  /** Called when a checkpoint has written `memtable`, before any other update of the database. */
+  onCheckpoint: ((memtable: Memtable) => void) | undefined
   readonly segments: SegmentTable
   readonly stored = new StoredReplicas()
   readonly #components: StoreIndexComponents
@@ -388,6 +390,7 @@ export class StoreIndex {
       this.#due = undefined
       this.#slowsScans = false
       await this.#writeCheckpoint(memtable)
+      this.onCheckpoint?.(memtable)
       this.#frozen = undefined
     }))
     return written

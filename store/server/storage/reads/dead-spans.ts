@@ -3,7 +3,8 @@
  * caller that reads the first keys of a range and deletes them would step through all earlier deletions each time.
  *
  * A key that is written into such a span afterwards stays in the unapplied entries or the memtable until the database
- * changes. So a span is valid for one version of the database, and a page must still overlay those two layers.
+ * changes. So a span is valid for one version of the database, and a page must still overlay those two layers. A
+ * checkpoint that writes no key into a span passes it on to the next version.
  *
  * The keys of recent long pages are kept too, because `clear` lists keys before it deletes them. Once they are deleted,
  * their range is dead without another read.
@@ -16,6 +17,7 @@ import {
   isBelow,
   isEmpty,
   type KeyRange,
+  keyText,
   rest,
   upTo
 } from '../../../protocol/records/key-range.ts'
@@ -23,18 +25,21 @@ import type { PageContents, PageSpec } from '../../../protocol/scan-messages.ts'
 
 /** Maximum number of spans. Each range that is being drained needs one. */
 const SPANS_MAX = 32
+/** A span or a page that no scan has used is dropped after this many checkpoints, because each must examine it. */
+const CHECKPOINTS_MAX = 8
 /** A page of keys is kept if it has at least `limitMin` as its limit. The oldest pages beyond the maxima are dropped. */
 const LISTINGS = Object.freeze({ limitMin: 100, countMax: 16, bytesMax: 2 * 1024 * 1024 })
 
 /** The replicas that a page covers; see `PageSource`. */
-interface Replicas {
+export interface Replicas {
   readonly partitions: readonly number[]
   readonly dataIds: readonly (number | undefined)[]
 }
 
-type Span = KeyRange & Replicas
+/** `addedIn` is the version of the database in which a page has last found it. */
+type Span = KeyRange & Replicas & { readonly addedIn: number }
 
-/** All keys that the replicas had in a span, in the order of the page. */
+/** All keys that the replicas had in a span, in the order of the page, less those that checkpoints have deleted. */
 type Listing = Span & Pick<PageContents, 'bytes' | 'lengths'> & Pick<PageSpec, 'reverse'>
 
 /** A bound may be a view of a much larger buffer. */
@@ -46,6 +51,17 @@ const covers = (span: Span, { partitions, dataIds }: Replicas): boolean =>
 /** True if `key` is below the bound `to`, or equal to it. */
 const reaches = (key: Uint8Array, to: Uint8Array | null): boolean => to === null || compareKeys(key, to) <= 0
 
+function keysOf({ bytes, lengths }: Listing): Uint8Array[] {
+  let at = 0
+  return lengths.map(length => bytes.subarray(at, (at += length)))
+}
+
+function without(listing: Listing, deleted: readonly Uint8Array[]): Listing {
+  const names = new Set(deleted.map(key => keyText(key)))
+  const keys = keysOf(listing).filter(key => !names.has(keyText(key)))
+  return { ...listing, bytes: Buffer.concat(keys), lengths: keys.map(({ length }) => length) }
+}
+
 /** The spans of one version of the database. */
 export class DeadSpans {
   readonly version: number
@@ -56,6 +72,22 @@ export class DeadSpans {
 
   constructor(version: number) {
     this.version = version
+  }
+
+  /**
+   * Returns what still holds in the next version, which a checkpoint has made. Pages that began earlier keep this one.
+   * @param deletions lists the keys that the checkpoint has deleted from a span; undefined if it has written one
+   */
+  afterCheckpoint(deletions: (span: KeyRange & Replicas) => readonly Uint8Array[] | undefined): DeadSpans {
+    const next = new DeadSpans(this.version + 1)
+    const deletedFrom = (span: Span): readonly Uint8Array[] | undefined =>
+      next.version - span.addedIn <= CHECKPOINTS_MAX ? deletions(span) : undefined
+    next.#spans = this.#spans.filter(span => deletedFrom(span) !== undefined)
+    for (const listing of this.#listings) {
+      const deleted = deletedFrom(listing)
+      if (deleted !== undefined) next.#listings.push(deleted.length === 0 ? listing : without(listing, deleted))
+    }
+    return next
   }
 
   /**
@@ -79,7 +111,15 @@ export class DeadSpans {
     if (returns !== 'keys' || only !== undefined || limit < LISTINGS.limitMin) return
     const range = copyOf(upTo(scan, reverse, next))
     const listings = this.#listings
-    listings.push({ ...range, partitions, dataIds, reverse, bytes: new Uint8Array(bytes), lengths })
+    listings.push({
+      ...range,
+      partitions,
+      dataIds,
+      addedIn: this.version,
+      reverse,
+      bytes: new Uint8Array(bytes),
+      lengths
+    })
     const total = (): number => listings.reduce((sum, listing) => sum + listing.bytes.length, 0)
     while (listings.length > LISTINGS.countMax || total() > LISTINGS.bytesMax) listings.shift()
   }
@@ -94,13 +134,9 @@ export class DeadSpans {
     this.#listings = this.#listings.filter(listing => !listings.includes(listing))
     const isDeleted = deletions()
     for (const listing of listings) {
-      const { bytes, lengths, reverse } = listing
-      let next: Uint8Array | null = null
-      for (let index = 0, at = 0; index < lengths.length && next === null; index++) {
-        const key = bytes.subarray(at, (at += lengths[index]!))
-        if (!isDeleted(key)) next = before(key, reverse)
-      }
-      this.add(replicas, upTo(listing, reverse, next))
+      const { reverse } = listing
+      const existing = keysOf(listing).find(key => !isDeleted(key))
+      this.add(replicas, upTo(listing, reverse, existing === undefined ? null : before(existing, reverse)))
     }
   }
 
@@ -116,6 +152,6 @@ export class DeadSpans {
       if (joins && to !== null && reaches(to, span.to)) to = span.to
       if (!joins || span.partitions.length > partitions.length) kept.push(span)
     }
-    this.#spans = [{ from, to, partitions, dataIds }, ...kept.slice(0, SPANS_MAX - 1)]
+    this.#spans = [{ from, to, partitions, dataIds, addedIn: this.version }, ...kept.slice(0, SPANS_MAX - 1)]
   }
 }

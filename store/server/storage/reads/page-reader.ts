@@ -48,7 +48,8 @@ import {
   userKeyOf,
   userKeyOfIndex
 } from '../base/layout.ts'
-import { DeadSpans } from './dead-spans.ts'
+import type { Memtable } from '../database/memtable.ts'
+import { DeadSpans, type Replicas } from './dead-spans.ts'
 import { ReadCost } from './read-cost.ts'
 import type { RecordSource } from './record-source.ts'
 import { readOf, type SegmentRead, type SegmentReader } from './segment-reader.ts'
@@ -61,6 +62,8 @@ const EXAMINED_MAX = 16_384
  * to followers are probably deleted too, which this node does not know until it applies their entries.
  */
 const EXTRA_PER_DEAD_KEY = 4
+/** This many keys in a row that the node only follows count as a dead span. Fewer occur by chance. */
+const FOLLOWED_RUN_MIN = 16
 /** Maximum bytes of data records that one request to the database may return, unless it is a single record. */
 const LOOKUP_BYTES_MAX = 4 * 1024 * 1024
 
@@ -115,6 +118,9 @@ interface Candidate {
   readonly sizeClass: number
   stored: DataRecord | null | undefined
 }
+
+const keysOfReplicas = ({ partitions, dataIds }: Replicas): number[] =>
+  partitions.map(partition => replicaKey(partition, dataIds[partition]!))
 
 const deadKey = (key: Uint8Array): Candidate => ({ key, partition: -1, sizeClass: 0, stored: null })
 
@@ -189,10 +195,18 @@ export class PageReader {
     })
   }
 
+  /** Keeps the dead spans into which a checkpoint has written no key. */
+  checkpointed(memtable: Memtable): void {
+    if (this.#deadSpans.version !== this.#index.version - 1) return
+    this.#deadSpans = this.#deadSpans.afterCheckpoint(span => {
+      const changes = memtable.copyRangeTo([], keysOfReplicas(span), span)
+      return changes.every(([, record]) => record === null) ? changes.map(([key]) => userKeyOf(key)) : undefined
+    })
+  }
+
   /** Captures the changes that the database may lack. The result lists those within a range, from oldest to newest. */
-  #captureChanges(scan: KeyRange, { partitions, dataIds, unapplied }: PageSource): (range: KeyRange) => Candidate[] {
-    const replicas = partitions.map(partition => replicaKey(partition, dataIds[partition]!))
-    const buffered = this.#index.bufferedRange(replicas, scan)
+  #captureChanges(scan: KeyRange, source: PageSource): (range: KeyRange) => Candidate[] {
+    const buffered = this.#index.bufferedRange(keysOfReplicas(source), scan)
     return range => {
       const changes: Candidate[] = []
       for (const [fullKey, record] of buffered) {
@@ -201,7 +215,7 @@ export class PageReader {
         const stored = record === null ? null : decodeValue(fullKey, record)
         changes.push({ key, partition: replicaOf(fullKey).partition, sizeClass: 0, stored })
       }
-      for (const { partition, changes: ofPartition } of unapplied) {
+      for (const { partition, changes: ofPartition } of source.unapplied) {
         for (const change of sliceWithin(ofPartition, range)) {
           const { key, value } = change
           changes.push({ key, partition, sizeClass: 0, stored: value === null ? null : (change as DataRecord) })
@@ -265,7 +279,11 @@ export class PageReader {
       const changes = changesIn(upTo(range, reverse, step.next))
       examined += step.examined
       const candidates = isSkipped ? survivors(changes, reverse) : overlay(step.candidates, changes, reverse)
-      if (items.length === 0 && candidates[0]?.stored === null) {
+      // Without a candidate, the index has only followed keys here. They may be deleted, which this node cannot tell.
+      if (
+        items.length === 0 &&
+        (candidates.length === 0 ? step.examined >= FOLLOWED_RUN_MIN : candidates[0]!.stored === null)
+      ) {
         startsDead = true
         deadSpans?.resolvePages(source, () => deletedBy(changesIn(scan)))
       }

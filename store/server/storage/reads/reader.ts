@@ -71,6 +71,7 @@ export class StoreReader {
     this.#segments = segments
     this.#keys = new KeyReader(database, index, segments)
     this.pages = new PageReader(recordsOf(database), index, segments, clock)
+    index.onCheckpoint = memtable => this.pages.checkpointed(memtable)
     this.logs = new LogReader(database, index, segments)
   }
 

@@ -15,8 +15,8 @@ interface Store {
 }
 
 /** Three nodes whose databases have `count` keys. Each key is its own value. */
-async function filled(count: number): Promise<Store> {
-  const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions: 32 })
+async function filled(count: number, partitions = 32): Promise<Store> {
+  const cluster = await StoreCluster.formed({ seed: 1, size: 3, partitions })
   const { simulation } = cluster
   await cluster.rest()
   const client = await cluster.connect(60_000)
@@ -78,6 +78,18 @@ test.each([false, true])('a scan skips the keys that were just cleared, with rev
   expect((await measure(first)).result).toEqual([keys[1500]])
   await cluster.simulation.runFor(10_000)
   expect((await measure(first)).result).toEqual([keys[1500]])
+})
+
+test.each([0, 1500])('scans from %i ms after a clear skip its keys while checkpoints remove them', async ms => {
+  const { cluster, client, keys, measure } = await filled(3001, 256)
+  await cluster.simulation.settle(client.clear({ lt: keys[3000]! }))
+  await cluster.simulation.runFor(ms)
+  for (let scans = 0; scans < 20; scans++) {
+    const { result, records } = await measure(() => client.keys({ limit: 1 }).all())
+    expect(result).toEqual([keys[3000]])
+    expect(records).toBeLessThanOrEqual(1000)
+    await cluster.simulation.runFor(260)
+  }
 })
 
 test('an outbox that deletes its first 50 keys again and again reads a few records per key', async () => {
