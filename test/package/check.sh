@@ -40,7 +40,7 @@ check_readme () {
   node extract-example.mjs "$clone/README.md" > readme-example.mjs
   for run in first second; do
     answer=$("$@" readme-example.mjs)
-    [ "$answer" = invoiced ] || { echo "the $run run of the README's example printed: $answer"; exit 1; }
+    [ "$answer" = hello ] || { echo "the $run run of the README's example printed: $answer"; exit 1; }
   done
 }
 
