@@ -54,35 +54,41 @@ export function samplesOf(page: string, markdown = read(page)): Sample[] {
   return samples
 }
 
-/**
- * Joins the `sh session` blocks of a page into one script. The script announces the first line of each `text output`
- * block, with any numbers.
- */
-export const sessionOf = (page: string): string =>
-  blocksOf(read(page))
-    .map(({ flags, code }) => {
-      if (flags.includes('output')) return `# => ${code.split('\n')[0]!.replace(/\d+/g, '…')}…\n`
-      return flags.includes('session') ? code : ''
-    })
-    .join('')
+/** A `sh session` block, and the `text output` block after it, if there is one. */
+export interface SessionStep {
+  readonly code: string
+  output?: string
+}
+
+export function sessionOf(markdown: string): SessionStep[] {
+  const steps: SessionStep[] = []
+  for (const { flags, code } of blocksOf(markdown)) {
+    if (flags.includes('session')) steps.push({ code })
+    else if (flags.includes('output')) steps.at(-1)!.output = code
+  }
+  return steps
+}
 
 /** The output that a program or script announces in its `// =>` and `# =>` comments. */
 export const announcedOutput = (code: string): string[] =>
   [...code.matchAll(/(?:\/\/|#) => (.*)$/gm)].map(([, line]) => line!)
 
+const linesOf = (text: string): string[] =>
+  text
+    .split('\n')
+    .map(line => line.trim().replace(/\s+/g, ' '))
+    .filter(line => line !== '')
+
 /**
- * Returns the first expected line that the output lacks. The lines must appear in order, but other lines may come
- * between them. `…` matches any text, and runs of spaces count as one.
+ * True if `actual` is the whole of `expected`. `…` marks what varies: any text within a line, or any lines if it stands
+ * alone. Runs of spaces count as one, and empty lines do not count.
  */
-export function firstMissingLine(expected: readonly string[], output: string): string | undefined {
-  const normalize = (line: string): string => line.trim().replace(/\s+/g, ' ')
-  const lines = output.split('\n').map(normalize)
-  let position = -1
-  return expected.find(line => {
-    const escaped = normalize(line).replace(/[.*+?^${}()|[\]\\]/g, '\\$&')
-    const pattern = new RegExp(`^${escaped.replaceAll('…', '.*')}$`)
-    const start = position
-    position = lines.findIndex((actual, index) => index > start && pattern.test(actual))
-    return position < 0
-  })
+export function isOutput(expected: string, actual: string): boolean {
+  const patternOf = (line: string): string =>
+    line === '…' ? '(?:.*\\n)*' : `${line.replace(/[.*+?^${}()|[\]\\]/g, '\\$&').replaceAll('…', '.*')}\\n`
+  const text = linesOf(actual).map(line => `${line}\n`)
+  return new RegExp(`^${linesOf(expected).map(patternOf).join('')}$`).test(text.join(''))
 }
+
+/** The output of commands that announce only some of their lines. */
+export const amongOthers = (lines: readonly string[]): string => ['', ...lines, ''].join('\n…\n')

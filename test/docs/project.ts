@@ -14,9 +14,15 @@ import { freePorts } from '../../examples/hundred-nodes/ports.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { CLI } from '../../store/testing/verify/node-process.ts'
 import { ROOT } from '../unit/repository.ts'
-import { announcedOutput, fileNameOf, firstMissingLine, type Sample } from './markdown.ts'
+import { amongOthers, announcedOutput, fileNameOf, isOutput, type Sample, sessionOf } from './markdown.ts'
 
 const ADDRESS = /\b\d+\.\d+\.\d+\.\d+:\d{4,5}\b/g
+
+const STEP_END = 'END-OF-THE-STEP'
+
+function checkOutput(expected: string, actual: string): void {
+  if (!isOutput(expected, actual)) throw new Error(`did not print:\n${expected.trim()}\n\nbut:\n${actual}`)
+}
 
 /** Replaces each distinct `IP:port` by a free port on loopback. */
 export async function withFreePorts(text: string): Promise<string> {
@@ -75,19 +81,30 @@ export class Project {
     }, ${exitMs}).unref()`
     const exit = code.includes("'node:test'") ? '' : watchdog
     writeFileSync(join(this.directory, 'sample.mjs'), `${toJavaScript(code, sample.page)}\n${exit}\n`)
-    await this.#run(process.execPath, ['sample.mjs'], announcedOutput(code))
+    checkOutput(amongOthers(announcedOutput(code)), await this.#run(process.execPath, ['sample.mjs']))
   }
 
   /** Runs shell commands, and stops at the first failure. @throws {Error} as `runSample` does */
   async runScript(script: string): Promise<string> {
-    return await this.#run('bash', ['-ec', script], announcedOutput(script))
+    const output = await this.#run('bash', ['-ec', script])
+    checkOutput(amongOthers(announcedOutput(script)), output)
+    return output
+  }
+
+  /** Runs the shell session of a page, which must leave no `COTERIE_` variable. @throws {Error} as `runSample` does */
+  async runSession(markdown: string): Promise<void> {
+    const steps = sessionOf(await withFreePorts(markdown))
+    const script = steps.map(({ code }) => `${code}echo ${STEP_END}\n`).join('')
+    const outputs = (await this.#run('bash', ['-ec', `${script}! env | grep ^COTERIE_`])).split(STEP_END)
+    for (const [index, { code, output }] of steps.entries())
+      checkOutput(output ?? amongOthers(announcedOutput(code)), outputs[index]!)
   }
 
   [Symbol.dispose](): void {
     rmSync(this.#root, { recursive: true, force: true, maxRetries: 5 })
   }
 
-  async #run(program: string, args: readonly string[], expected: readonly string[]): Promise<string> {
+  async #run(program: string, args: readonly string[]): Promise<string> {
     const env = { PATH: process.env['PATH'], NO_COLOR: '1' }
     // A process group of its own, so that background processes can be killed together with the script.
     const child = spawn(program, args, { cwd: this.directory, env, detached: true, stdio: ['ignore', 'pipe', 'pipe'] })
@@ -105,8 +122,6 @@ export class Project {
     child.once('exit', killGroup)
     const [exitCode, signal] = await once(child, 'close').finally(() => clearTimeout(timer))
     if (exitCode !== 0) throw new Error(`exited with ${exitCode ?? signal}\n${stdout}\n${stderr}`)
-    const missing = firstMissingLine(expected, stdout)
-    if (missing !== undefined) throw new Error(`did not print: ${missing}\n${stdout}\n${stderr}`)
     return stdout
   }
 }

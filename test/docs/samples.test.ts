@@ -5,8 +5,9 @@ import { afterAll, describe, expect, test } from 'vitest'
 import { silentLog } from '../../membership/index.ts'
 import { connect, startNode } from '../../store/index.ts'
 import { POSIX } from '../platform.ts'
-import { firstMissingLine, pages, samplesOf, sessionOf } from './markdown.ts'
-import { needsCluster, Project, toJavaScript, withFreePorts } from './project.ts'
+import { read } from '../unit/repository.ts'
+import { amongOthers, isOutput, pages, samplesOf } from './markdown.ts'
+import { needsCluster, Project, toJavaScript } from './project.ts'
 
 async function startSharedCluster() {
   const project = new Project()
@@ -67,10 +68,10 @@ describe.runIf(POSIX)('samples', () => {
     })
   })
 
-  test.each(['README.md', 'store/docs/getting-started.md'])('the shell session of %s works as written', async page => {
-    const script = await withFreePorts(sessionOf(page))
-    expect(script).toContain('kill -9')
-    await inProject(project => project.runScript(`${script}! env | grep ^COTERIE_`))
+  test('the shell session of the tutorial works as written', async () => {
+    const tutorial = read('store/docs/getting-started.md')
+    expect(tutorial).toContain('kill -9')
+    await inProject(project => project.runSession(tutorial))
   })
 })
 
@@ -93,15 +94,30 @@ describe('the sample runner', () => {
     await expect(inProject(project => project.runSample(sample!, undefined, 1))).rejects.toThrow('does not exit')
   })
 
-  test('expects the announced lines in order', () => {
-    expect(firstMissingLine(['a (1)', 'took … s'], 'a  (1)\nnoise\ntook 3 s\n')).toBeUndefined()
-    expect(firstMissingLine(['b', 'a'], 'a\nb\n')).toBe('a')
-    expect(firstMissingLine(['1'], '12\n')).toBe('1')
+  test.each([
+    ['a (1)\ntook … s', 'a  (1)\n\ntook 3 s\n', true],
+    ['healthy\ncluster level: 4', 'healthy\ncluster level: 6\n', false],
+    ['a', 'a\nb\n', false],
+    ['a\nb', 'a\n', false],
+    ['1', '12\n', false],
+    ['a …', 'a b\nc\n', false],
+    ['a\n…\nd', 'a\nb\nc\nd\n', true],
+    [amongOthers(['a', 'b']), 'a\nnoise\nb\n', true],
+    [amongOthers(['b', 'a']), 'a\nb\n', false]
+  ])('%j is the output %j: %s', (expected, actual, result) => {
+    expect(isOutput(expected, actual)).toBe(result)
+  })
+
+  test('rejects a session whose output differs in any line', async () => {
+    const session = (output: string): string =>
+      `\`\`\`sh session\necho 1; echo 2\n\`\`\`\n\`\`\`text output\n${output}\n\`\`\`\n`
+    await inProject(project => project.runSession(session('1\n2')))
+    await expect(inProject(project => project.runSession(session('1\n3')))).rejects.toThrow('did not print')
   })
 
   test.each([
     ["throw new Error('broken')", 'exited with 1'],
-    ['console.log(1 + 1) // => 3', 'did not print: 3']
+    ['console.log(1 + 1) // => 3', 'did not print']
   ])('rejects the sample %s', async (code, message) => {
     const [sample] = samplesOf('page.md', page(code))
     await expect(inProject(project => project.runSample(sample!))).rejects.toThrow(message)
