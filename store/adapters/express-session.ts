@@ -33,7 +33,13 @@ export interface SessionStoreOptions extends PrefixOptions {
 /** The type of the sessions that a store saves. */
 type DataOf<Store> = Store extends { set(id: string, session: infer Data, done: never): unknown } ? Data : object
 
-/** The methods that a session store has beyond those of its `Store` class. They match those of connect-redis. */
+/**
+ * The methods that a session store has beyond those of its `Store` class. They match those of connect-redis.
+ *
+ * To change a session's lifetime, give `touch` only a `cookie`, or the object from `get` with a new cookie. An object
+ * whose data differs from the stored data counts as an outdated copy, which can only renew the session. If it would
+ * change the cookie's settings or shorten the session, the call fails with CONDITION_FAILED.
+ */
 export interface SessionStoreMethods<Store> {
   get(id: string): Promise<DataOf<Store> | null>
   set(id: string, session: DataOf<Store>): Promise<void>

@@ -55,6 +55,9 @@ function operationsOf(key: string, value: string, ttl: number | undefined): Oper
 /**
  * Stores the entries of a Keyv in a cluster: `new Keyv({ store: new CoterieKeyv(db) })`. Create one adapter for each
  * Keyv; they can share a client. The client stays open when Keyv disconnects.
+ *
+ * A custom serializer, compression or encryption hides an entry's expiry time. The adapter then relies on the key's
+ * TTL, which is rounded up, so methods such as `delete` may find an entry that has just expired.
  */
 export class CoterieKeyv extends EventEmitter {
   readonly #db: AnyClient

@@ -87,6 +87,9 @@ class ImportBatch {
  * Bulk-loads records into a cluster, as `coterie import` does. Records are written in large batches, several at a time.
  * The import fails at a record that repeats a key. It is not atomic, but it is idempotent: after a failure,
  * run it again with a new `Importer`.
+ *
+ * Detecting repeated keys takes up to 32 bytes of memory per record. With `keepLast`, duplicates are counted only among
+ * the first 6 million distinct keys. A batch has up to 10,000 records or 8 MiB, and less on a slow link.
  */
 export class Importer {
   readonly #client: BatchTarget

@@ -113,6 +113,9 @@ function finishBeforeClosing<K, V>(client: Client<K, V>): void {
  *
  * To handle a failure to connect, await `open()`. It rejects with LEVEL_DATABASE_NOT_OPEN, whose `cause` is the error
  * that `connect` would throw. `close()` waits for the gets, puts, deletions and batches that are in flight.
+ *
+ * Await `open()` before you call `snapshot()`. A subclass must use a location without a name, because a sublevel lacks
+ * its methods.
  */
 export class CoterieLevel<K = string, V = string, C = AnyCommands> extends Client<K, V, C> {
   /** The location that was passed to the constructor. */

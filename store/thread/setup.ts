@@ -16,6 +16,10 @@ export interface ThreadPlugins extends Pick<StartPlugins, 'log' | 'signal'> {
    * The URL or absolute path of a module that the thread imports, such as `new URL('./plugins.js', import.meta.url)`.
    * It exports the plugins of `startNode` by their names, or as one default object. It can also export functions for
    * the options `seeds` and `secret`.
+   *
+   * The module shares no variables with your program, and must not start a node. A test runner's transforms and mocks
+   * do not apply to it, and TypeScript needs Node.js 22.18 or `tsx`. Code preloaded with `--import` or `--require` runs
+   * in the thread too, so it should check `isMainThread` before it opens a port.
    * @default none
    */
   readonly module?: URL | string | undefined

@@ -58,6 +58,12 @@ type Events = Omit<NodeEvents, 'opened'>
  *
  * Once the thread has ended, `drain`, `undrain`, `update`, `configure`, `upgrade` and `force` reject with
  * MEMBERSHIP_CLOSED. That error is not `definite` if the thread crashed during the call.
+ *
+ * You can then call `startNodeInThread` again, except on Bun and Deno, where you must restart the process. `close()`
+ * ends a thread by force if it is stuck.
+ *
+ * While your thread is blocked, up to 2,048 log lines per level and 64 events per kind wait for it. Further ones are
+ * dropped, except the newest. A warning then counts the lost lines, and the next `view-change` has `gap: true`.
  */
 export interface ThreadNode extends EventEmitter<Events>, Pick<CoterieNode, SharedMember | typeof Symbol.asyncDispose> {
   /**

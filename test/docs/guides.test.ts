@@ -19,63 +19,33 @@ type Fact = readonly [phrase: string, path: string, name: string, unit?: number]
 
 const FACTS: Readonly<Record<string, readonly Fact[]>> = {
   adapters: [['exceed # KiB', 'protocol/records/wire-limits.ts', 'keyBytesMax', 1024]],
-  embedding: [
-    ['stuck for # s', 'thread/node-thread.ts', 'STUCK_SECONDS'],
-    ['# log lines', 'thread/notice-window.ts', 'logLines'],
-    ['# events', 'thread/notice-window.ts', 'events']
-  ],
-  'ephemeral-keys': [['heartbeat every # seconds', 'client/transactions/ephemeral-keys.ts', 'HEARTBEAT_MS', 1000]],
+  embedding: [['stuck for # s', 'thread/node-thread.ts', 'STUCK_SECONDS']],
   rebalances: [
     ['# minutes by default', 'health/wait.ts', 'WAIT_MS', 60_000],
     ['has # seconds to return', 'server/node/setup/options.ts', 'rereplicateAfterMs', 1000],
     ['no progress for # seconds', 'server/admin/rebalance-progress.ts', 'STALL_MS', 1000]
   ],
-  'import-export': [
-    ['first # million distinct keys', 'bulk/seen-keys.ts', 'SEEN_KEYS_MAX', 1_000_000],
-    ['up to # records', 'bulk/importer.ts', 'BATCH_RECORDS_MAX'],
-    ['records or # MiB', 'bulk/importer.ts', 'BATCH_BYTES_MAX', MIB],
-    ['`--deadline` (# s)', 'cli/commands/import.ts', 'BATCH_DEADLINE_MS', 1000]
+  locks: [
+    ['heartbeat every # seconds', 'client/transactions/ephemeral-keys.ts', 'HEARTBEAT_MS', 1000],
+    ['`ttlMs`, # seconds by default', 'client/locks/lock.ts', 'TTL_MS', 1000]
   ],
-  indexes: [
-    ['takes # s is killed', 'server/indexes/runtime.ts', 'CALL_MS_MAX', 1000],
-    ['may have # MiB', 'protocol/records/wire-limits.ts', 'queryInputBytesMax', MIB],
-    ['each part # MiB', 'protocol/records/wire-limits.ts', 'queryResultBytesMax', MIB]
-  ],
-  locks: [['`ttlMs`, # seconds by default', 'client/locks/lock.ts', 'TTL_MS', 1000]],
-  plugins: [['stalled for # seconds', 'testing/plugins/supervisor.ts', 'STALL_MS', 1000]],
   queues: [
-    ['up to # MiB', 'protocol/records/queue-records.ts', 'valueBytesMax', MIB],
-    ['dead letter | # |', 'client/base/job-options.ts', 'attempts'],
-    ['reaches an hour | # |', 'client/base/job-options.ts', 'backoffMs'],
     ['`leaseMs`, # seconds by default', 'client/queue/worker.ts', 'LEASE_MS', 1000],
     ['about # ms before', 'client/queue/lookahead.ts', 'LOOKAHEAD_MS'],
-    ['one of # shards', 'protocol/records/queue-records.ts', 'SHARDS']
+    ["queue's # *shards*", 'protocol/records/queue-records.ts', 'SHARDS']
   ],
-  ranges: [['at most # MiB', 'client/ranges/scan.ts', 'SCAN_BYTES_MAX', MIB]],
-  'reading-and-writing': [['deadline, # seconds by default', 'client/base/options.ts', 'deadlineMs', 1000]],
+  'reading-and-writing': [['at most # MiB', 'client/ranges/scan.ts', 'SCAN_BYTES_MAX', MIB]],
   services: [
     ['`leaseMs` (# seconds by default)', 'service/options.ts', 'leaseMs', 1000],
-    ['`deadlineMs` of # seconds', 'service/options.ts', 'deadlineMs', 1000],
     ['each other for # seconds', 'service/ownership-protocol.ts', 'SILENT_LEASES', LEASES_PER_SECOND],
     ['# seconds if the owner is closing', 'service/ownership-protocol.ts', 'SILENT_LEASES_CLOSING', LEASES_PER_SECOND],
     ['still runs # seconds later', 'service/activation.ts', 'ABANDON_AFTER_LEASES', LEASES_PER_SECOND],
-    ['after # seconds, and calls `release`', 'service/service.ts', 'CLOSE_GRACE_LEASES', LEASES_PER_SECOND],
     ['signals after # second', 'service/service.ts', 'NODE_CLOSE_GRACE_MS', 1000],
     ['waits for at most # seconds', 'server/node/services/service-router.ts', 'CLOSE_MS_MAX', 1000],
-    ['may take # minutes', 'service/activation.ts', 'DRAIN_RELEASE_MS', 60_000],
-    ['up to # calls in flight', 'service/call-all.ts', 'CONCURRENCY'],
-    ['up to # s of backoff', 'service/activation.ts', 'RETRY_MAX_MS', 1000]
+    ['may take # minutes', 'service/activation.ts', 'DRAIN_RELEASE_MS', 60_000]
   ],
-  snapshots: [['dead for # seconds', 'protocol/snapshot-messages.ts', 'pinIdleMs', 1000]],
   'storage-engines': [['adds up to # bytes', 'server/storage/directory/self-test.ts', 'PREFIX_BYTES']],
-  transactions: [
-    ['at most # steps', 'protocol/records/wire-limits.ts', 'transactionStepsMax'],
-    ['# MiB of keys and values', 'protocol/records/wire-limits.ts', 'transactionBytesMax', MIB]
-  ],
-  watches: [
-    ['`waitMs`, # seconds by default', 'client/watch/source.ts', 'HEARTBEAT_MS', 1000],
-    ['about # MiB per watch', 'client/watch/create-source.ts', 'WINDOW_BYTES', MIB]
-  ]
+  watches: [['about # MiB per watch', 'client/watch/create-source.ts', 'WINDOW_BYTES', MIB]]
 }
 
 /** Numbers for which the guides link to the reference or the internals. */
@@ -85,9 +55,21 @@ const LINKED_FACTS: Readonly<Record<string, readonly Fact[]>> = {
     ['beyond the first #.', 'client/writes/batch-queue.ts', 'freeWeight']
   ],
   'reference/api/coterie': [
+    ['# log lines', 'thread/notice-window.ts', 'logLines'],
+    ['# events', 'thread/notice-window.ts', 'events'],
+    ['first # million distinct keys', 'bulk/seen-keys.ts', 'SEEN_KEYS_MAX', 1_000_000],
+    ['up to # records', 'bulk/importer.ts', 'BATCH_RECORDS_MAX'],
+    ['records or # MiB', 'bulk/importer.ts', 'BATCH_BYTES_MAX', MIB],
+    ['up to # calls in flight', 'service/call-all.ts', 'CONCURRENCY'],
+    ['to 1,000,000.\\ *Default:* #', 'client/base/job-options.ts', 'attempts'],
+    ['up to an hour.\\ *Default:* #', 'client/base/job-options.ts', 'backoffMs'],
+    ['when idle.\\ *Default:* #', 'client/watch/source.ts', 'HEARTBEAT_MS'],
+    ['at least 10 seconds.\\ *Default:* #', 'service/options.ts', 'deadlineMs'],
     ['longer than both # leases', 'service/activation.ts', 'ABANDON_AFTER_LEASES'],
     ['failed within # ms', 'service/activation.ts', 'QUICK_FAILURE_MS']
   ],
+  'reference/api/testing': [['stalls for # seconds', 'testing/plugins/supervisor.ts', 'STALL_MS', 1000]],
+  'reference/cli-commands': [['each batch (default #s)', 'cli/commands/import.ts', 'BATCH_DEADLINE_MS', 1000]],
   'reference/cli': [
     ['first # KiB of its input', 'bulk/reader.ts', 'HEAD_BYTES', 1024],
     ['first # rows', 'bulk/csv-layout.ts', 'SAMPLE_ROWS']
@@ -97,6 +79,13 @@ const LINKED_FACTS: Readonly<Record<string, readonly Fact[]>> = {
     ['after # while the owner is closing', 'service/ownership-protocol.ts', 'SILENT_LEASES_CLOSING']
   ],
   'reference/limits': [
+    ['and # s for each call of the index', 'server/indexes/runtime.ts', 'CALL_MS_MAX', 1000],
+    ['An input of # MiB', 'protocol/records/wire-limits.ts', 'queryInputBytesMax', MIB],
+    ['a result of # MiB from each node', 'protocol/records/wire-limits.ts', 'queryResultBytesMax', MIB],
+    ['a value of # MiB', 'protocol/records/queue-records.ts', 'valueBytesMax', MIB],
+    ['# writes, checks and read keys', 'protocol/records/wire-limits.ts', 'transactionStepsMax'],
+    ['read keys, and # MiB', 'protocol/records/wire-limits.ts', 'transactionBytesMax', MIB],
+    ['expires after # s', 'protocol/snapshot-messages.ts', 'pinIdleMs', 1000],
     ['at most # characters', 'client/watch/cursor.ts', 'CURSOR_LENGTH_MAX'],
     ['Open snapshots, per node | #,', 'protocol/snapshot-messages.ts', 'pinsMax'],
     ['with # MiB of memory', 'server/storage/reads/pins.ts', 'PINS_BYTES_MAX', MIB]
@@ -108,8 +97,12 @@ test.each([
   ...Object.entries(LINKED_FACTS)
 ])('%s.md states the numbers of the source', (page, facts) => {
   const text = read(`store/docs/${page}.md`).replace(/\s+/g, ' ')
+  // The API reference prints defaults as they are written in code.
   const phrases = facts.map(([phrase, path, name, unit = 1]) =>
-    phrase.replace('#', (constant(path, name) / unit).toLocaleString('en-US'))
+    phrase.replace(
+      '#',
+      (constant(path, name) / unit).toLocaleString('en-US', { useGrouping: !phrase.includes('*Default:*') })
+    )
   )
   expect(phrases.filter(phrase => !text.includes(phrase))).toEqual([])
 })
@@ -123,8 +116,4 @@ test('the tutorial shows the current version', () => {
   const { version } = JSON.parse(read('package.json')) as { version: string }
   const shown = read('store/docs/getting-started.md').match(/(?<= )\d+\.\d+\.\d+$/gm)
   expect(new Set(shown)).toEqual(new Set([version]))
-})
-
-test('the guide to embedding shows the server of its example', () => {
-  expect(read('store/docs/guides/embedding.md')).toContain(read('examples/embedded/server.ts').replace(/^.*\n/, ''))
 })

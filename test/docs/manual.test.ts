@@ -253,8 +253,8 @@ describe('the manual', () => {
 
   test.each([
     ['store/server/node/setup/options.ts', 'NodeOptions', 'store/docs/reference/options.md'],
-    ['store/server/node/setup/plugins.ts', 'NodePlugins', 'store/docs/guides/plugins.md'],
-    ['store/server/node/setup/plugins.ts', 'MembershipPlugins', 'store/docs/guides/plugins.md'],
+    ['store/server/node/setup/plugins.ts', 'NodePlugins', 'store/docs/guides/storage-engines.md'],
+    ['store/server/node/setup/plugins.ts', 'MembershipPlugins', 'store/docs/guides/storage-engines.md'],
     ['store/client/base/options.ts', 'CallOptions', 'store/docs/guides/reading-and-writing.md'],
     ['store/client/base/options.ts', 'SessionOptions', 'store/docs/reference/options.md'],
     ['store/client/watch/events.ts', 'WatchOptions', 'store/docs/guides/watches.md'],

@@ -22,6 +22,9 @@ import type { Holding, TypedBy, WithKeyEncoding, WithValueEncoding } from './typ
 export interface CallOptions {
   /**
    * The time limit for the operation in milliseconds, including queueing and retries. From 1 to 2^31-1.
+   *
+   * If a write waits for earlier writes to its key, the default starts only when its turn comes. A value that you pass
+   * always counts from the call.
    * @default the client's `deadlineMs`
    */
   readonly deadlineMs?: number | undefined
@@ -98,6 +101,10 @@ export interface WriteOptions extends PutConditions {
   /**
    * Ties the key to this client. It is deleted when the client closes, or about 10 seconds after the client dies, unless
    * it has been written again. It cannot have a TTL.
+   *
+   * If `close` cannot delete the keys within the client's `deadlineMs`, it warns and leaves them to the cluster. If the
+   * nodes refuse a token that is a fixed string, the client emits `ephemeralLost` at once, and again if they accept it
+   * later.
    * @default false
    */
   readonly ephemeral?: boolean | undefined

@@ -41,7 +41,11 @@ export interface Job<T = unknown, K = AnyType, V = AnyType> {
   readonly value: T
   /** The number of this attempt, from 1 to the job's `attempts`. A run that costs no attempt can repeat a number. */
   readonly attempt: number
-  /** Aborted when the worker may have lost the job, before another worker can get it, and when the client closes. */
+  /**
+   * Aborted when the worker may have lost the job, before another worker can get it, and when the client closes.
+   *
+   * A long outage aborts it too. `transaction` can still commit afterwards, unless the queue has taken the job back.
+   */
   readonly signal: AbortSignal
   /**
    * Like `Client.transaction`, but completes the job in the same commit. The writes therefore happen exactly once,

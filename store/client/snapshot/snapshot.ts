@@ -33,6 +33,10 @@ export interface SnapshotOptions {
 /**
  * The state of the database at one moment, as returned by `snapshot`. Pass it as the `snapshot` option of a read, and
  * close it when you are done: until then, the nodes keep the values that have changed since.
+ *
+ * `getEntry` returns the TTL that remained at that moment, or 1 ms for a key that had expired but was not deleted yet.
+ * The keys of a transaction that was committing may have lower versions than outside the snapshot, so a write with such
+ * an `ifVersion` fails. With a snapshot, `clear` deletes the keys that exist in it.
  */
 export interface Snapshot extends AbstractSnapshot {
   /**

@@ -151,6 +151,10 @@ export interface BuiltInStore extends CommandStore {
  * throws, nothing is written and the client gets the error.
  *
  * Its writes are applied once, but the function itself may run more than once, so keep it free of side effects.
+ *
+ * In an input or a result, an instance of a class arrives as the result of its `toJSON`. Without one, it arrives as its
+ * own enumerable properties, or as the `Map`, `Set`, `Date` or array that it extends. If that would lose its state, as
+ * with private fields, an `Error` or a `RegExp`, the call fails with STORE_INVALID_VALUE.
  */
 export type Command = (store: CommandStore, input: never) => unknown
 

@@ -23,9 +23,9 @@ export interface IndexChange<Value = unknown> {
 export interface IndexUpdate<Value = unknown> {
   /** Store it with each row, because `drop` and `query` select rows by it. */
   readonly partition: number
-  /** Each replaces or deletes the rows of its key. A change may be repeated, and the list may be empty. */
+  /** Each replaces or deletes the rows of its key. Changes may repeat or skip values, and the list may be empty. */
   readonly changes: readonly IndexChange<Value>[]
-  /** Store it for `positions`. It must not become durable before the changes. */
+  /** Store it for `positions`. It must not become durable before the changes, but needs no fsync. */
   readonly position: string
 }
 
@@ -38,7 +38,7 @@ export interface IndexStore<Value = unknown> {
   positions?(): Iterable<readonly [number, string]> | Promise<Iterable<readonly [number, string]>>
   /** Applies updates of different partitions. If it throws, the changes are offered again, and are never skipped. */
   apply(updates: readonly IndexUpdate<Value>[]): unknown
-  /** Deletes a partition's position, and then its rows. The partition may have neither. */
+  /** Deletes a partition's position, and then its rows. It precedes each build, so the partition may have neither. */
   drop(partition: number): unknown
   /** Answers from the rows of exactly these partitions. The store has others too, which other nodes answer for. */
   query(input: never, partitions: number[]): unknown
@@ -48,7 +48,10 @@ export interface IndexStore<Value = unknown> {
 
 /** The exports of an index's module. */
 export interface IndexDefinition<Value = unknown> {
-  /** The index has the keys that begin with this. Changing it builds the index again. */
+  /**
+   * The index has the keys that begin with this. For a sublevel, give its whole prefix, such as `!docs!`. Changing it
+   * builds the index again.
+   */
   readonly prefix: string
   /**
    * Change it to build the index again in a new directory, for example with another schema.
