@@ -1,5 +1,5 @@
 /**
- * `backup`: writes one snapshot of the whole cluster to a directory (../docs/internals/backup.md).
+ * `backup`: writes one snapshot of the whole cluster to a directory (../docs/internals/transactions.md).
  *
  * All partitions of a backup come from the same snapshot. If a node loses its part, the backup takes a new snapshot and
  * brings the finished partitions up to date, like an incremental backup (rule B6).

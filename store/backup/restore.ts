@@ -1,6 +1,6 @@
 /**
  * `restore` and `abortRestore`: bring a backup into an empty cluster, or a part of it into a running cluster
- * (../docs/internals/backup.md).
+ * (../docs/internals/transactions.md).
  *
  * A full restore takes the cluster through the phases of ../protocol/cluster/restore-state.ts. All its state is in the
  * cluster, so any process that has the backup can resume it.

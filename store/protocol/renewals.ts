@@ -1,6 +1,6 @@
 /**
  * Recognizes the requests that renew a lease: the heartbeat of a session, the renewal of a lock, and the round of a
- * worker (../docs/internals/overload.md). A node goes by their contents, so this works for the clients of any release.
+ * worker (../docs/internals/liveness.md). A node goes by their contents, so this works for the clients of any release.
  *
  * Pure.
  */

@@ -1,5 +1,5 @@
 /**
- * The messages of scrubbing (../docs/internals/scrubbing.md): between the leader of a partition and its followers, and
+ * The messages of scrubbing (../docs/internals/storage.md): between the leader of a partition and its followers, and
  * between a client that runs a check and the nodes.
  *
  * Every request is idempotent, and its sender repeats it until there is a response.

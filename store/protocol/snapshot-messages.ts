@@ -1,6 +1,6 @@
 /**
  * The steps by which a client takes, renews and closes a snapshot, and a node's results. The protocol is described in
- * ../docs/internals/snapshots.md.
+ * ../docs/internals/transactions.md.
  *
  * Nodes name each barrier and each pin with a random ID. A duplicate request therefore creates another barrier or pin,
  * which expires, and can never replace the state that a client reads.

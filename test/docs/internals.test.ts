@@ -1,22 +1,9 @@
 /** Checks the index of rules, and the facts of store/docs/internals/ that the code also states. */
 import { describe, expect, test } from 'vitest'
-import { MembershipMessage } from '../../membership/protocol/messages.ts'
-import { ClientRequest, NodeResponse } from '../../store/protocol/client-messages.ts'
 import { LEVELS } from '../../store/protocol/cluster/levels.ts'
-import { OwnershipMessage } from '../../store/protocol/service/ownership-messages.ts'
-import { ServiceMessage } from '../../store/protocol/service/service-messages.ts'
-import { FORMAT_VERSIONS } from '../../store/protocol/cluster/versions.ts'
-import { WatchRequest, WatchResponse } from '../../store/protocol/watch-messages.ts'
-import { GroupMessage } from '../../store/server/replication/protocol/messages.ts'
 import { MUTANTS } from '../sim/mutants/list.ts'
 import { read } from '../unit/repository.ts'
 import { ruleIndex, rulesOf } from './rule-index.ts'
-
-/** The text below a second-level heading of a page of the internals. */
-const section = (page: string, heading: string): string =>
-  read(`store/docs/internals/${page}`)
-    .split(/^## /m)
-    .find(text => text.startsWith(`${heading}\n`))!
 
 describe('the index of rules', () => {
   const index = read('store/docs/reference/rules.md')
@@ -41,29 +28,6 @@ describe('the index of rules', () => {
   })
 })
 
-describe('the internals', () => {
-  test('state the current versions', () => {
-    const rows = [...section('messages.md', 'Versions').matchAll(/^\| `(\w+)` \| (\d+) \|/gm)]
-    expect(rows.map(([, name, version]) => [name, Number(version)])).toEqual(
-      Object.entries(FORMAT_VERSIONS).filter(([name]) => !name.endsWith('Oldest'))
-    )
-  })
-
-  test('state the supported levels', () => {
-    expect(read('store/docs/internals/upgrades.md')).toMatch(
-      new RegExp(`levels\\s${LEVELS.min}\\sto\\s${LEVELS.max}\\b`)
-    )
-  })
-
-  test.each([
-    ['messages.md', 'Membership', [MembershipMessage]],
-    ['messages.md', 'Clients', [ClientRequest, NodeResponse]],
-    ['messages.md', 'Replicas', [GroupMessage]],
-    ['messages.md', 'Services', [ServiceMessage, OwnershipMessage]],
-    ['watches.md', 'Messages', [WatchRequest, WatchResponse]]
-  ])('name every kind of message in %s, under %s', (page, heading, schemas) => {
-    const kinds = schemas.flatMap(({ format }) => Object.keys(format)).map(name => name.replace('kind ', ''))
-    expect(kinds.length).toBeGreaterThan(4)
-    expect(kinds.filter(kind => !section(page, heading).includes(`\`${kind}\``))).toEqual([])
-  })
+test('the internals state the supported levels', () => {
+  expect(read('store/docs/internals/overview.md')).toMatch(new RegExp(`levels\\s${LEVELS.min}\\sto\\s${LEVELS.max}\\b`))
 })

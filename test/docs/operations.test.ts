@@ -158,20 +158,15 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
     `Up to ${store('backup/manifest', 'FILES_MAX')} data files`,
     `at most ${size(store('backup/data-file', 'BLOCK_BYTES_MAX'))}`
   ],
-  'internals/health': () => [
+  'internals/liveness': () => [
     `for ${hours(store('server/admin/former-members', 'DEAD_MS'))} hours`,
     `at least ${TIMING.history.lateMs} ms`,
-    `over ${count(store('server/liveness/fitness/verdict', 'THRESHOLDS.busyPerSecond'))} requests`,
-    `over ${store('server/liveness/fitness/verdict', 'THRESHOLDS.busyMsPerSecond')} ms of CPU time`,
-    `of ${seconds(TIMING.fitness.probationMs)} seconds at normal speed`
-  ],
-  'internals/liveness': () => [
+    `of ${seconds(TIMING.fitness.probationMs)} seconds at normal speed`,
     `${seconds(REPLICATION_DEFAULTS.takeoverMs)} s (\`takeoverMs\`)`,
     `Until ${seconds(TIMING.check.calmMs)} s after`,
     `${seconds(TIMING.path.limitMs)} s of lease probes`,
     `${seconds(TIMING.fitness.probationMs)} s to 1 h`
   ],
-  'internals/backup': () => [`more than ${store('backup/manifest', 'FILES_MAX')},`],
   'operations/monitor': () => [
     `After ${seconds(store('health/findings', 'LOCK_STUCK_MS'))} seconds it counts as stuck`,
     `of ${seconds(TIMING.fitness.probationMs)} seconds at normal speed`,

@@ -1,5 +1,5 @@
 /**
- * Limits the calls that a client has in flight, and queues the rest (../../docs/internals/overload.md).
+ * Limits the calls that a client has in flight, and queues the rest (../../docs/internals/liveness.md).
  *
  * Each kind of call has its own lane. A free slot goes to the lane with the fewest calls in flight, so that a flood of
  * one kind cannot starve the others. Each lane also has a congestion window, which shrinks while its calls miss their

@@ -1,5 +1,5 @@
 /**
- * Reads a range in key order by merging the pages of all nodes (../../docs/internals/scans.md).
+ * Reads a range in key order by merging the pages of all nodes.
  *
  * A source is a group of partitions with one position in the range. At the start there is one source per node. If a
  * page does not cover some partitions, they become new sources at the old position. The frontier is the position of the

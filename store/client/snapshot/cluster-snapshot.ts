@@ -1,5 +1,5 @@
 /**
- * The interface through which a backup reads one moment of the whole cluster (../../docs/internals/snapshots.md).
+ * The interface through which a backup reads one moment of the whole cluster (../../docs/internals/transactions.md).
  *
  * Pure: types.
  */

@@ -1,5 +1,5 @@
 /**
- * Takes a snapshot (../../docs/internals/snapshots.md). One attempt has three rounds:
+ * Takes a snapshot (../../docs/internals/transactions.md). One attempt has three rounds:
  *
  * 1. Locate. Connects to the nodes and checks that every partition has a leader, so that no write waits for either.
  * 2. Barrier. The leaders stop committing. The snapshot's moment is when the last of them has responded (rule B1).

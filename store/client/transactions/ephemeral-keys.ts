@@ -1,5 +1,5 @@
 /**
- * The client's side of ephemeral keys (../../docs/internals/ephemeral-keys.md): it opens a session for the first such
+ * The client's side of ephemeral keys (../../docs/internals/queues.md): it opens a session for the first such
  * key, renews the session's lease, and ends it when the client closes. A node deletes the keys.
  *
  * Only the cluster decides that a session is over. Unlike the holder of a lock, the client keeps trying through an

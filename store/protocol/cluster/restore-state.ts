@@ -1,5 +1,5 @@
 /**
- * The agreed state of a restore, and the cluster changes that advance it (../../docs/internals/backup.md).
+ * The agreed state of a restore, and the cluster changes that advance it (../../docs/internals/transactions.md).
  *
  *     checking -> writing -> finished
  *         \----------\-----> aborted

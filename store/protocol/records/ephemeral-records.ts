@@ -1,5 +1,5 @@
 /**
- * The records of ephemeral keys. ../../docs/internals/ephemeral-keys.md describes the protocol.
+ * The records of ephemeral keys. ../../docs/internals/queues.md describes the protocol.
  *
  * A client that writes such keys has a session, which is named by a secret random number. The records of all sessions
  * share one tag:

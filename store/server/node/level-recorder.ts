@@ -6,6 +6,10 @@
  * members of a new cluster, find the level already in effect. Their views are held back until it is on disk, because a
  * node with a view accepts entries of that level. They do not advertise it: no member waits for that, and it would add
  * a view change to every join.
+ *
+ * One window remains. A process that was removed before the upgrade and rejoins without a restart still has its old
+ * view, and may store new entries while it records the level. If it crashes then and is started with the old release,
+ * that release reports the directory as damaged instead of too new.
  */
 import { type ClusterLevel, FIRST_LEVEL, requiredLevel } from '../../protocol/cluster/levels.ts'
 import type { IdentityRecord } from '../storage/directory/identity.ts'

@@ -1,6 +1,6 @@
 /**
  * Runs the scrubbing of one node: in the background, for `coterie check`, before a handover, and when a replica
- * reports damage. ../../docs/internals/scrubbing.md describes the design.
+ * reports damage. ../../docs/internals/storage.md describes the design.
  *
  * Owns: its tasks and their timers, from the constructor to `stop`.
  */

@@ -1,4 +1,4 @@
-/** Mutants of backup and restore (store/docs/internals/backup.md). */
+/** Mutants of backup and restore (store/docs/internals/transactions.md). */
 import type { Mutant } from './mutant.ts'
 
 const CHECK = 'test/unit/store/backup/check.test.ts'

@@ -1,6 +1,6 @@
 /**
  * Mutants of queues, fences, ephemeral keys and the ranges of commands. The rules are in
- * store/docs/internals/queues.md and ephemeral-keys.md.
+ * store/docs/internals/queues.md.
  */
 import type { Mutant } from './mutant.ts'
 

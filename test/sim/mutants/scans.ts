@@ -1,4 +1,4 @@
-/** Mutants of scans and of the key index. The rules are in store/docs/internals/scans.md. */
+/** Mutants of scans and of the key index. store/server/partitions/reads/scan-server.ts describes a scan. */
 import type { Mutant } from './mutant.ts'
 
 const SERVER = {

@@ -1,4 +1,4 @@
-/** Mutants of snapshots. The rules are in store/docs/internals/snapshots.md, and S39 in storage.md beside it. */
+/** Mutants of snapshots. The rules are in store/docs/internals/transactions.md, and S39 in storage.md beside it. */
 import type { Mutant } from './mutant.ts'
 
 const SIMULATED = 'test/sim/store/data/snapshots.test.ts'

@@ -1,6 +1,6 @@
 /**
  * Handles the messages that refer to a client's pending requests: `check` and `cancel`
- * (../../../docs/internals/overload.md).
+ * (../../../docs/internals/liveness.md).
  *
  * A request is reported as working if this node has shown, after the check arrived, that it still leads the
  * request's partition. No other node could then serve the request, so resending it would only add load. On a thin link,

@@ -1,5 +1,5 @@
 /**
- * Commits the heartbeats of many sessions as one transaction (../../../docs/internals/ephemeral-keys.md). With an entry
+ * Commits the heartbeats of many sessions as one transaction (../../../docs/internals/queues.md). With an entry
  * for each, 5,000 clients would flush the partition's deduplication window twice a second, and retries would expire.
  *
  * A batch has the steps of its heartbeats under an operation ID of this node. So a retried heartbeat may be applied

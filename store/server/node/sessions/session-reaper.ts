@@ -1,5 +1,5 @@
 /**
- * Deletes the ephemeral keys of the sessions that have lost their lease (../../../docs/internals/ephemeral-keys.md).
+ * Deletes the ephemeral keys of the sessions that have lost their lease (../../../docs/internals/queues.md).
  *
  * Only the leader of the sessions' partition works. It looks for such sessions when its term starts, and whenever an
  * entry removes a lease. Every step is a transaction that may be repeated, so a later leader simply starts over.

@@ -1,5 +1,5 @@
 /**
- * Serves the pages of scans for all partitions that this node leads (../../../docs/internals/scans.md).
+ * Serves the pages of scans for all partitions that this node leads.
  *
  * A request lists partitions, one of which is its anchor. It goes through three steps:
  *

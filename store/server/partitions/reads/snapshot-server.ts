@@ -1,5 +1,5 @@
 /**
- * A node's side of snapshots (../../../docs/internals/snapshots.md): it stops the commits of the partitions that it
+ * A node's side of snapshots (../../../docs/internals/transactions.md): it stops the commits of the partitions that it
  * leads, pins them, and serves reads from the pins until they are closed or expire.
  *
  * Owns: the barriers, the pins with their timers, and the queues of their reads.

@@ -1,5 +1,5 @@
 /**
- * What snapshots require of one leader (../../../docs/internals/snapshots.md). A barrier stops its commits until the
+ * What snapshots require of one leader (../../../docs/internals/transactions.md). A barrier stops its commits until the
  * state is pinned. It also delays a handover until the leadership has been confirmed, because a term that ends before
  * then voids the snapshot, and during a rebalance some term is nearly always about to end.
  *

@@ -11,6 +11,8 @@
  * cluster ends the grace period, because it is usually the replacement, and otherwise causes a rebalance anyway.
  *
  * An operator's hold extends the grace period to the end of the hold (rule S33). It also ends by each leader's clock.
+ * With the default strategy, it covers only owners. With another, a leader that restarts after the replacement has
+ * joined waits until the hold ends.
  *
  * Pure.
  */

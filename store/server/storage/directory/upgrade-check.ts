@@ -1,6 +1,11 @@
 /**
  * Checks a LevelDB directory that a release up to 0.7.0 has used, in which reads may have undone writes (rule D7).
- * ../../../docs/internals/scrubbing.md describes the steps.
+ *
+ * 1. Before LevelDB opens, write the newest version of each misplaced key again (../leveldb/misplaced-versions.ts).
+ * 2. Before the write-ahead log is replayed, recount the live bytes of the segments (../recount.ts).
+ * 3. List the records that point to a deleted segment as suspect, and delete them.
+ * 4. List the data records that the key index lacks, which are the only local evidence of a dropped deletion. They are
+ *    not deleted, because the application may have written them again.
  *
  * Each step can be repeated, and the last one records the check in the identity. So after a crash the next start simply
  * checks again.

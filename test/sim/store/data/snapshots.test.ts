@@ -1,6 +1,6 @@
 /**
  * Snapshots in simulated clusters: the interleavings and limits that the random scenario (transaction-scenario.ts)
- * rarely reaches. The rules are in store/docs/internals/snapshots.md.
+ * rarely reaches. The rules are in store/docs/internals/transactions.md.
  */
 import { describe, expect, test } from 'vitest'
 import type { Transport } from '../../../../membership/environment/index.ts'
