@@ -17,7 +17,7 @@ export const IDLE_MUTANTS: readonly Mutant[] = [
   mutant('a follower invites no leader', ROUNDS, 'this.#stampedAt.delete(store) invite(store)', ''),
   mutant(
     'each stamp has its own sync',
-    syncs('server/partitions/disk/replica-disk'),
+    syncs('server/partitions/disk/node-disk'),
     '#writer.persistLater(',
     '#writer.persist('
   ),

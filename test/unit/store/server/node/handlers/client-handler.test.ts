@@ -92,8 +92,7 @@ function service(bytesInFlightMax: number, answerBytesMax = 1000): Service {
     replica,
     apply,
     reads: {},
-    contacts: {},
-    slow: { requests: { working: () => {} } },
+    liveness: { contacts: {}, slow: { requests: { working: () => {} } } },
     cancelled: new Set(),
     schedule: { rate: { served: () => {} } },
     get unwrittenBytes() {
