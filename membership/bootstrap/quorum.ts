@@ -3,7 +3,7 @@
  *
  * Any number of processes may start with the same options, and each proposer sees only some of them, so a head count
  * alone cannot make quorums intersect. All processes do share the seeds, so a quorum must also contain most of the
- * seeds. `docs/bootstrap.md` has the proof.
+ * seeds. `docs/protocol.md` has the proof.
  *
  * Pure.
  */

@@ -5,7 +5,7 @@
  * Rule M15; the paper (Suresh et al., ATC '18) does not say how the first process is chosen. The processes discover
  * each other (`candidates.ts`). Once enough are present, the process with the lowest store ID starts a Paxos ballot
  * (`proposal.ts`, `acceptor.ts`), and others follow if that takes too long. The value is the entire first
- * configuration, so nothing depends on a single process afterwards. `docs/bootstrap.md` shows why two groups cannot
+ * configuration, so nothing depends on a single process afterwards. `docs/protocol.md` shows why two groups cannot
  * both decide.
  *
  * Meanwhile the process also tries to join (`joining/pending-member.ts`), and abandons the vote if it learns of an

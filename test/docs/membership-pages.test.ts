@@ -24,7 +24,7 @@ test('the tuning tables show the values of the presets', () => {
 })
 
 test('the tables of the bootstrap quorum show what the code computes', () => {
-  const rows = rowsOf('membership/docs/bootstrap.md')
+  const rows = rowsOf('membership/docs/protocol.md')
   const numbersIn = (label: string): number[] =>
     rows
       .find(([first]) => first!.endsWith(label))!
