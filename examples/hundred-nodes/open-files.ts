@@ -2,6 +2,9 @@
  * Fits the demo into the limit on open files, which applies to each process. Nearly every node connects to every other,
  * so 120 nodes need about 13,000 descriptors in all, and some Macs allow a process 10,240.
  *
+ * The check does not cover racks that are added with `--keep`, nor a system-wide limit such as `kern.maxfiles` on
+ * macOS.
+ *
  * Pure, except for `freeDescriptors`.
  */
 import { closeSync, openSync } from 'node:fs'

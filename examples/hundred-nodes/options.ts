@@ -76,6 +76,19 @@ Forms a cluster and writes data to it. Then some nodes join, and a rack of nodes
   --json           print the summary as JSON on standard output, and everything else on standard error
   --verbose        print the logs of the nodes
   --help           print this help
+
+Terms of the summary. Times count from the first start or crash, and all but CPU time follow the clocks of --speed:
+
+  converged        every live node has the final configuration
+  balanced         every replica is complete and in place, and the old replicas are deleted
+  CPU time         that of all nodes and the client. In JSON, cpuSeconds is changeCpuSeconds plus checkCpuSeconds
+  that check       reading every key back afterwards
+  moves            replica transfers. The lower bound is the minimum for any placement. A move is superseded if a
+                   later plan or a crash makes it unnecessary
+  replicas copied  transfers that began, even in vain. The minimum is that of the whole change in one step
+  write gap        the time between two acknowledged writes of a key that is rewritten every 100 ms. Affected keys are
+                   in partitions whose replicas or their order changed
+  failed           operations that still failed after the client's retries. A definite failure had no effect
 `
 
 function integer(name: string, text: string | undefined, fallback: number, minimum: number, maximum: number): number {

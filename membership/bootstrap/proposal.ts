@@ -3,6 +3,8 @@
  *
  * Lamport, "Paxos Made Simple", section 2.2 (rule M15).
  *
+ * If the proposer is lost before it announces the decision, the others need a full quorum again.
+ *
  * Pure.
  */
 import {

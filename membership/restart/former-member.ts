@@ -6,6 +6,9 @@
  * counted. A former member casts no fast vote, and starts ballots only once the restarted processes can form a quorum.
  * A former agent has no vote and does nothing (rule M13).
  *
+ * A joiner that crashed before it stored its first configuration resumes from an empty record. That is correct, because
+ * a member stores a configuration before it votes in it.
+ *
  * Pure: time is an argument.
  */
 import { ConsensusRunner } from '../consensus/runner.ts'

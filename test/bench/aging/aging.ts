@@ -3,6 +3,11 @@
  *
  * The table `costs` has the writes of each kind of work, on a new cluster each. The table `growth` samples the files
  * and the memory of one cluster that does all kinds at once, or puts without a pause. All figures are per node.
+ *
+ * A trickle is five operations per second, and a burst is 300 operations followed by a pause of 3 s. `diskGbPerDay`
+ * adds a page of 4 KiB for each sync, as an estimate of what reaches the device. `heapBytes` includes buffers, and
+ * follows a full collection. A minute is too short for a compaction or a leak to show, so use `--seconds 3600` for
+ * those.
  */
 import { setTimeout as delay } from 'node:timers/promises'
 import { UsageError } from '../../program.ts'

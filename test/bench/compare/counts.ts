@@ -1,6 +1,15 @@
 /**
  * Counts the work per operation in a cluster of one checkout, through probe.ts. The probe slows the nodes down, so the
  * cluster is never used for timing.
+ *
+ * - `replicaInputs`, `replicaEffects`: calls of `Replica.apply`, and the effects that replicas queue.
+ * - `peerMessages`: messages that a node hands to its `PeerChannel`, before they are packed.
+ * - `transportMessages`, `socketFrames`: what the nodes send, including to the client.
+ * - `walRecords`, `walFrames`, `walBytes`: records by the `FrameBuilder` method that adds them, group commits, and
+ *   bytes.
+ * - `heapBytes`, `clientHeapBytes`: allocation on the JavaScript heap, without the contents of buffers.
+ *
+ * A faster machine puts fewer operations into each turn, so the counts of messages, frames and system calls vary.
  */
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'

@@ -1,4 +1,10 @@
-/** The workloads of the `compare` benchmark: the cluster that each needs, and its operation on Coterie and on etcd. */
+/**
+ * The workloads of the `compare` benchmark: the cluster that each needs, and its operation on Coterie and on etcd.
+ *
+ * Unless its name says otherwise, a workload runs 64 operations at a time on 10,000 keys, with values of 100 bytes.
+ * `put-1mb` writes new keys, eight at a time, and `scan` is YCSB E. In the second window of `load`, etcd overwrites its
+ * keys.
+ */
 import { eventually, WAIT_TIMEOUT_MS } from '../../../store/testing/verify/eventually.ts'
 import type { Client } from '../../../store/index.ts'
 import { keyOf } from '../large/records.ts'

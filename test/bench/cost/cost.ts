@@ -1,4 +1,15 @@
-/** Benchmark: what one operation costs, in counts that repeat exactly, or in CPU time beside other checkouts. */
+/**
+ * Benchmark: what one operation costs, in counts that repeat exactly, or in CPU time beside other checkouts.
+ *
+ * Each workload has a new process and cluster. Its figures are summed over the nodes and the client, and include the
+ * deferred work of the next 7 virtual seconds. One baseline serves all versions of Node.js, whose counts differ by
+ * about 0.1% at most. Code that limits its work by time never reaches that limit, because the clock stands still in a
+ * round.
+ *
+ * For CPU time, each build warms up on one cluster and is timed on another. The builds take turns of 8 ms, which
+ * cancels the drift of the machine's speed. `cpuUs` covers all threads, and `mainThreadUs` the event loop with all
+ * garbage collection. Every ratio divides this checkout's figure by the row's.
+ */
 import { UsageError } from '../../program.ts'
 import { findCheckout, THIS_CHECKOUT } from '../compare/checkout.ts'
 import { medianRows, ratio, rounded } from '../samples.ts'

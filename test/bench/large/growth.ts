@@ -2,6 +2,9 @@
  * Benchmark: grows a cluster with a large data set from three nodes to five. It measures the rebalance throughput
  * against the machine's limit, the effect on clients, and whether disk space is reclaimed after the rebalance and after
  * half of the records are deleted.
+ *
+ * The move is timed from the start of the new processes to the last handover. Meanwhile eight clients do half gets and
+ * half puts. They warm up for 10 s, because cold nodes are slow, and the next 5 s give their normal rate.
  */
 import { setTimeout as delay } from 'node:timers/promises'
 import { countUnsettled, type NodeStatus } from '../../../store/health/status.ts'

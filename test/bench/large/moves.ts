@@ -1,6 +1,9 @@
 /**
  * Benchmark: two nodes join three, in this checkout and in other built checkouts. Each checkout loads a data set once.
  * The checkouts then take turns, and every move starts from a copy of the loaded directories.
+ *
+ * The clients are those of growth.ts. `cpuMs` ends with the last handover, and `cpuUntilIdleMs` includes deleting the
+ * old replicas and collecting their garbage. For the cost per record, subtract that of the empty move.
  */
 import { cp, rm } from 'node:fs/promises'
 import { join } from 'node:path'

@@ -1,6 +1,10 @@
 /**
- * Benchmark: what three nodes pay for the recommended partition count and for the default. The counts take turns, each
- * on new clusters. Linux only.
+ * Benchmark: what three nodes pay for 256 and for 1,024 partitions. The counts take turns, each on new clusters.
+ * Linux only.
+ *
+ * Two nodes join a cluster with 1,000 records (`emptyMoveMs`). Another cluster gets a bulk load of records of 1 KB.
+ * Each of its nodes is killed and restarted in turn (`restartMs` is the median time until it is ready), and then two
+ * nodes join under the eight clients of growth.ts. CPU times are sums over the nodes, until they are idle.
  */
 import { UsageError } from '../../program.ts'
 import { LARGE_PARTITIONS, PARTITIONS } from '../partition-count.ts'

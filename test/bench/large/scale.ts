@@ -1,6 +1,15 @@
 /**
  * Benchmark: the life of a cluster with a given amount of data, one row per phase. Comparing two sizes shows what grows
  * faster than the data. The nodes have 256 partitions and a heap of 512 MB. Linux only.
+ *
+ * Loads write batches of 2 MB or 8,000 records, four at a time, and `read` has 64 clients. `restart` and `kill` are
+ * timed from the new process's start until it is ready, and `grow` until the last handover. `kill` and `grow` run under
+ * the eight clients of growth.ts.
+ *
+ * A phase's CPU time and peaks include the time until the nodes are idle. Memory and open files are those of the
+ * largest node, and `allocatedMib` excludes the tables that LevelDB has mapped. A view change outside `restart`,
+ * `kill`, `grow` and `restore` means that a node was suspected. A continued run starts cold, and one that was
+ * interrupted within a phase cannot continue.
  */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'

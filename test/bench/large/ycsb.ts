@@ -4,6 +4,13 @@
  *
  * Each size gets new clusters. The systems take turns, and each finishes its background work before the other is
  * measured.
+ *
+ * A to F run 64 operations at a time on Zipfian keys, and failures do not count as throughput. `load` writes batches of
+ * 1,000, four at a time, which etcd gets as transactions. `restart` kills each node in turn, and takes the median time
+ * until it is ready. A full run needs up to 20 GB of temporary space.
+ *
+ * `diskOverLive` counts allocated blocks after the puts, without compacting etcd's history. `writtenPerByte` includes
+ * compactions. A short run understates it, so raise `--put-seconds` until `putMb` is several times the write buffer.
  */
 import { EtcdDriver } from '../peers/etcd-driver.ts'
 import { ratio } from '../samples.ts'

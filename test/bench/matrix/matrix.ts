@@ -1,6 +1,15 @@
 /**
  * Benchmark: the cost of every feature through every interface, in a small store and in one ten times as large
  * (../README.md#matrix). Each checkout and size has its own process, and the processes take turns.
+ *
+ * A row's job, such as the keys of a batch, grows with the store. One process holds three nodes, their client and a
+ * `level` database, and makes one call at a time. Slow rows run once. Figures are medians per call:
+ * - `n` is the size of the job: keys, jobs, watchers or bytes.
+ * - `cpuUs` covers the nodes, the client and child processes, less the idle cluster and V8's background compiler.
+ * - `sends` and `bytes` count writes to sockets, including heartbeats, and `reads` the records that LevelDB reads.
+ * - `baseline` is the same job on `level` or on etcd, or a simpler call.
+ *
+ * Work that nodes defer, such as a checkpoint, can fall into a later turn or row.
  */
 import { rmSync } from 'node:fs'
 import { UsageError } from '../../program.ts'

@@ -4,6 +4,11 @@
  * The processes share this machine, so throughput says nothing about separate machines, but CPU per operation does.
  * Sharing cores and caches has its own cost. Each cluster therefore takes turns with a control: the same number of
  * processes in separate clusters of three. Linux only.
+ *
+ * Each node has 32 operations in flight: puts or gets of 100 bytes, or transfers between two accounts. `frames` and
+ * `syncs` are the nodes' WebSocket frames and synced writes per operation. Ratios compare with the smallest cluster, or
+ * with the control. In the table `variants` they compare with the plain put or transfer, and each key of a batch counts
+ * as an operation. If `cpuUsByRound` keeps falling, raise `--warm-up`.
  */
 import { type Client, connect } from '../../../store/index.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'

@@ -5,6 +5,14 @@
  * is damaged, or if the leader's log can no longer update it. The reasons come from the history of the membership
  * (change-history.ts), the simulation's clock, the committed groups and the logs. The oracle asks neither the loans nor
  * a leader's grace period.
+ *
+ * Besides a cause in that history, a store may get a replica if:
+ * - a member has been absent or set aside for the grace period, or an owner has and its slot has no substitute that is
+ *   present or may still return;
+ * - several members are absent, and one more failure would stop the group;
+ * - it owns the slot, and lost its place in the group to a store that had a reason.
+ *
+ * Whether a planned change moves the fewest replicas is left to the ring's tests.
  */
 import type { Address } from '../../../../membership/environment/environment.ts'
 import type { ViewChange } from '../../../../membership/index.ts'
