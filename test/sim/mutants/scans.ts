@@ -112,8 +112,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     name: 'scan: a listed key counts as deleted',
     rule: 'S10',
     file: 'store/server/storage/reads/dead-spans.ts',
-    find: 'if (!isDeleted(key))',
-    replace: 'if (false)'
+    find: 'key => !isDeleted(key)',
+    replace: '() => false'
   },
   {
     ...READER,

@@ -34,9 +34,7 @@ function node(level: number, replica?: object, response?: ReplicaResponse) {
       level,
       reads: {},
       links: new LinkProgress({}),
-      slow: { stores: new Set() },
-      contacts,
-      failover: { reportSilence: () => {} },
+      liveness: { slow: { stores: new Set() }, contacts, reportSilence: () => {} },
       replica: () => replica,
       apply: (_partition: number, { ticket }: { ticket: never }) => calls.respond(ticket, response!)
     },
