@@ -2,6 +2,7 @@
 # wait for working hours. Raise the 15-minute delays if your nodes take longer to restart or to rebuild their replicas.
 #
 # After a change, run: promtool test rules alerts.test.yaml
+# The manual's table of alerts is generated from this file.
 groups:
   - name: coterie-availability
     rules:

@@ -80,6 +80,9 @@ const ADVANCED: ReadonlySet<string> = new Set([
 /** Types whose members are described in another place, with a link to it. */
 const DESCRIBED_ELSEWHERE: ReadonlyMap<string, string> = new Map([
   ['SublevelMethods', '[`Client`](#client)'],
+  ['NodeOptions', '[Options](../options.md#node-options)'],
+  ['ClientOptions', '[Options](../options.md#client-options)'],
+  ['ConnectOptions', '[Options](../options.md#client-options)'],
   ['MembershipCounters', '[Membership metrics](../../../../membership/docs/metrics.md#counters)'],
   ['MembershipGauges', '[Membership metrics](../../../../membership/docs/metrics.md#gauges)'],
   ['MembershipTuning', '[Membership options](../../../../membership/docs/options.md#tuning)']
@@ -103,7 +106,19 @@ const GROUPS = [
 
 const COLUMNS = 120
 const printer = ts.createPrinter({ removeComments: true, omitTrailingSemicolon: true })
-const declarationFile = (module: string): string => resolve(`dist/${module}.d.ts`)
+export const declarationFile = (module: string): string => resolve(`dist/${module}.d.ts`)
+
+export const programOf = (modules: readonly string[]): ts.Program =>
+  ts.createProgram(modules.map(declarationFile), {
+    module: ts.ModuleKind.NodeNext,
+    lib: ['lib.es2023.d.ts', 'lib.esnext.disposable.d.ts'],
+    strict: true
+  })
+
+/** False for a declaration of another package or of the standard library. */
+export const isOwn = (program: ts.Program, node: ts.Node): boolean =>
+  !program.isSourceFileFromExternalLibrary(node.getSourceFile()) &&
+  !program.isSourceFileDefaultLibrary(node.getSourceFile())
 
 /** Wraps at spaces outside inline code, and never starts a line with something that Markdown reads as a list. */
 function wrap(text: string, indent = ''): string {
@@ -240,11 +255,7 @@ const hasSection = (entry: Export): boolean => !ADVANCED.has(entry.name) && depr
 
 export function apiReference(): { pages: Map<string, string>; undocumented: string[] } {
   const modules = Object.values(ENTRY_POINTS).flatMap(entries => Object.values(entries))
-  const program = ts.createProgram(modules.map(declarationFile), {
-    module: ts.ModuleKind.NodeNext,
-    lib: ['lib.es2023.d.ts', 'lib.esnext.disposable.d.ts'],
-    strict: true
-  })
+  const program = programOf(modules)
   const checker = program.getTypeChecker()
 
   const resolveAlias = (symbol: ts.Symbol): ts.Symbol =>
@@ -290,10 +301,6 @@ export function apiReference(): { pages: Map<string, string>; undocumented: stri
     return `[\`${name}\`](${path}#${name.toLowerCase()})`
   }
 
-  const isOwn = (node: ts.Node): boolean =>
-    !program.isSourceFileFromExternalLibrary(node.getSourceFile()) &&
-    !program.isSourceFileDefaultLibrary(node.getSourceFile())
-
   /** The declarations of each member, including the inherited members that no base type's section describes. */
   function membersOf(entry: Export): ts.Declaration[][] {
     const { symbol, declarations } = entry
@@ -303,7 +310,7 @@ export function apiReference(): { pages: Map<string, string>; undocumented: stri
         .flatMap(property => property.declarations ?? [])
     )
     const belongsHere = (node: ts.Declaration): boolean =>
-      isOwn(node) &&
+      isOwn(program, node) &&
       (declarations.includes(node.parent as ts.Declaration) || !(withSection.has(node.parent) || inherited.has(node)))
     const inClass = declarations.filter(ts.isClassDeclaration).flatMap(({ members }) => members)
     const statics = inClass.filter(node => ts.getCombinedModifierFlags(node) & ts.ModifierFlags.Static)
@@ -336,7 +343,9 @@ export function apiReference(): { pages: Map<string, string>; undocumented: stri
       const symbol = named && resolveAlias(named)
       if (symbol && symbol.flags & (ts.SymbolFlags.Interface | ts.SymbolFlags.TypeAlias) && !related.has(symbol)) {
         const entry = entryOf(symbol.name, symbol, [])
-        const isMissing = entry.declarations.every(declaration => isOwn(declaration) && !importable.has(declaration))
+        const isMissing = entry.declarations.every(
+          declaration => isOwn(program, declaration) && !importable.has(declaration)
+        )
         if (isMissing && !hasTag(entry.declarations, 'internal')) {
           related.set(symbol, entry)
           visitEntry(entry)

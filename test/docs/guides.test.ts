@@ -25,11 +25,6 @@ const FACTS: Readonly<Record<string, readonly Fact[]>> = {
     ['# events', 'thread/notice-window.ts', 'events']
   ],
   'ephemeral-keys': [['heartbeat every # seconds', 'client/transactions/ephemeral-keys.ts', 'HEARTBEAT_MS', 1000]],
-  rebalances: [
-    ['# minutes by default', 'health/wait.ts', 'WAIT_MS', 60_000],
-    ['has # seconds to return', 'server/node/setup/options.ts', 'rereplicateAfterMs', 1000],
-    ['no progress for # seconds', 'server/admin/rebalance-progress.ts', 'STALL_MS', 1000]
-  ],
   'import-export': [
     ['first # million distinct keys', 'bulk/seen-keys.ts', 'SEEN_KEYS_MAX', 1_000_000],
     ['up to # records', 'bulk/importer.ts', 'BATCH_RECORDS_MAX'],

@@ -4,7 +4,6 @@ import { basename, dirname, join, normalize } from 'node:path/posix'
 import ts from 'typescript'
 import { afterAll, describe, expect, test } from 'vitest'
 import { startCommand } from '../../store/cli/commands/start.ts'
-import { REPLICATION_DEFAULTS } from '../../store/server/node/setup/options.ts'
 import { LAYERS, parse, paths, read, ROOT, within } from '../unit/repository.ts'
 import { blocksOf, pages, samplesOf } from './markdown.ts'
 
@@ -252,22 +251,17 @@ describe('the manual', () => {
   })
 
   test.each([
-    ['store/server/node/setup/options.ts', 'NodeOptions', 'store/docs/reference/options.md'],
     ['store/server/node/setup/plugins.ts', 'NodePlugins', 'store/docs/guides/plugins.md'],
     ['store/server/node/setup/plugins.ts', 'MembershipPlugins', 'store/docs/guides/plugins.md'],
     ['store/client/base/options.ts', 'CallOptions', 'store/docs/guides/reading-and-writing.md'],
-    ['store/client/base/options.ts', 'CoreOptions', 'store/docs/reference/options.md'],
-    ['store/client/watch/events.ts', 'WatchOptions', 'store/docs/guides/watches.md'],
-    ['membership/model/options.ts', 'MembershipTuning', 'membership/docs/options.md']
+    ['store/client/watch/events.ts', 'WatchOptions', 'store/docs/guides/watches.md']
   ])('documents every option in %s: %s', (source, name, page) => {
     const options = propertiesOf(source, name)
     expect(options.length).toBeGreaterThan(1)
     expect(options.filter(option => !read(page).includes(`\`${option}\``))).toEqual([])
   })
 
-  test('documents every replication option and every flag of coterie start', () => {
-    const page = read('store/docs/reference/options.md')
-    expect(Object.keys(REPLICATION_DEFAULTS).filter(option => !page.includes(`\`${option}\``))).toEqual([])
+  test('documents every flag of coterie start', () => {
     const flags = read('store/docs/reference/cli-commands.md')
     expect(Object.keys(startCommand.options).filter(flag => !new RegExp(`\`--${flag}[\` ]`).test(flags))).toEqual([])
   })

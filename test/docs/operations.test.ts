@@ -3,7 +3,6 @@ import { runInNewContext } from 'node:vm'
 import { TIMING } from '../../store/server/liveness/base/timing.ts'
 import ts from 'typescript'
 import { describe, expect, test } from 'vitest'
-import { parse as parseYaml } from 'yaml'
 import { HTTP_ROUTES } from '../../store/server/access/authorize.ts'
 import { pendingHandovers } from '../../store/server/admin/rebalance-progress.ts'
 import { EXIT } from '../../store/cli/base/command.ts'
@@ -37,7 +36,7 @@ const namesIn = (text: string): string[] => Array.from(text.matchAll(/`([^`]+)`/
 const firstColumn = (page: string, header: string): string[] => rowsOf(page, header).flatMap(([cell]) => namesIn(cell!))
 
 /** Evaluates a constant that a module keeps to itself, or a field of one, such as `DUE.keys`. It must be literal. */
-function constant(module: string, expression: string): number {
+function constant<Value = number>(module: string, expression: string): Value {
   const [name] = expression.split('.')
   const file = parse(`${module}.ts`)
   const declaration = file.statements
@@ -45,7 +44,8 @@ function constant(module: string, expression: string): number {
     .flatMap(({ declarationList }) => declarationList.declarations)
     .find(candidate => candidate.name.getText(file) === name)
   if (declaration === undefined) throw new Error(`${module}.ts has no constant ${name}`)
-  return runInNewContext(`const ${name} = ${declaration.initializer!.getText(file)}; ${expression}`) as number
+  const literal = declaration.initializer!.getText(file).replace(/ as const$/, '')
+  return runInNewContext(`const ${name} = ${literal}; ${expression}`) as Value
 }
 
 const store = (module: string, expression: string): number => constant(`store/${module}`, expression)
@@ -91,10 +91,9 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
     `${SNAPSHOT_LIMITS.pinsMax}, with ${size(store('server/storage/reads/pins', 'PINS_BYTES_MAX'))} of memory`,
     `expires after ${seconds(SNAPSHOT_LIMITS.pinIdleMs)} s`,
     `${SNAPSHOT_LIMITS.holdMs} ms at a time (${seconds(SNAPSHOT_LIMITS.holdMsMax)} s on`,
-    `${count(defaultLogEntries(1024))} to ${count(defaultLogEntries(128))} writes`,
-    `| Up to 128 | ${count(defaultLogEntries(128))} |`,
-    ...[256, 512].map(partitions => `| ${partitions} | ${count(defaultLogEntries(partitions))} |`),
-    `| 1,024 or more | ${count(defaultLogEntries(1024))} |`,
+    `${count(defaultLogEntries(128))} with up to 128 partitions`,
+    ...[256, 512].map(partitions => `${count(defaultLogEntries(partitions))} with ${partitions},`),
+    `${count(defaultLogEntries(1024))} with more`,
     `results over ${store('server/log/entries', 'OUTCOME_KEPT_BYTES_MAX')} bytes`,
     `latest ${size(store('server/storage/reads/log-reader', 'OUTCOMES_BYTES_MAX'))} of results`,
     `adds ${store('server/node/handlers/data-handler', 'OPERATION_BYTES')} bytes`,
@@ -144,11 +143,13 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
     `after ${seconds(store('http/base/byte-budget', 'STALLED_MS'))} seconds without`
   ],
   'reference/metrics': () => [
+    `progress for ${seconds(store('server/admin/rebalance-progress', 'STALL_MS'))} seconds`,
     `first ${store('http/reports/queue-report', 'QUEUES_MAX')} queues`,
     `for ${seconds(store('http/reports/queue-report', 'PAUSE_MS_MIN'))} seconds`,
     `${store('http/reports/queue-report', 'PAUSE_MS_PER_QUEUE')} ms per queue`,
     `last ${count(store('server/partitions/transfers/rebalance-stats', 'PAGES_MAX'))} rebalances`
   ],
+  'reference/cli-commands': () => [`(1s to ${hours(ANNOUNCEMENT_LIMITS.timeoutMsMax)}h,`],
   'reference/options': () => [
     `up to ${count(CLIENT_LIMITS.seedsMax)} \`seeds\``,
     `takes over ${seconds(constant('membership/environment/seeds', 'SEEDS_TIMEOUT_MS'))} seconds`
@@ -193,9 +194,9 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
   ],
   'operations/scale': () => [
     `${store('cli/commands/announce', 'TIMEOUT_MS') / 60_000} minutes by default`,
-    `at most ${hours(ANNOUNCEMENT_LIMITS.timeoutMsMax)} hours`
+    `after ${store('health/wait', 'WAIT_MS') / 60_000} minutes by default`
   ],
-  'operations/scrub': () => [
+  'operations/recover': () => [
     `every ${hours(REPLICATION_DEFAULTS.scrubIntervalMs)} hours`,
     `${store('server/scrub/scrubber', 'BACKGROUND_BYTES_PER_MS') / 1024} MiB/s`
   ],
@@ -203,10 +204,7 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
     `may hold ${transport('access/secrets', 'SECRETS_MAX')} secrets`,
     `there can be ${count(store('protocol/cluster/cluster-change', 'REVOKED_MAX'))}`
   ],
-  'operations/upgrade': () => [
-    `more than ${seconds(REPLICATION_DEFAULTS.rereplicateAfterMs)} seconds`,
-    `back to disk layout ${FORMAT_VERSIONS.layoutOldest},`
-  ],
+  'operations/upgrade': () => [`back to disk layout ${FORMAT_VERSIONS.layoutOldest},`],
   SECURITY: () => [
     `may send ${size(transport('access/handshake', 'HANDSHAKE_BYTES_MAX'))}`,
     `at most ${transport('websocket/listener', 'UNAUTHENTICATED_MAX')} unauthenticated`
@@ -218,35 +216,18 @@ test.each(Object.entries(PHRASES))('%s has the numbers of the code', (page, phra
   expect(phrases().filter(phrase => !text.includes(phrase))).toEqual([])
 })
 
-describe('the page of options', () => {
-  const [everyday, client, tuning] = pageOf('reference/options').split('\n## ').slice(1) as [string, string, string]
-  const nodeDefaults = resolveNodeOptions({ directory: 'data' })
-
-  /** The default of each option in a section, without any remark that follows it. */
-  function defaultsIn(section: string): Map<string, string | undefined> {
-    return new Map(
-      [...section.matchAll(/^\| (`.*?) \| ?(.*?) \|/gm)].flatMap(([, names, values]) =>
-        namesIn(names!).map((name, index) => [name, values!.replaceAll('`', '').split(', ')[index]] as const)
-      )
-    )
-  }
-
-  test.each([
-    ['a node', everyday + tuning, nodeDefaults],
-    ['replication', tuning, REPLICATION_DEFAULTS],
-    ['a client', client, CLIENT_DEFAULTS]
-  ])('has the defaults of %s', (_kind, section, defaults) => {
-    const written = defaultsIn(section)
-    // The page has words for the directory, for `http: true`, and for empty values.
-    const plain = Object.entries(defaults).filter(
-      ([name, value]) => typeof value !== 'object' && value !== '' && name !== 'directory' && name !== 'http'
-    )
-    const textOf = (name: string, value: unknown): string =>
-      typeof value !== 'number' ? String(value) : /bytes/i.test(name) ? size(value) : count(value)
-    expect(plain.map(([name]) => [name, written.get(name)])).toEqual(
-      plain.map(([name, value]) => [name, textOf(name, value)])
-    )
-  })
+// The tables are generated from the TSDoc, so this checks its `@default` tags.
+test.each([
+  ['Node options', resolveNodeOptions({ directory: 'data' })],
+  ['Client options', CLIENT_DEFAULTS],
+  ['Tuning', REPLICATION_DEFAULTS]
+])('the section "%s" has the defaults of the code', (heading, defaults) => {
+  const section = pageOf('reference/options').split(`\n## ${heading}\n`)[1]!.split('\n## ')[0]!
+  const written = new Map(
+    Array.from(section.matchAll(/^\| `(\w+)` \| '?([^\s',]*)/gm), ([, name, text]) => [name, text])
+  )
+  const plain = Object.entries(defaults).filter(([name, value]) => typeof value !== 'object' && name !== 'directory')
+  expect(plain.map(([name]) => [name, written.get(name)])).toEqual(plain.map(([name, value]) => [name, String(value)]))
 })
 
 describe('the manual lists exactly', () => {
@@ -284,31 +265,12 @@ describe('the manual lists exactly', () => {
     const levels = rowsOf('operations/upgrade', 'Level').map(([level]) => Number(level))
     expect(levels).toEqual(Array.from({ length: LEVELS.max - LEVELS.min + 1 }, (_, index) => LEVELS.min + index))
   })
-
-  test('the severity and the duration of each alert', () => {
-    const { groups } = parseYaml(read('examples/deploy/alerts.yaml')) as {
-      groups: { rules: { alert: string; for?: string; labels: { severity: string } }[] }[]
-    }
-    expect(rowsOf('operations/monitor', 'Alert').map(([alert, severity, , time]) => [alert, severity, time])).toEqual(
-      groups
-        .flatMap(({ rules }) => rules)
-        .map(rule => [`\`${rule.alert}\``, rule.labels.severity, rule.for?.replace('m', ' min') ?? 'At once'])
-    )
-  })
 })
 
 test('the page on HTTP has the status of every error code', () => {
   const listed = rowsOf('reference/http', 'Status').flatMap(([cell]) => cell!.split(', ').map(Number))
   const statuses = STORE_ERROR_CODES.map(code => errorResponse(new StoreError(code, '')).status)
   expect(statuses.filter(status => !listed.includes(status))).toEqual([])
-})
-
-test('the page of metrics has the type of each metric', () => {
-  const families = [...read('store/http/reports/metrics.ts').matchAll(/name: '(\w+)',\s+type: '(\w+)'/g)]
-  const written = rowsOf('reference/metrics', 'Metric').flatMap(([names, type]) =>
-    namesIn(names!).map(name => [name, type!.toLowerCase()])
-  )
-  expect(Object.fromEntries(written)).toEqual(Object.fromEntries(families.map(([, name, type]) => [name, type])))
 })
 
 test('the operations and reference pages name only error codes and flags that exist', () => {
@@ -328,5 +290,11 @@ test('the operations and reference pages name only error codes and flags that ex
   // The generated page omits --help. The others belong to curl, Deno, npm, pnpm and Node.js.
   for (const flag of ['--help', '--data', '--allow-all', '--allow-build', '--allow-git']) known.add(flag)
   for (const flag of ['--permission', '--allow-net', '--allow-fs-read']) known.add(flag)
-  expect(text.match(/(?<![\w-])--[a-z][a-z-]*/g)!.filter(flag => !known.has(flag))).toEqual([])
+  const flagsIn = (words: string): string[] => words.match(/(?<![\w-])--[a-z][a-z-]*/g) ?? []
+  const benchmark = /`npm run bench [^`]*`/g
+  expect(flagsIn(text.replace(benchmark, '')).filter(flag => !known.has(flag))).toEqual([])
+
+  const benchmarkOptions = constant<object>('test/bench/main', 'OPTIONS')
+  const benchmarkFlags = flagsIn(text.match(benchmark)!.join(' '))
+  expect(benchmarkFlags.filter(flag => !Object.hasOwn(benchmarkOptions, flag.slice(2)))).toEqual([])
 })

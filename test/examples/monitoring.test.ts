@@ -118,11 +118,10 @@ test('that check finds a wrong metric, label or label value', () => {
   ])
 })
 
-test('every alert fires in a unit test, and is listed in the manual', () => {
-  const [tests, manual] = [read('alerts.test.yaml'), read('../../store/docs/operations/monitor.md')]
+test('every alert fires in a unit test', () => {
+  const tests = read('alerts.test.yaml')
   const names = rules.map(({ alert }) => alert)
   expect(names.filter(name => !tests.includes(`alertname="${name}"`))).toEqual([])
-  expect(matches(manual, /^\| `(Coterie\w+)`/gm).flat()).toEqual(names)
 })
 
 describe.skipIf(PROMTOOL === undefined)('promtool', () => {

@@ -97,7 +97,8 @@ function histogram(own: Readonly<Record<string, string>>, { buckets, totalMs, co
   ]
 }
 
-const FAMILIES: readonly Family[] = [
+/** The manual's table of metrics is generated from the names, types and help texts. */
+export const FAMILIES: readonly Family[] = [
   {
     name: 'coterie_ready',
     type: 'gauge',
@@ -119,7 +120,7 @@ const FAMILIES: readonly Family[] = [
   {
     name: 'coterie_fault_tolerance_domain',
     type: 'gauge',
-    help: '1 if any one machine or zone can fail now, otherwise 0. Absent for machines if there is only one, and for zones if none is set or all nodes share one zone and one machine. Aggregate nodes with min.',
+    help: '1 if any one machine or zone can fail now, otherwise 0, by domain (machine, zone). Absent for machines if there is only one, and for zones if none is set or all nodes share one zone and one machine. Aggregate nodes with min.',
     read: (_status, { faultTolerance }) =>
       (['machine', 'zone'] as const).flatMap(domain => {
         const survives = faultTolerance?.[domain]
@@ -129,7 +130,7 @@ const FAMILIES: readonly Family[] = [
   {
     name: 'coterie_build_info',
     type: 'gauge',
-    help: 'Always 1. The label is the release that this node runs.',
+    help: 'Always 1. The label version is the release that this node runs.',
     read: ({ version }) => by('version', { [version]: 1 })
   },
   {
@@ -141,13 +142,13 @@ const FAMILIES: readonly Family[] = [
   {
     name: 'coterie_slow',
     type: 'gauge',
-    help: '1 if the node is much slower than its peers and is avoiding leadership, otherwise 0.',
+    help: '1 if the node is much slower than its peers, otherwise 0.',
     read: ({ slow }) => one(Number(slow?.state === 'slow'))
   },
   {
     name: 'coterie_slow_cause',
     type: 'gauge',
-    help: '1 for the cause of coterie_slow, otherwise 0.',
+    help: '1 for the cause of coterie_slow (cpu, pauses, disk, network or removals), otherwise 0.',
     read: ({ slow }) =>
       Object.keys(SLOW_CAUSES).map(cause => ({
         labels: { cause },
@@ -160,7 +161,7 @@ const FAMILIES: readonly Family[] = [
     help:
       'Partitions on this node, by state. seats: assigned to it. replica: complete replica. awaited: assigned on joining, not received ' +
       'yet. leading: led by it. settled: led by it, nothing left to move. under_replicated: led by it, too few complete replicas. ' +
-      'leftover: obsolete replica awaiting deletion. unavailable: no quorum. incomplete: catching up. busy: work in flight.',
+      'leftover: obsolete replica awaiting deletion. unavailable: no quorum. incomplete: catching up, so restart no other node. busy: work in flight.',
     read: ({
       partitions: {
         seats,
@@ -191,7 +192,7 @@ const FAMILIES: readonly Family[] = [
   {
     name: 'coterie_operations_total',
     type: 'counter',
-    help: 'Client requests completed by this node, by kind and result.',
+    help: 'Client requests completed by this node, by kind (read, write, scan) and result (ok, error).',
     read: ({ operations: { totals } }) =>
       OPERATION_KINDS.flatMap(kind => [
         { labels: { kind, result: 'ok' }, value: totals[kind].answered - totals[kind].failed },
@@ -201,7 +202,7 @@ const FAMILIES: readonly Family[] = [
   {
     name: 'coterie_operation_duration_seconds',
     type: 'histogram',
-    help: 'Client request latency on this node, from arrival to response, in seconds.',
+    help: 'Client request latency on this node, from arrival to response, by kind.',
     read: ({ operations: { totals } }) =>
       OPERATION_KINDS.flatMap(kind => histogram({ kind }, { ...totals[kind], count: totals[kind].answered }))
   },
@@ -250,7 +251,7 @@ const FAMILIES: readonly Family[] = [
   {
     name: 'coterie_access_anonymous_connections',
     type: 'gauge',
-    help: 'Open connections to nodes and clients that have proved no credentials.',
+    help: 'Open connections to nodes and clients that have proved no credentials, except HTTP.',
     read: ({ access }) => one(access?.anonymousConnections ?? 0)
   },
   {
@@ -262,7 +263,7 @@ const FAMILIES: readonly Family[] = [
   {
     name: 'coterie_certificate_expiry_timestamp_seconds',
     type: 'gauge',
-    help: "When this node's TLS certificate, the first of its intermediates and its authority expire, as a Unix time. Absent without TLS.",
+    help: "When this node's TLS certificate, the first of its intermediates and its authority expire, as a Unix time, by kind (certificate, intermediate, authority). Absent without TLS.",
     read: ({ certificates = [] }) => {
       const latestFirst = certificates.toSorted((a, b) => b.expiresAt - a.expiresAt)
       return by('kind', Object.fromEntries(latestFirst.map(({ kind, expiresAt }) => [kind, expiresAt / 1000])))
@@ -271,7 +272,7 @@ const FAMILIES: readonly Family[] = [
   {
     name: 'coterie_certificates',
     type: 'gauge',
-    help: 'TLS certificates that this node depends on, by state. One is expiring in its last 30 days, or in the last quarter of its lifetime if that is shorter.',
+    help: 'TLS certificates that this node depends on, by state (valid, expiring, expired). One is expiring in its last 30 days, or in the last quarter of its lifetime if that is shorter.',
     read: ({ certificates = [] }) =>
       ['valid', 'expiring', 'expired'].map(state => ({
         labels: { state },
@@ -281,25 +282,25 @@ const FAMILIES: readonly Family[] = [
   {
     name: 'coterie_transaction_commits_total',
     type: 'counter',
-    help: 'Transactions and atomic batches across partitions that this node has committed as their coordinator.',
+    help: 'Transactions and atomic batches across partitions that this node has committed as their coordinator. A batch within one partition counts only if it has checks.',
     read: ({ transactions }) => one(transactions.commits)
   },
   {
     name: 'coterie_transaction_conflicts_total',
     type: 'counter',
-    help: 'Commits and validations that this node has rejected because of a conflict or a false condition.',
+    help: 'Commits, and validations of transactions and of getMany, that this node has rejected because of a conflict or a false condition.',
     read: ({ transactions }) => one(transactions.conflicts)
   },
   {
     name: 'coterie_transaction_locks',
     type: 'gauge',
-    help: 'Locks that transactions hold in the partitions that this node leads.',
+    help: 'Locks that transactions hold in the partitions that this node leads, one per transaction and partition.',
     read: ({ transactions }) => one(transactions.locks)
   },
   {
     name: 'coterie_transaction_oldest_lock_seconds',
     type: 'gauge',
-    help: 'Time for which the oldest of these locks has been held, or 0.',
+    help: 'Time for which the oldest lock of a transaction has been held, or 0.',
     read: ({ transactions }) => one((transactions.oldestLock?.heldMs ?? 0) / 1000)
   },
   {
@@ -323,7 +324,7 @@ const FAMILIES: readonly Family[] = [
   {
     name: 'coterie_queue_jobs',
     type: 'gauge',
-    help: 'Jobs in a queue, by state. Every node reports the whole queue, so aggregate nodes with max, not sum.',
+    help: 'Jobs by queue and state (waiting, delayed, running, dead). Every node reports the whole queue, so aggregate nodes with max, not sum.',
     read: byQueue(({ waiting, delayed, running, dead }) => by('state', { waiting, delayed, running, dead }))
   },
   {
@@ -341,7 +342,7 @@ const FAMILIES: readonly Family[] = [
   {
     name: 'coterie_index_partitions',
     type: 'gauge',
-    help: 'Replicas on this node, by the state of their part of an index.',
+    help: 'Replicas on this node, by index and state (current, building, failed).',
     read: byIndex(({ partitions }) => by('state', partitions))
   },
   {
@@ -508,13 +509,13 @@ const FAMILIES: readonly Family[] = [
   {
     name: 'coterie_handovers_stalled',
     type: 'gauge',
-    help: 'Partitions that this node has to hand over, if none of them has made progress for 5 seconds.',
+    help: 'Partitions that this node has to hand over, if none of them has made progress for 5 seconds. Forwarded writes and repeated chunks are not progress.',
     read: ({ transfers }) => one(transfers.standsStill === undefined ? 0 : transfers.handoversLeft)
   },
   {
     name: 'coterie_handovers_waiting',
     type: 'gauge',
-    help: 'Pending handovers, by what they are waiting for.',
+    help: 'Pending handovers. The label for says what they are waiting for.',
     read: ({ transfers }) => by('for', { ...transfers.pending })
   },
   {
@@ -544,7 +545,7 @@ const FAMILIES: readonly Family[] = [
   {
     name: 'coterie_burst_copies',
     type: 'gauge',
-    help: 'Replica transfers to this node in the latest run of overlapping rebalances, by outcome.',
+    help: 'Replica transfers to this node in the latest run of overlapping rebalances, by state (planned, done, superseded, moved_on).',
     read: ({ burst }) => {
       const { planned = 0, done = 0, superseded = 0, movedOn = 0 } = burst ?? {}
       return by('state', { planned, done, superseded, moved_on: movedOn })
@@ -571,7 +572,7 @@ const FAMILIES: readonly Family[] = [
   {
     name: 'coterie_resent_bytes_total',
     type: 'counter',
-    help: 'Bytes of payload that this node sent to another node more than once.',
+    help: 'Bytes of payload that this node sent to another node more than once: log entries, chunks, deltas and large parts of transactions. Excludes retries of clients, and repeats for a restarted receiver or by a new leader.',
     read: ({ bytesResent }) => one(bytesResent)
   },
   {

@@ -28,7 +28,7 @@ export interface LogOptions {
   /**
    * Number of entries that each partition's log keeps. Within this window, retried writes are deduplicated and
    * returning replicas can catch up without a full transfer. Nodes can use different values.
-   * @default 2^20 divided by the number of partitions, but at least 1024 and at most 8192
+   * @default 1024, or with fewer than 1,024 partitions, 2^20 divided by their number, but at most 8192
    */
   readonly logEntriesMax: number
   /**

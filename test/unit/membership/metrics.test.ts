@@ -6,7 +6,6 @@
  * refusals or invalid messages are not counted; quotes are not escaped; times are in milliseconds; a closed process
  * counts as a member.
  */
-import { readFileSync } from 'node:fs'
 import { describe, expect, test } from 'vitest'
 import { ConsensusRunner } from '../../../membership/consensus/runner.ts'
 import { Alerting } from '../../../membership/cut-detection/alerting.ts'
@@ -276,12 +275,5 @@ describe('the Prometheus text format', () => {
     expect(() => formatMetrics(metrics, { labels: { [name]: 'x' } })).toThrow(
       expect.objectContaining({ code: 'MEMBERSHIP_INVALID_OPTIONS' })
     )
-  })
-
-  test('the documentation lists exactly the existing metrics', () => {
-    const page = readFileSync(new URL('../../../membership/docs/metrics.md', import.meta.url), 'utf8')
-    const [, tables] = page.split('\n## Counters\n')
-    const documented = [...tables!.matchAll(/^\| `(\w+)`/gm)].map(([, name]) => name!)
-    expect(documented).toEqual([...Object.keys(metrics.counters), ...Object.keys(metrics.gauges)])
   })
 })

@@ -1,7 +1,7 @@
 /** Tests the HTTP routes of a real node, with requests as programs and browsers send them. */
 import { type IncomingMessage, request as send } from 'node:http'
 import { type AddressInfo, createServer, connect as dial, type Socket } from 'node:net'
-import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
@@ -147,20 +147,11 @@ describe('probes and reports', () => {
     }
   })
 
-  test("every metric has help text, and the manual lists exactly the store's metrics", async () => {
+  test('every metric has help text', async () => {
     const text = (await call('GET', '/metrics')).body.toString()
     const typed = [...text.matchAll(/^# TYPE (\S+) /gm)].map(([, name]) => name!)
     const helped = [...text.matchAll(/^# HELP (\S+) \S/gm)].map(([, name]) => name!)
     expect(helped.filter(name => !/^nodejs_active_\w+_total$/.test(name))).toEqual(typed)
-    const page = await readFile(new URL('../../../../store/docs/reference/metrics.md', import.meta.url), 'utf8')
-    const table = page.split('\n## Prometheus\n')[1]!.split('\n## ')[0]!
-    const documented = [...table.matchAll(/^\| (`coterie.*?) \|/gm)].flatMap(([, names]) =>
-      [...names!.matchAll(/`(\w+)`/g)].map(([, name]) => name!)
-    )
-    const isOwn = (name: string): boolean =>
-      name.startsWith('coterie_') &&
-      (!/^coterie_(membership|transport)_/.test(name) || name.endsWith('duration_seconds'))
-    expect(documented.sort()).toEqual(typed.filter(isOwn).sort())
   })
 
   test('unknown paths and methods are rejected with the valid alternatives', async () => {
