@@ -27,7 +27,7 @@ import { PastWriters } from './past-writers.ts'
 export interface LogOptions {
   /**
    * Number of entries that each partition's log keeps. Within this window, retried writes are deduplicated and
-   * returning replicas can catch up without a full transfer. Nodes can use different values.
+   * returning replicas can catch up without a full transfer. Nodes can use different values, up to 8192.
    * @default 1024, or with fewer than 1,024 partitions, 2^20 divided by their number, but at most 8192
    */
   readonly logEntriesMax: number

@@ -221,7 +221,7 @@ export interface NodeOptions extends AccessOptions {
         >
       >
     | undefined
-  /** Tuning options for replication. `REPLICATION_DEFAULTS` has their defaults. Most clusters do not need them. */
+  /** Tuning options for replication. Most clusters do not need them. */
   readonly replication?: Optional<PartitionHostOptions> | undefined
 }
 
