@@ -20,11 +20,6 @@ type Fact = readonly [phrase: string, path: string, name: string, unit?: number]
 const FACTS: Readonly<Record<string, readonly Fact[]>> = {
   adapters: [['exceed # KiB', 'protocol/records/wire-limits.ts', 'keyBytesMax', 1024]],
   embedding: [['stuck for # s', 'thread/node-thread.ts', 'STUCK_SECONDS']],
-  rebalances: [
-    ['# minutes by default', 'health/wait.ts', 'WAIT_MS', 60_000],
-    ['has # seconds to return', 'server/node/setup/options.ts', 'rereplicateAfterMs', 1000],
-    ['no progress for # seconds', 'server/admin/rebalance-progress.ts', 'STALL_MS', 1000]
-  ],
   locks: [
     ['heartbeat every # seconds', 'client/transactions/ephemeral-keys.ts', 'HEARTBEAT_MS', 1000],
     ['`ttlMs`, # seconds by default', 'client/locks/lock.ts', 'TTL_MS', 1000]
