@@ -43,7 +43,9 @@ export function logChange(log: Log, caller: string, change: NodeChange): void {
       `asked to force ${count(survivors.length, 'partition')} and give up on the lost stores ${list(stores)}`
     )
   } else if (configure !== undefined) {
-    const { kind, ...fields } = configure
+    const { kind, ...rest } = configure
+    // In a log line, `level` is the severity.
+    const fields = configure.kind === 'upgrade' ? { to: configure.level } : rest
     log[level]({ ...fields, action: kind, caller }, `asked to ${CHANGES[kind]}`)
   } else if (reindex !== undefined) {
     log[level]({ action: 'reindex', caller, index: reindex }, `asked to build the index '${reindex}' again`)

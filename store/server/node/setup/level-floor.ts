@@ -35,7 +35,7 @@ export async function raiseLevel(
       const { controls } = membership.state
       const older = membership.configuration.members.filter(member => levelsOf(member).max < level)
       if (older.length === 0 && requiredLevel(controls) < level) {
-        log.info({ from, level }, `raising the cluster from level ${from} to ${level}`)
+        log.info({ from, to: level }, `raising the cluster from level ${from} to ${level}`)
         const proposal = encodeProposal({ revision: controls.revision, change: { kind: 'upgrade', level } })
         MemberTags.of(membership).setLater(CHANGE_TAG, proposal)
       }
@@ -52,5 +52,5 @@ export async function raiseLevel(
   } finally {
     await changes.return?.()
   }
-  log.warn({ from, level }, `raised the cluster from level ${from} to ${level}`)
+  log.warn({ from, to: level }, `raised the cluster from level ${from} to ${level}`)
 }

@@ -3,11 +3,12 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { createSystemClock } from '../../../../../membership/environment/system.ts'
+import { createJsonLog, createSystemClock } from '../../../../../membership/environment/system.ts'
 import type { StoreId } from '../../../../../membership/model/configuration.ts'
 import { fetchStatuses } from '../../../../../store/cli/cluster/connection.ts'
 import { NodeLog } from '../../../../../store/cli/cluster/node-log.ts'
 import { connect, createNode } from '../../../../../store/index.ts'
+import { logChange } from '../../../../../store/server/admin/admin-log.ts'
 import { WAIT_TIMEOUT_MS } from '../../../../../store/testing/verify/eventually.ts'
 
 test('clear, drain, update, force and leave are logged with their caller, and the other nodes name them too', async () => {
@@ -85,4 +86,12 @@ test('clear, drain, update, force and leave are logged with their caller, and th
     expect(changes).toContain(`${address} ${did}`)
   expect(changes).toContain(`abandoned the stores ${'f'.repeat(32)}`)
   expect(JSON.stringify(lines)).not.toContain('secret')
+})
+
+test("the line of an upgrade keeps its severity, beside the cluster's new level", () => {
+  const lines: string[] = []
+  logChange(createJsonLog({ write: line => void lines.push(line) }), 'ops', {
+    configure: { kind: 'upgrade', level: 6 }
+  })
+  expect(JSON.parse(lines[0]!)).toMatchObject({ level: 'warn', action: 'upgrade', to: 6 })
 })
