@@ -76,7 +76,8 @@ async function assignChunks() {
 
 const chunkOf = await assignChunks()
 
-const FILE_URL = /new URL\(.*import\.meta\.url\)/g
+/** After a double quote, the expression is an example in a message. */
+const FILE_URL = /(?<!".*)new URL\(.*import\.meta\.url\)/g
 
 /**
  * Adjusts the paths in `new URL('path', import.meta.url)` for a module that moves into `dist/chunks/`. The expression

@@ -47,7 +47,7 @@ test('refuses functions and unusable modules, and says what to do', async () => 
     [{ commands: { hello() {} } }, {}, /export commands from a module/],
     [{}, { tls }, /tls must be plain data/],
     [{}, { modul: '/plugins.js' }, /did you mean 'module'/],
-    [{}, { module: './plugins.js' }, /must be a URL or an absolute path/],
+    [{}, { module: './plugins.js' }, /must be a URL or an absolute path, as in .*URL\('\.\/plugins\.js'/],
     [{}, { module: `${write('there.mjs', '')}.missing` }, /cannot be loaded: Cannot find module/],
     [{}, { module: write('throws.mjs', 'throw null') }, /cannot be loaded: null/],
     [{}, { module: write('none.mjs', 'export function hello() {}') }, /exports none of/],
