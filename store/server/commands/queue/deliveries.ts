@@ -1,6 +1,9 @@
 /**
  * Applies the rounds of workers: takes their outcomes, renews their leases, and delivers waiting jobs to them.
  *
+ * A shard remembers the number of a worker's round only while that worker holds jobs (rule Q3). At other times a late
+ * claim can succeed unnoticed, and its jobs wait until the lease expires.
+ *
  * Pure, given the command's store.
  */
 import { failed, handedBack, kindOf, spareAttempts } from '../../../protocol/records/job-attempts.ts'

@@ -5,6 +5,9 @@
  * such work. So it covers users' commands, but not the other code in the process. It counts CPU time, because requests
  * also take long on a node that lacks CPU. The clock is read only per span, and only while the node is late.
  *
+ * The figure is a lower bound. It misses checkpoints, some garbage collection, and code that a command runs after it
+ * has awaited something other than the store. Before Node.js 22.19, however, the clock includes the other threads.
+ *
  * Owns the callback that ends the open span.
  */
 import type { Clock } from '../../../../membership/environment/index.ts'

@@ -80,6 +80,7 @@ export interface Identity {
   readonly version: number
   /**
    * Where the segments are stored. Undefined until the write-ahead log exists, as in a new directory or in layout 2.
+   * From then on it never changes, whichever place the engine prefers.
    */
   readonly segments?: 'files' | 'database'
   readonly storeId: string

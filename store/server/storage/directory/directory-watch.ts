@@ -1,6 +1,6 @@
 /**
  * Notices that a running node's directory was deleted, emptied or replaced. Writes to open files keep succeeding after
- * that, but no restart would find them.
+ * that, but no restart would find them. The deletion of a single file may go unnoticed until the next start.
  *
  * A directory that was only moved has lost nothing. If another directory appears at its old path, however, the node must
  * stop, because its engine would create and delete files in there.

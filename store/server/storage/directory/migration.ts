@@ -2,7 +2,7 @@
  * Migrates a data directory to the current layout, and creates the write-ahead log of a new directory.
  *
  * - From layout 2, which stored each log entry as a database record: copies the entries into segments, and measures the
- *   data.
+ *   data. Large values stay in the database until they are overwritten or their replica moves.
  * - From layouts 2 and 3: builds the key index from the data.
  * - From layout 4: nothing. Layout 5 only adds fields and kinds, which earlier releases would drop or misread.
  *
