@@ -16,7 +16,7 @@ async function load(subpath: string) {
 }
 
 const coterie = (await load('.')) as typeof Coterie
-const plugins = engine === 'level' ? {} : { storage: (await load(`../storage/engines/${engine}`))[`${engine}Storage`] }
+const plugins = engine === 'level' ? {} : { storage: (await load(`./engines/${engine}`))[`${engine}Storage`] }
 const start = () =>
   coterie.startNode({ directory: 'data', found: true, partitions: 4, replicas: 1, standIn: true }, plugins)
 
