@@ -35,7 +35,7 @@ const EXAMPLE = "{ module: new URL('./plugins.js', import.meta.url) }"
 
 const refuse = (name: string): never =>
   optionChecks.fail(
-    `functions and plugins cannot be passed to a thread: export ${name} from a module, and name that module by its URL in the second argument, as in ${EXAMPLE}`
+    `functions cannot be passed to a thread, nor can plugins: export ${name} from a module, and name that module by its URL in the second argument, as in ${EXAMPLE}`
   )
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS */

@@ -1,7 +1,7 @@
 /** What a node gives its `PartitionHost` (host.ts): components, options and the scrubber's listener. */
 import type { StoreId } from '../../../membership/model/index.ts'
 import type { Address, Environment } from '../../../membership/environment/index.ts'
-import { StoreError } from '../../base/errors.ts'
+import type { StoreError } from '../../base/errors.ts'
 import type {
   CommandReadResult,
   Durability,

@@ -6,7 +6,7 @@
  */
 import type { StoreId } from '../../../../membership/model/index.ts'
 import type { SlowStatus } from '../../../protocol/cluster/slow-status.ts'
-import { type DelayMeter, type Stalls } from './delay-meter.ts'
+import type { DelayMeter, Stalls } from './delay-meter.ts'
 import {
   type DelayReport,
   hasSymptom,

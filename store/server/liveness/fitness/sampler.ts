@@ -11,7 +11,7 @@ import { type CancelTimer, type Clock, latenessBeyondResolution } from '../../..
 import type { StoreId } from '../../../../membership/model/index.ts'
 import type { Contacts } from '../evidence/contacts.ts'
 import { HUNG_MS, type HungDisk } from '../../../protocol/cluster/slow-status.ts'
-import { type DelayCause, type DelayMeter, type Stall } from './delay-meter.ts'
+import type { DelayCause, DelayMeter, Stall } from './delay-meter.ts'
 import type { RequestTimer } from './request-timer.ts'
 import { TIMING } from '../base/timing.ts'
 
