@@ -81,6 +81,8 @@ interface Round {
   readonly receive: (address: Address, result: SnapshotResult) => void
   /** Returns how much longer to wait for the nodes that are still pending, or undefined to wait until the timeout. */
   readonly patienceMs: (pending: ReadonlySet<Address>) => number | undefined
+  /** If the round still lasts after this time, it sends the step once more to some nodes. */
+  readonly again?: { readonly afterMs: number; readonly asks: (address: Address) => boolean }
 }
 
 /**
@@ -187,20 +189,24 @@ class SnapshotAttempt {
     const steps = this.#toCandidates(this.#needed, { kind: 'locate' })
     const silent = new Set(steps.keys())
     let [roundMs, raiseAt] = [0, clock.now()]
-    const locate = (steps: Round['steps'], startedAt = clock.now()): Promise<void> =>
+    const locate = (steps: Round['steps'], startedAt = clock.now(), answered = new Set<Address>()): Promise<void> =>
       this.#round({
         steps,
         timeoutMs: ROUND_MS.locate,
         receive: (address, result) => {
+          const tookMs = answered.has(address) ? 0 : clock.now() - startedAt
+          answered.add(address)
           silent.delete(address)
           if (result.kind !== 'located' || !result.partitions.some(partition => this.#needed.has(partition))) return
           for (const partition of result.partitions) unled.delete(partition)
           leaders.add(address)
-          roundMs = Math.max(roundMs, clock.now() - startedAt)
+          roundMs = Math.max(roundMs, tookMs)
           raiseAt = Math.max(raiseAt, clock.now() + result.waitMs)
         },
         // A deposed leader may have claimed a partition before its successor has responded.
-        patienceMs: () => (unled.size > 0 ? undefined : this.#isRetry ? STRAGGLERS_MS : 0)
+        patienceMs: () => (unled.size > 0 ? undefined : this.#isRetry ? STRAGGLERS_MS : 0),
+        // A partition may have been between two leaders. Only asking again spares the wait for a silent node.
+        again: { afterMs: ROUND_MS.locate / 3, asks: address => unled.size > 0 && answered.has(address) }
       })
     await locate(steps)
     await findLeaders(runner, [...unled], this.#options)
@@ -317,7 +323,7 @@ class SnapshotAttempt {
   }
 
   /** Sends steps in parallel. A barrier or a pin that arrives after the round has ended is closed. */
-  async #round({ steps, timeoutMs, receive, patienceMs }: Round): Promise<void> {
+  async #round({ steps, timeoutMs, receive, patienceMs, again }: Round): Promise<void> {
     const runner = this.#runner
     const { signal, remainingMs } = this.#options
     if (steps.size === 0) return
@@ -334,17 +340,22 @@ class SnapshotAttempt {
         void delay(runner.clock, waitMs, ending.signal).then(() => ending.abort())
       isPatient ||= waitMs !== undefined
     }
+    const ask = (address: Address, step: SnapshotStep): void =>
+      void requestStep(runner, address, step, { deadlineMs: RESPONSE_MS })
+        .then(
+          result => (ending.signal.aborted ? closeResult(runner, address, result) : receive(address, result)),
+          (error: Error) => {
+            if (!hasTrait(error, 'oneNode')) failure ??= error
+          }
+        )
+        .then(() => settled(address))
     if (signal?.aborted !== true) {
-      for (const [address, step] of steps) {
-        void requestStep(runner, address, step, { deadlineMs: RESPONSE_MS })
-          .then(
-            result => (ending.signal.aborted ? closeResult(runner, address, result) : receive(address, result)),
-            (error: Error) => {
-              if (!hasTrait(error, 'oneNode')) failure ??= error
-            }
-          )
-          .then(() => settled(address))
-      }
+      for (const [address, step] of steps) ask(address, step)
+      if (again !== undefined)
+        void delay(runner.clock, again.afterMs, ending.signal).then(() => {
+          if (ending.signal.aborted) return
+          for (const [address, step] of steps) if (again.asks(address)) ask(address, step)
+        })
       const either = new JointSignal(signal === undefined ? [ending.signal] : [ending.signal, signal])
       await either.during(joint => delay(runner.clock, Math.max(1, Math.min(timeoutMs, remainingMs())), joint))
     }
