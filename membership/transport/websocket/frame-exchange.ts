@@ -30,8 +30,8 @@ export const BYTES_PER_PING = 1024 * 1024
 /** A larger frame always awaits an ack, because it stays in memory until it has one. */
 const RESPONSE_BYTES_MAX = 4096
 /**
- * Nobody can dial a client, so a ping to it only frees the frames that it has not acknowledged. While these are small,
- * the ping waits this much longer. By then a client with a watch has sent a heartbeat, which carries the ack.
+ * A client accepts no connections, so a ping to it serves only to free unacknowledged frames. While these are small,
+ * the ping is delayed by this many ticks. By then a client with a watch has sent a heartbeat, which carries the ack.
  */
 export const CLIENT_GRACE = Object.freeze({ bytesMax: 16 * 1024, ticks: 24 })
 
