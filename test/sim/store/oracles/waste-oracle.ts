@@ -216,11 +216,12 @@ export class WasteOracle implements ClusterObserver {
     // The slot of an owner that is gone needs only one substitute, and that one has its own grace period.
     const owners = slotsOf(ownerPlacement, partition)
     const lost = owners.filter(owner => isOverdue(owner) || aside.includes(owner))
-    const mayHaveLent = (owner: StoreId): boolean => !lost.includes(owner) && !members.includes(owner)
     const substitutes = members.filter(member => {
       const at = lastAsSubstitute(epoch, partition, member)
       if (at === undefined || member === store || owners.includes(member)) return false
       if (isOverdue(member) || dismissed.has(member)) return false
+      const mayHaveLent = (owner: StoreId): boolean =>
+        !lost.includes(owner) && (!members.includes(owner) || mayHaveChangedSlots(at, partition, member, owner))
       return !slotsOf(at.ownerPlacement, partition).some(owner => isAway(at, owner) && mayHaveLent(owner))
     })
     if (lost.length <= substitutes.length) return undefined
@@ -269,4 +270,19 @@ function lastAsSubstitute(epoch: Epoch, partition: number, store: StoreId): Epoc
   // A store that returns may relieve a substitute, or restore the zones.
   const hasReturn = [...last.absent.keys(), ...last.aside].some(other => !isAway(loss, other))
   return loss.cause === undefined && !hasReturn && !loss.aside.includes(store) ? last : undefined
+}
+
+/**
+ * Whether a member may hold the slot of an owner that is away but still a member. It may if, during that absence, a
+ * planned change gave it a slot, or a store returned and relieved it of another slot.
+ */
+function mayHaveChangedSlots(epoch: Epoch, partition: number, member: StoreId, owner: StoreId): boolean {
+  const { placement, ownerPlacement, cause, previous } = epoch
+  if (previous === undefined || !isAway(epoch, owner)) return false
+  const others = [...slotsOf(previous.placement, partition), ...slotsOf(ownerPlacement, partition)]
+  const appointed = slotsOf(placement, partition).filter(store => !others.includes(store))
+  return (
+    appointed.some(store => (store === member ? cause !== undefined : isAway(previous, store))) ||
+    mayHaveChangedSlots(previous, partition, member, owner)
+  )
 }

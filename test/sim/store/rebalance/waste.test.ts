@@ -18,6 +18,14 @@ test('random restarts, joins, drains and deaths cause no needless copy', async (
   )
 }, 300_000)
 
+// In both, a member has the slot of an owner that is briefly away, so a lost owner's slot needs another substitute.
+test.each([
+  [7002, 'a drain of it has ended'],
+  [7003, 'an earlier substitute has returned']
+])('seed %i: a member may stand in for another owner once %s', async seed => {
+  expect((await runRestartScenario(seed, 20_000)).copies).toHaveProperty(['long absence'])
+})
+
 test('a store that is set aside is a reason for copies, although it is present', async () => {
   const cluster = new StoreCluster({ seed: 1, size: 4, partitions: 4 })
   const waste = new WasteOracle(cluster)
