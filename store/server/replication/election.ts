@@ -377,15 +377,18 @@ export class Election {
   /** Handles a request to lead while this store is not leading. `seen` is the highest ballot that the sender knows. */
   onTransferLeader(now: number, from: StoreId, seen: Ballot): void {
     this.#callbacks.observeBallot(now, seen)
-    const { highestBallot, group } = this.#state
+    const { highestBallot, group, self } = this.#state
     // A sender that knows only a lower ballot cannot know who should lead. Otherwise a stale message could depose a
     // healthy leader. A stranded store refuses with the sender's own ballot, so that the sender does not wait for it.
     if (compareBallots(seen, highestBallot) < 0 || this.isStranded) {
       this.#out.send(from, { kind: 'refused', generation: group!.generation, promised: highestBallot })
       return
     }
-    // With this store's own ballot, the message is only a poll.
-    if (!this.#declines) this.lead(now, true)
+    // A slow store leaves the ballot of a slow store, including its own, to the fit members. A sender that has just
+    // joined may not know that this store is slow.
+    const [successor] = unfitStores(this.#state).has(self) ? this.#successors : []
+    if (successor === undefined) this.lead(now, true)
+    else if (from === highestBallot.store) this.#ask(successor, highestBallot)
   }
 
   /** Handles a store's announcement that it leads with `ballot`. */
