@@ -66,12 +66,11 @@ export class Relays {
     }
   }
 
-  /** Returns the partition's last relay, if a relay is needed and that node is healthy. */
+  /** Returns the partition's last relay, if a relay is needed and that node is healthy and not slow. */
   known(partition: number): Address | undefined {
     const relay = this.#health.hasUnreachable ? this.#known.get(partition) : undefined
-    return relay === undefined || this.#health.lastFailure(relay) !== undefined || !this.#router.isMember(relay)
-      ? undefined
-      : relay
+    if (relay === undefined || this.#health.lastFailure(relay) !== undefined) return undefined
+    return this.#router.isMember(relay) && !this.#router.isSlow(relay) ? relay : undefined
   }
 
   remember(partition: number, relay: Address): void {
@@ -95,10 +94,11 @@ export class Relays {
     if (tried.filter(address => !replicas.includes(address)).length >= NON_REPLICAS_MAX) return undefined
     const { members } = this.#router
     const from = Math.floor(start * members.length)
-    return [...members.slice(from), ...members.slice(0, from)].find(
+    const others = [...members.slice(from), ...members.slice(0, from)].filter(
       address =>
         !replicas.includes(address) && !tried.includes(address) && this.#health.lastFailure(address) === undefined
     )
+    return others.find(address => !this.#router.isSlow(address)) ?? others[0]
   }
 
   /** Returns the nodes whose next probe is due, each with a request number. */

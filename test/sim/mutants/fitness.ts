@@ -16,6 +16,18 @@ const failover = at('S28', 'test/sim/store/failures/failover.test.ts')
 
 export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant(
+    'a slow store leads on the request of another',
+    at('S27', 'test/unit/store/server/replication/slow-leader.test.ts')('store/server/replication/election'),
+    'if (successor === undefined) this.lead(now, true)',
+    'if (!this.#declines) this.lead(now, true)'
+  ),
+  mutant(
+    'a client keeps a slow relay',
+    at('S26', 'test/unit/store/client/routing/relays.test.ts')('store/client/routing/relays'),
+    '&& !this.#router.isSlow(relay) ',
+    ''
+  ),
+  mutant(
     'repeated stalls are ignored',
     liveness('store/server/liveness/fitness/verdict'),
     'keepsStalling(own) ? own.stalls : undefined',

@@ -37,6 +37,44 @@ test('lists only the unreachable nodes, and sends each later operation straight 
   expect(again.state).toBe('done')
 })
 
+test.each([
+  ['a replica', 1],
+  ['no replica', 3]
+])('leaves a relay that has become slow, if it is %s', async (_, unreachable) => {
+  const cluster = new FakeCluster(['a', 'b', 'c', 'd', 'e'])
+  const fixture = await Fixture.open(cluster)
+  let slow: string[] = []
+  const cut = cluster.seats('k').slice(0, unreachable)
+  let relays: string[] = []
+  fixture.transport.onSend = sent => {
+    queueMicrotask(() => {
+      const stores = cluster.configuration.members.filter(({ address }) => slow.includes(address))
+      if (cut.includes(sent.to)) fixture.transport.link('unreachable', sent.to)
+      else if (sent.message.kind === 'view')
+        fixture.answer(sent, { kind: 'view', view: cluster.view({ slow: stores.map(({ storeId }) => storeId) }) })
+      else {
+        relays.push(sent.to)
+        fixture.answer(sent, values(1, 'v'))
+      }
+    })
+  }
+  const relayOfRead = async (): Promise<string[]> => {
+    relays = []
+    const got = watch(fixture.client.get('k'))
+    await fixture.clock.advance(50)
+    expect(got.state).toBe('done')
+    return relays
+  }
+  // Each round finds the last relay slow, and the other one fit again.
+  for (let round = 0, last = await relayOfRead(); round < 8; round++) {
+    slow = last
+    await Promise.all([fixture.client.refresh(), fixture.clock.advance(50)])
+    last = await relayOfRead()
+    expect(last).toHaveLength(1)
+    expect(last).not.toEqual(slow)
+  }
+})
+
 test('probes an unreachable leader, and contacts it directly once it responds', async () => {
   const fixture = await Fixture.open()
   const leader = fixture.cluster.seats('k')[0]!
