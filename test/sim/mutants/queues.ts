@@ -387,6 +387,14 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     RANGES
   ),
   range(
+    'S10',
+    'its uncommitted writes are in log order',
+    `${LEADER}/guards/conditions.ts`,
+    'changes.sort((a, b) => compareKeys(a.key, b.key))',
+    'changes',
+    RANGES
+  ),
+  range(
     'X3',
     'it ignores locks',
     `${LEADER}/writes.ts`,

@@ -131,6 +131,7 @@ export type Effect =
       readonly token: number
       readonly dataId: number
       readonly range: PageSpec
+      /** In key order. Of two changes to one key, the newer is last. */
       readonly changes: readonly UnappliedChange[]
       /** Values that expire by this partition time are reported as overdue. */
       readonly overdueTime: number | undefined

@@ -16,7 +16,7 @@
  */
 import type { FailedCondition } from '../../../../base/errors.ts'
 import type { UnappliedChange } from '../../../log/unapplied-changes.ts'
-import { isWithin, type KeyRange, keyText } from '../../../../protocol/records/key-range.ts'
+import { compareKeys, isWithin, type KeyRange, keyText } from '../../../../protocol/records/key-range.ts'
 import type { EffectQueue } from '../../protocol/effects.ts'
 import type { StoredValues } from '../../../log/item-block.ts'
 import type { EntryChange, Entry, EntryBody } from '../../../log/entries.ts'
@@ -102,14 +102,17 @@ export class Conditions implements LeaderModule {
     return pending.value === null ? null : itemOf(pending.value, pending.seq, pending.expires)
   }
 
-  /** Returns the changes in a range that the disk may lack, committed or not, from oldest to newest. */
+  /**
+   * Returns the changes in a range that the disk may lack, committed or not, in key order. A key's uncommitted change
+   * follows its committed one.
+   */
   changesWithin(range: KeyRange): UnappliedChange[] {
     this.#index()
     const { data } = this.#term
     const changes = data.changesWithin(range)
     for (const { seq, change } of this.#uncommitted.values())
       if (seq > data.commit && isWithin(change.key, range)) changes.push({ value: null, ...change, seq })
-    return changes
+    return changes.sort((a, b) => compareKeys(a.key, b.key))
   }
 
   #index(): void {

@@ -15,6 +15,11 @@ const commands = {
     const [last] = await store.getRange({ prefix: '{t}log/', reverse: true, limit: 1 })
     const next = Number(last?.[1] ?? 0) + 1
     store.put(`{t}log/${String(next).padStart(4, '0')}`, next)
+  },
+  pop: async (store: CommandStore) => {
+    const [last] = await store.getRange({ prefix: '{t}', reverse: true, limit: 1 })
+    store.del(last![0])
+    return last![0]
   }
 }
 const TAG = { tag: 't' }
@@ -47,6 +52,18 @@ test('a range sees the uncommitted writes of earlier commands', () =>
     async ({ db }) => {
       await Promise.all(range(60).map(() => db.run('append', null, TAG)))
       expect(await db.values().all()).toEqual(range(60).map(number => `${number + 1}`))
+    },
+    { commands, nodes: ['a', 'b', 'c'] }
+  ))
+
+test('a range sees uncommitted deletions that were not made in key order', () =>
+  inWorld(
+    async ({ world, db }) => {
+      const keys = range(60).map(number => `{t}${100 + number}`)
+      await db.batch(keys.map(key => ({ type: 'put', key, value: '' })))
+      // After a checkpoint, a page reads the keys from the database, in steps that cover only a part of its range.
+      await world.sleep(5000)
+      expect(await Promise.all(keys.map(() => db.run('pop', null, TAG)))).toEqual(keys.toReversed())
     },
     { commands, nodes: ['a', 'b', 'c'] }
   ))
