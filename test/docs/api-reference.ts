@@ -83,9 +83,9 @@ const DESCRIBED_ELSEWHERE: ReadonlyMap<string, string> = new Map([
   ['NodeOptions', '[Options](../options.md#node-options)'],
   ['ClientOptions', '[Options](../options.md#client-options)'],
   ['ConnectOptions', '[Options](../options.md#client-options)'],
-  ['MembershipCounters', '[Membership metrics](../../../../membership/docs/metrics.md#counters)'],
-  ['MembershipGauges', '[Membership metrics](../../../../membership/docs/metrics.md#gauges)'],
-  ['MembershipTuning', '[Membership options](../../../../membership/docs/options.md#tuning)']
+  ['MembershipCounters', '[Membership metrics](../metrics.md#counters)'],
+  ['MembershipGauges', '[Membership metrics](../metrics.md#gauges)'],
+  ['MembershipTuning', '[Membership options](../options.md#membership)']
 ])
 
 /** Exports whose nested objects are described although their types cannot be imported: users read or write them. */

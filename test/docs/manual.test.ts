@@ -242,7 +242,7 @@ describe('the manual', () => {
 
   test.each([
     ['store/base/errors.ts', 'store/docs/reference/errors.md'],
-    ['membership/base/errors.ts', 'membership/docs/errors.md'],
+    ['membership/base/errors.ts', 'store/docs/reference/errors.md'],
     ['ring/errors.ts', 'ring/README.md']
   ])('documents every error code of %s', (source, page) => {
     const codes = codesIn(source)

@@ -228,7 +228,10 @@ test.each([
 describe('the manual lists exactly', () => {
   test('the error codes that users can see', () => {
     const internal = ['NOT_OWNER', 'NOT_LEADER', 'NOT_READY', 'BASE_REQUIRED']
-    expect([...firstColumn('reference/errors', 'Code'), ...internal].sort()).toEqual([...STORE_ERROR_CODES].sort())
+    const membership = read('membership/base/errors.ts').match(/(?<=^ {2}\| ')[A-Z_]+/gm)!
+    expect([...firstColumn('reference/errors', 'Code'), ...internal].sort()).toEqual(
+      [...STORE_ERROR_CODES, ...membership].sort()
+    )
   })
 
   test('the exit codes', () => {

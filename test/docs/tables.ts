@@ -93,16 +93,21 @@ export function generatedTables(): Map<string, string[]> {
   return new Map([
     [
       'store/docs/reference/options.md',
-      [options('NodeOptions'), options('ConnectOptions'), options('PartitionHostOptions', { ...REPLICATION_DEFAULTS })]
+      [
+        options('NodeOptions'),
+        options('ConnectOptions'),
+        options('PartitionHostOptions', { ...REPLICATION_DEFAULTS }),
+        table(['Option', ...Object.keys(PRESETS), 'Description'], presets)
+      ]
     ],
     [
       'store/docs/reference/metrics.md',
       [
         table(['Metric', 'Type', 'Description'], metrics),
-        table(['Alert', 'Severity', 'After', 'Message', 'What to do'], alertRows())
+        table(['Alert', 'Severity', 'After', 'Message', 'What to do'], alertRows()),
+        described('Counter', 'Counters'),
+        described('Gauge', 'MembershipGauges')
       ]
-    ],
-    ['membership/docs/options.md', [table(['Option', ...Object.keys(PRESETS), 'Description'], presets)]],
-    ['membership/docs/metrics.md', [described('Counter', 'Counters'), described('Gauge', 'MembershipGauges')]]
+    ]
   ])
 }
