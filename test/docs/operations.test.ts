@@ -96,21 +96,14 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
     `${count(defaultLogEntries(1024))} with more`,
     `results over ${store('server/log/entries', 'OUTCOME_KEPT_BYTES_MAX')} bytes`,
     `latest ${size(store('server/storage/reads/log-reader', 'OUTCOMES_BYTES_MAX'))} of results`,
-    `adds ${store('server/node/handlers/data-handler', 'OPERATION_BYTES')} bytes`,
     `${size(store('server/node/calls/response-budget', 'CONNECTION_BYTES_MAX'))} per client`,
-    `counts ${size(store('server/node/watch/handler', 'STREAM_BYTES.fixed'))}, its prefix`,
-    `${store('server/node/watch/handler', 'STREAM_BYTES.perPartition')} bytes per partition`,
-    `at ${store('server/commands/input-budget', 'VALUE_BYTES')} bytes per value`,
-    `input has at most ${store('server/commands/input-budget', 'UNCOUNTED_VALUES')} values`,
     `${count(transport('framing/message-codec', 'VALUES_MAX'))} values, including property names`,
     `more than ${count(transport('websocket/delivery', 'INVALID_MESSAGES_MAX'))} invalid messages`,
     `messages within ${seconds(transport('websocket/delivery', 'INVALID_WINDOW_MS'))} s`,
-    `have taken ${transport('websocket/delivery', 'SLICE_MS')} ms`,
     `${store('server/commands/runner', 'RERUN_MS')} ms from the client's`,
     `${store('server/storage/leveldb/level-storage', 'DESCRIPTORS_MIN')} free file descriptors`,
     `plus ${size(store('launch/start', 'OUTBOUND_MARGIN_BYTES'))}`,
     `more than ${size(store('protocol/records/wire-limits', 'CLIENT_HEAP_BYTES_MAX'))} once decoded`,
-    `${count(store('server/replication/leader/followers', 'WINDOW_BATCHES') * REPLICATION_DEFAULTS.batchEntriesMax)} or`,
     `${store('server/log/log', 'RETENTION_FACTOR')} times that during catch-up`,
     `Delta | ${size(store('server/replication/transfer/sender', 'DELTA_CHUNKS_MAX') * REPLICATION_DEFAULTS.chunkBytes)}`,
     `${count(store('server/log/delta', 'DELTA_KEYS_MAX'))} keys, ${store('server/log/entries', 'CHANGED_KEYS_BYTES_MAX')} bytes of keys`,
@@ -132,8 +125,6 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
     `${count(store('http/data/call-scanner', 'JSON_VALUES_MAX'))} JSON values`,
     `${store('protocol/records/user-values', 'DEPTH_MAX')} levels of nesting`,
     `every ${seconds(store('http/data/event-stream', 'HEARTBEAT_MS'))} seconds`,
-    `at ${size(store('http/data/keys', 'OPERATION_BYTES'))} each`,
-    `at ${store('http/data/keys', 'JSON_VALUE_BYTES')} bytes per value`,
     `One body | ${size(WIRE_LIMITS.valueBytesMax)}`,
     `${size(store('http/data/event-stream', 'WINDOW_BYTES'))} per stream`,
     `${store('http/base/byte-budget', 'WAITING_MAX')}, for ${seconds(store('http/base/byte-budget', 'WAIT_MS_MAX'))} s each`,
@@ -175,8 +166,7 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
     `at least ${size(store('protocol/cluster/disk-reserve', 'RESERVE_BYTES_MIN'))}`,
     `at most ${size(store('protocol/cluster/disk-reserve', 'RESERVE_BYTES_MAX'))}`,
     `${store('protocol/cluster/disk-reserve', 'RECOVERY_FACTOR')} times the reserve`,
-    `${100 * store('protocol/cluster/disk-reserve', 'MARGIN_SHARE')}% of the node's room`,
-    `at most ${store('protocol/cluster/disk-reserve', 'MARGIN_RESERVES_MAX')} times the reserve`,
+    `up to ${store('protocol/cluster/disk-reserve', 'MARGIN_RESERVES_MAX')} times the reserve`,
     `Within ${size(store('server/replication/state/disk-quotas', 'AMPLE_HEADROOM_BYTES'))}`
   ],
   'operations/backup': () => [`exits with ${EXIT.incomplete}`],
@@ -228,7 +218,10 @@ test.each([
 describe('the manual lists exactly', () => {
   test('the error codes that users can see', () => {
     const internal = ['NOT_OWNER', 'NOT_LEADER', 'NOT_READY', 'BASE_REQUIRED']
-    expect([...firstColumn('reference/errors', 'Code'), ...internal].sort()).toEqual([...STORE_ERROR_CODES].sort())
+    const membership = read('membership/base/errors.ts').match(/(?<=^ {2}\| ')[A-Z_]+/gm)!
+    expect([...firstColumn('reference/errors', 'Code'), ...internal].sort()).toEqual(
+      [...STORE_ERROR_CODES, ...membership].sort()
+    )
   })
 
   test('the exit codes', () => {
