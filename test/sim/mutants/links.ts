@@ -28,7 +28,7 @@ export const LINK_MUTANTS: readonly Mutant[] = [
   mutant('a slow receiver is silent', SENDER, 'this.#out.send(this.target, { ...message, round: NO_ROUND })', ''),
   mutant(
     'a member is streamed entries beyond the base',
-    inFile('transfer/catch-up-stream'),
+    { ...inFile('transfer/catch-up-stream'), test: 'test/unit/store/server/replication/transfer/returning.test.ts' },
     '? base : Infinity',
     '? Infinity : Infinity'
   ),

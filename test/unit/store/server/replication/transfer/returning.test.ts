@@ -206,3 +206,23 @@ describe('the commit index', () => {
     expect(net.replica('B').data!.commit).toBe(2)
   })
 })
+
+test('a member that lacks the base is streamed no entry beyond it, because it would ignore those (rule S24)', () => {
+  const net = formNet()
+  const write = (leader: string): void => {
+    for (let count = 0; count < 5; count++) net.write(leader, 'key', 'value')
+    net.settle()
+  }
+  net.lost = ({ from, to }) => from === 'C' || to === 'C'
+  write('A')
+  net.view(2, 'ABC', 'BAC')
+  net.pass(2000)
+  write('B')
+  const { base } = net.replica('B').group!
+  expect(net.replica('B').data!.commit).toBeGreaterThan(base + 1)
+  net.lost = () => false
+  net.pass(5000)
+  const streamed = net.sent.flatMap(({ message }) => (message.kind === 'catchUp' ? message.entries : []))
+  expect(streamed.at(-1)?.seq).toBe(base)
+  expect(net.replica('C').data!.log.last).toBe(net.replica('B').data!.log.last)
+})
