@@ -8,7 +8,7 @@
 import { REFUSAL_PHRASES } from './refusal-phrases.ts'
 
 /** The `version` in package.json. It is repeated here because a bundled program has no package.json to read. */
-export const RELEASE_VERSION = '0.7.0'
+export const RELEASE_VERSION = '0.8.0'
 
 export const WIRE_VERSIONS = Object.freeze({
   /** Exchanged in the hello of every WebSocket connection. It covers all channels. */
