@@ -1,33 +1,27 @@
 /**
- * Generates a fixture of killed-release.test.ts with the nodes and the client of this checkout, or of the release at
- * COMMIT. It includes jobs, an ephemeral key and a backup. After a build, run:
+ * Generates a fixture of killed-release.test.ts with the nodes and the client of this checkout. It includes jobs, an
+ * ephemeral key and a backup. After a build, run:
  *
- *     node dist/test/process/programs/killed-release-program.js test/fixtures/killed-VERSION.tar.gz [COMMIT]
+ *     node dist/test/process/programs/killed-release-program.js test/fixtures/killed-VERSION.tar.gz
  *
  * The moment of the kill is left to chance, so it repeats the run until every directory holds unapplied entries and an
  * open transaction.
  */
 import { execFileSync } from 'node:child_process'
 import { cp, writeFile } from 'node:fs/promises'
-import { join, resolve } from 'node:path'
-import { pathToFileURL } from 'node:url'
-import type * as Entries from '../../../store/server/log/entries.ts'
+import { join } from 'node:path'
+import { connect } from '../../../store/client/connect.ts'
+import { plainEntry } from '../../../store/server/log/entries.ts'
 import { decodeRecord, isRecordKey, SLOT_COUNT_KEY } from '../../../store/protocol/transaction-records.ts'
-import { loadRelease } from '../../../store/testing/verify/installed-release.ts'
+import { CLI } from '../../../store/testing/verify/node-process.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
-import type * as Stopped from '../../../store/testing/verify/stopped-directory.ts'
+import { StoppedDirectory } from '../../../store/testing/verify/stopped-directory.ts'
 import { NODES, PARTITIONS, writeRecords, writeUntilKilled } from '../harness/killed-release-workload.ts'
-import { buildRelease } from '../harness/released-build.ts'
 
 const ATTEMPTS_MAX = 20
 
-const [archive, commit] = process.argv.slice(2)
+const [archive] = process.argv.slice(2)
 if (archive === undefined) throw new Error('name the archive to write')
-const build = commit === undefined ? resolve('.') : await buildRelease(commit)
-const { cli, connect } = await loadRelease(build)
-const load = (path: string): Promise<unknown> => import(pathToFileURL(join(build, 'dist/store', path)).href)
-const { StoppedDirectory } = (await load('testing/verify/stopped-directory.js')) as typeof Stopped
-const { plainEntry } = (await load('log/entries.js')) as typeof Entries
 
 /** Counts what the kill interrupted. Reads a copy, because opening a directory recovers it. */
 async function inspect(directory: string): Promise<Record<'unapplied' | 'prepared' | 'decision', number>> {
@@ -50,13 +44,13 @@ async function inspect(directory: string): Promise<Record<'unapplied' | 'prepare
 }
 
 async function generate(archive: string): Promise<boolean> {
-  const cluster = await ProcessCluster.form({ nodes: NODES, partitions: PARTITIONS, cli, waitsForMissingNodes: true })
+  const cluster = await ProcessCluster.form({ nodes: NODES, partitions: PARTITIONS, waitsForMissingNodes: true })
   try {
     const client = await connect([...cluster.addresses])
     const settle = async (): Promise<void> => {
       await cluster.idle(client)
       await writeRecords(client)
-      execFileSync(process.execPath, [cli, 'backup', join(cluster.root, 'backup'), '--node', cluster.address(0)])
+      execFileSync(process.execPath, [CLI, 'backup', join(cluster.root, 'backup'), '--node', cluster.address(0)])
     }
     const acknowledged = await writeUntilKilled(client, 'old', {
       settle,

@@ -3,17 +3,17 @@
  * cluster has moved to the highest level and was killed once more. The backup of such a cluster can be restored.
  */
 import { execFile } from 'node:child_process'
-import { mkdtemp, readFile, rm } from 'node:fs/promises'
+import { mkdtemp, readFile, rm, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { expect, onTestFinished, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { partitionOf } from '../../../ring/index.ts'
 import type { Client } from '../../../store/client/client.ts'
 import { connect } from '../../../store/client/connect.ts'
 import { restore } from '../../../store/index.ts'
 import { plainEntry } from '../../../store/server/log/entries.ts'
-import { LEVELS } from '../../../store/protocol/cluster/levels.ts'
+import { DOWNTIME_LEVEL, LEVELS } from '../../../store/protocol/cluster/levels.ts'
 import { startTestCluster } from '../../../store/testing/index.ts'
 import { WAIT_TIMEOUT_MS } from '../../../store/testing/verify/eventually.ts'
 import { NodeProcess, runCli } from '../../../store/testing/verify/node-process.ts'
@@ -37,14 +37,25 @@ const RELEASES = [
   { version: '0.3.0', level: 2 },
   { version: '0.4.0', level: 3 },
   { version: '0.6.0', level: 4 },
-  { version: '0.7.0', level: 5 }
+  { version: '0.7.0', level: 5 },
+  { version: '0.8.0', level: 6 }
 ]
+
+const DOWNTIME_MS = 365 * 86_400_000
 
 async function unpack(version: string): Promise<string> {
   const root = await mkdtemp(join(tmpdir(), 'coterie-killed-'))
   onTestFinished(() => rm(root, { recursive: true, force: true }))
   await promisify(execFile)('tar', ['-xzf', `test/fixtures/killed-${version}.tar.gz`, '-C', root])
   return root
+}
+
+/** Sets the wall clock of new processes to `DOWNTIME_MS` after the kill, whenever the test runs. */
+async function setClocks(root: string): Promise<void> {
+  const { mtimeMs } = await stat(join(root, 'acknowledged.json'))
+  const code = `const { now } = Date; Date.now = () => now() + ${Math.round(mtimeMs + DOWNTIME_MS - Date.now())}`
+  vi.stubEnv('NODE_OPTIONS', `--import data:text/javascript,${encodeURIComponent(code)}`)
+  onTestFinished(() => void vi.unstubAllEnvs())
 }
 
 /** Starts the first `count` nodes at new addresses. */
@@ -69,10 +80,17 @@ async function start(root: string, count = NODES, flags?: readonly string[]) {
 }
 
 /** Checks that a run's keys are exactly its acknowledged writes, and all or nothing of each write in flight. */
-async function expectWhole(client: Client, run: string, acknowledged: Acknowledged): Promise<Record<string, string>> {
+async function expectWhole(
+  client: Client,
+  run: string,
+  acknowledged: Acknowledged,
+  ttlMs = LONG_TTL_MS
+): Promise<Record<string, string>> {
   expect(await incrementOnce(client, run), 'a retry gets the stored result').toEqual({ value: 1 })
   await expect.poll(() => client.get(`${run}/ttl/short`)).toBeUndefined()
-  expect((await client.getEntry(`${run}/ttl/long`))!.ttlMs).toBeGreaterThan(0.99 * LONG_TTL_MS)
+  const leftMs = (await client.getEntry(`${run}/ttl/long`))!.ttlMs!
+  expect(leftMs).toBeGreaterThan(0.99 * ttlMs)
+  expect(leftMs, 'a TTL is rounded up by at most 1/32').toBeLessThan(ttlMs + LONG_TTL_MS / 31)
   const found = Object.fromEntries(await client.iterator({ prefix: `${run}/` }).all())
   const expected = fixedContents(run)
   for (const [series, count] of Object.entries(acknowledged)) {
@@ -100,9 +118,11 @@ test.each(RELEASES)(
     const { version, level } = release
     const root = await unpack(version)
     const old = JSON.parse(await readFile(join(root, 'acknowledged.json'), 'utf8')) as Acknowledged
+    await setClocks(root)
+    const ttlMs = LONG_TTL_MS - (level < DOWNTIME_LEVEL ? 0 : DOWNTIME_MS)
 
     const first = await start(root)
-    const recovered = await expectWhole(first.client, 'old', old)
+    const recovered = await expectWhole(first.client, 'old', old, ttlMs)
     const { stdout } = await runCli([
       'upgrade',
       '--node',
@@ -111,7 +131,11 @@ test.each(RELEASES)(
       `${WAIT_TIMEOUT_MS}ms`,
       '--json'
     ])
-    expect(JSON.parse(stdout)).toMatchObject({ raised: true, from: Math.max(level, LEVELS.min), to: LEVELS.max })
+    expect(JSON.parse(stdout)).toMatchObject({
+      raised: level < LEVELS.max,
+      from: Math.max(level, LEVELS.min),
+      to: LEVELS.max
+    })
     const expectSameReplicas = async (client: Client): Promise<void> => {
       expect(await client.check()).toMatchObject({ ok: true, damage: [] })
     }
@@ -122,7 +146,7 @@ test.each(RELEASES)(
 
     const { client, address } = await start(root)
     expect(await client.nodeStatus(address)).toMatchObject({ level: LEVELS.max })
-    expect(await expectWhole(client, 'old', old)).toEqual(recovered)
+    expect(await expectWhole(client, 'old', old, ttlMs)).toEqual(recovered)
     await expectWhole(client, 'new', later)
     // Level 1 had no jobs or ephemeral keys.
     if (level > 1) await expectRecords(client)
