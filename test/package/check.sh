@@ -44,7 +44,8 @@ check_readme () {
   done
 }
 
-# What needs no other package: the README's program, import, require(), the command line, the page and services.
+# What needs no other package: the README's program, import, require(), the command line, the page, services and
+# an index.
 check_basics () {
   check_readme node
   node import.mjs
@@ -53,6 +54,7 @@ check_basics () {
   npx coterie --help > /dev/null
   node service.mjs
   node rooms.mjs
+  node query.mjs
   node --test-reporter spec cli.test.mjs
 }
 
@@ -87,6 +89,7 @@ project "$work/pnpm"
 as_documented "$manual" 'pnpm add'
 newest check_readme node
 newest pnpm exec coterie --help > /dev/null
+newest node query.mjs
 
 step "with Yarn $(newest yarn --version), in its default mode"
 project "$work/yarn"
@@ -95,6 +98,7 @@ as_documented "$manual" 'yarn add'
 newest check_readme yarn node
 newest yarn coterie --help > /dev/null
 newest yarn node require.cjs
+newest yarn node query.mjs
 for name in cli files missing-engines; do newest yarn node --test-reporter spec "$name.test.mjs"; done
 
 step "from the tarball alone, on Node.js $(node --version)"
