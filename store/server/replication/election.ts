@@ -78,6 +78,8 @@ export class Election {
   #leader: Seen = NONE
   /** The latest ballot that another member has reported while its owner was unreachable from here. */
   #beyondCut: Ballot | undefined
+  /** The first request to lead that this store has left to a fit member since a fit one last led. */
+  #passedOn: Readonly<{ ballot: Ballot; since: number }> | undefined
 
   constructor(state: ReplicaState, out: EffectQueue, callbacks: ReplicaCallbacks, surplus: SurplusReplica) {
     this.#state = state
@@ -207,6 +209,7 @@ export class Election {
   /** Any message from the current leader counts as a response to all requests. */
   heardFromLeader(): void {
     if (!this.#isLeaderBeyondCut) this.#beyondCut = undefined
+    if (this.#passedOn !== undefined && this.#hasFitLeader) this.#passedOn = undefined
     this.#endRequest(POLL_RETRIES.ending)
   }
 
@@ -377,18 +380,40 @@ export class Election {
   /** Handles a request to lead while this store is not leading. `seen` is the highest ballot that the sender knows. */
   onTransferLeader(now: number, from: StoreId, seen: Ballot): void {
     this.#callbacks.observeBallot(now, seen)
-    const { highestBallot, group, self } = this.#state
+    const { highestBallot, group } = this.#state
     // A sender that knows only a lower ballot cannot know who should lead. Otherwise a stale message could depose a
     // healthy leader. A stranded store refuses with the sender's own ballot, so that the sender does not wait for it.
     if (compareBallots(seen, highestBallot) < 0 || this.isStranded) {
       this.#out.send(from, { kind: 'refused', generation: group!.generation, promised: highestBallot })
       return
     }
-    // A slow store leaves the ballot of a slow store, including its own, to the fit members. A sender that has just
-    // joined may not know that this store is slow.
+    // With this store's own ballot, the message is only a poll.
+    if (!this.#declines && !this.#passOn(now, from)) this.lead(now, true)
+  }
+
+  /**
+   * If this store and the owner of the highest ballot are both slow, leaves a request to lead to the first fit member,
+   * and returns true. A sender that has just joined may not know that this store is slow.
+   *
+   * That member gets only one chance, because the sender may have chosen this store with reason: the fit member may be
+   * cut off, or this store may have the only complete log or the only intact data.
+   */
+  #passOn(now: number, from: StoreId): boolean {
+    const { highestBallot, options, slowdown, self } = this.#state
     const [successor] = unfitStores(this.#state).has(self) ? this.#successors : []
-    if (successor === undefined) this.lead(now, true)
-    else if (from === highestBallot.store) this.#ask(successor, highestBallot)
+    if (successor === undefined) return false
+    const { ballot, since } = (this.#passedOn ??= { ballot: highestBallot, since: now })
+    if (ballot !== highestBallot || now - since >= RELIEF_RETRIES * options.retryMs * slowdown.factor) return false
+    if (from === ballot.store) this.#ask(successor, ballot)
+    return true
+  }
+
+  /** True if the owner of the highest ballot is fit, and has won its election. */
+  get #hasFitLeader(): boolean {
+    const { highestBallot, lastPosition } = this.#state
+    return (
+      compareBallots(lastPosition.ballot, highestBallot) === 0 && !unfitStores(this.#state).has(highestBallot.store)
+    )
   }
 
   /** Handles a store's announcement that it leads with `ballot`. */

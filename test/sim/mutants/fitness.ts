@@ -18,8 +18,14 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
   mutant(
     'a slow store leads on the request of another',
     at('S27', 'test/unit/store/server/replication/slow-leader.test.ts')('store/server/replication/election'),
-    'if (successor === undefined) this.lead(now, true)',
-    'if (!this.#declines) this.lead(now, true)'
+    ' && !this.#passOn(now, from)',
+    ''
+  ),
+  mutant(
+    'a slow store passes on every request to lead',
+    at('S27', 'test/unit/store/server/replication/slow-leader.test.ts')('store/server/replication/election'),
+    'this.#passedOn ??=',
+    'this.#passedOn ='
   ),
   mutant(
     'a client keeps a slow relay',
