@@ -87,14 +87,6 @@ export class VarintReader {
 
   /** Fails if no number is left, or the number exceeds `maximum`. */
   next(what: string, maximum = Number.MAX_SAFE_INTEGER): number {
-    const first = this.#bytes[this.position]!
-    // Most numbers have one byte.
-    if (!(first < MORE && first <= maximum && this.position < this.#end)) return this.#nextLong(what, maximum)
-    this.position++
-    return first
-  }
-
-  #nextLong(what: string, maximum: number): number {
     let number = 0
     for (let weight = 1; this.position < this.#end && weight <= WEIGHT_MAX; weight *= MORE) {
       const byte = this.#bytes[this.position++]!

@@ -1,5 +1,5 @@
 /** The transports and the message codec, as the other layers import them. */
-export { decodeMessage, encodeMessage, isMessage, joinMessage, valuesIn, VALUES_MAX } from './framing/message-codec.ts'
+export { decodeMessage, encodeMessage, isMessage, valuesIn, VALUES_MAX } from './framing/message-codec.ts'
 export { UNFRAGMENTED_BYTES_MAX } from './framing/fragments.ts'
 export { LARGE_FRAME_BYTES, RECEIPT_INTERVAL_MS, SendWindow } from './framing/send-window.ts'
 export { SendQueue } from './framing/send-queue.ts'

@@ -6,8 +6,7 @@
  * byte on the wire but a hundred in memory. Validation also estimates that memory, so that the messages of clients
  * and strangers can have a lower limit. `frame-codec.ts` packs messages into frames.
  *
- * Pure, except that it remembers the latest joined message. An encoded message shares its buffer with others, so copy
- * it to keep it for long.
+ * Pure. An encoded message shares its buffer with others, so copy it to keep it for long.
  */
 import { Packr } from 'msgpackr/pack'
 import type { TransportErrorCode } from '../../base/errors.ts'
@@ -187,35 +186,11 @@ function readLength(bytes: Uint8Array, position: number, size: 2 | 4): number {
   return size === 2 ? high : high * 0x10000 + ((bytes[position + 2]! << 8) | bytes[position + 3]!)
 }
 
-/** The latest result of `joinMessage`, until it is encoded. `message` is a view of `encoded`. */
-let joined: { readonly message: Uint8Array; readonly encoded: Uint8Array } | undefined
-
-/**
- * Joins two byte arrays into a message that must not change afterwards. The message is built inside its own encoding,
- * so if it is sent next, `encodeMessage` need not copy it again.
- */
-export function joinMessage(head: Uint8Array, rest: Uint8Array): Uint8Array {
-  const length = head.length + rest.length
-  const [token, lengthBytes] = length < 0x100 ? [0xc4, 1] : length < 0x1_0000 ? [0xc5, 2] : [0xc6, 4]
-  const encoded = Buffer.allocUnsafe(1 + lengthBytes + length)
-  encoded[0] = token
-  const message = encoded.subarray(encoded.writeUIntBE(length, 1, lengthBytes))
-  message.set(head)
-  message.set(rest, head.length)
-  joined = { message, encoded }
-  return message
-}
-
 /**
  * Encodes a message as bytes, for use in a custom transport.
  * @throws {TypeError} TRANSPORT_MESSAGE_INVALID if the message contains a value that the receiver would reject
  */
 export function encodeMessage(message: unknown): Uint8Array {
-  if (joined !== undefined && joined.message === message) {
-    const { encoded } = joined
-    joined = undefined
-    return encoded
-  }
   let bytes: Uint8Array | undefined
   let cause: unknown
   try {

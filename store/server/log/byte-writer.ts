@@ -31,12 +31,8 @@ export class ByteWriter {
   }
 }
 
-/** Up to this many bytes, a loop copies faster than creating a view for `set`. */
-const LOOP_BYTES_MAX = 64
-
 /** Copies `source[start..end)` to `target[at..)`, and returns the offset after the copy. */
 export function copyBytes(target: Uint8Array, at: number, source: Uint8Array, start = 0, end = source.length): number {
-  if (end - start > LOOP_BYTES_MAX) target.set(end - start === source.length ? source : source.subarray(start, end), at)
-  else for (let from = start, to = at; from < end; ) target[to++] = source[from++]!
+  target.set(end - start === source.length ? source : source.subarray(start, end), at)
   return at + end - start
 }

@@ -14,7 +14,6 @@
  */
 import { VARINT_BYTES_MAX, VarintReader, writeVarint } from '../../../membership/base/index.ts'
 import { hash64, type StoreId } from '../../../membership/model/index.ts'
-import { joinMessage } from '../../../membership/transport/index.ts'
 import { checks } from '../../base/validation.ts'
 import { StoreError } from '../../base/errors.ts'
 import { read48, write48 } from '../log/big-endian.ts'
@@ -99,7 +98,7 @@ export function encodeBlockMessage(
   bytes[0] = isBlock ? BLOCK : ACK
   let at = write48(bytes, 1, link)
   for (const number of [run, start, mark, message.number, message.incarnation]) at = writeVarint(bytes, at, number)
-  if (isBlock) return joinMessage(bytes.subarray(0, at), message.block)
+  if (isBlock) return Buffer.concat([bytes.subarray(0, at), message.block])
   at = writeVarint(bytes, writeVarint(bytes, at, message.lease), message.unsynced ? 1 : 0)
   for (const position of message.declined) at = writeVarint(bytes, at, position)
   return bytes.subarray(0, at)
