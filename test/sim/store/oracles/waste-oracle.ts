@@ -186,7 +186,8 @@ export class WasteOracle implements ClusterObserver {
   #reasonForLoan(offer: Offer, epoch: Epoch): Reason | undefined {
     const { partition, store } = offer
     for (let at: Epoch | undefined = epoch; at !== undefined; at = at.previous) {
-      if (at.absent.has(store)) continue
+      // A group may admit a store that is absent, if too few others remain.
+      if (at.absent.has(store) && at !== epoch) continue
       if (!slotsOf(at.placement, partition).includes(store) && at !== epoch) break
       // A store that has returned since was not absent for long.
       const absent = new Map([...at.absent].filter(([other, { number }]) => epoch.absent.get(other)?.number === number))

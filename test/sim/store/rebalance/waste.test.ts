@@ -26,6 +26,10 @@ test.each([
   expect((await runRestartScenario(seed, 20_000)).copies).toHaveProperty(['long absence'])
 })
 
+test('seed 7042: a store that was admitted in its absence, while two of five were missing, gets a copy', async () => {
+  expect((await runRestartScenario(7042, 20_000)).copies).toHaveProperty(['several members absent'])
+})
+
 test('a store that is set aside is a reason for copies, although it is present', async () => {
   const cluster = new StoreCluster({ seed: 1, size: 4, partitions: 4 })
   const waste = new WasteOracle(cluster)
