@@ -23,7 +23,7 @@ export const LONG_FILES = [
   'test/sim/store/primitives/worker-values',
   'test/sim/store/primitives/{broken-workers,locks,many-workers,queue-races,queues,waiting-clients,watches}',
   'test/sim/store/rebalance/{few-partitions,grace,growth,join-cost,move-pace,move-progress,replica-count}',
-  'test/sim/store/rebalance/{restart-moves,small-records,space,staggered-joins,throttle,write-waits}',
+  'test/sim/store/rebalance/{restart-moves,small-records,space,staggered-joins,throttle,waste,write-waits}',
   'test/sim/store/upgrade/{level-floor,upgrade,upgrade-power}',
   'test/sim/store/{determinism,seeds}',
   'test/unit/membership/{consensus/absent-voters,consensus/consensus-safety,detection/detector-conformance}',

@@ -205,7 +205,7 @@ class SnapshotAttempt {
         },
         // A deposed leader may have claimed a partition before its successor has responded.
         patienceMs: () => (unled.size > 0 ? undefined : this.#isRetry ? STRAGGLERS_MS : 0),
-        // A partition may have been between two leaders. Only asking again spares the wait for a silent node.
+        // A partition may have been between two leaders. Asking again avoids waiting for a silent node.
         again: { afterMs: ROUND_MS.locate / 3, asks: address => unled.size > 0 && answered.has(address) }
       })
     await locate(steps)

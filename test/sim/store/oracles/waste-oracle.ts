@@ -275,7 +275,7 @@ function lastAsSubstitute(epoch: Epoch, partition: number, store: StoreId): Epoc
 
 /**
  * Whether a member may hold the slot of an owner that is away but still a member. It may if, during that absence, a
- * planned change gave it a slot, or a store returned and relieved it of another slot.
+ * planned change gave it a slot, or a returning store got a lent slot, which may have been the member's.
  */
 function mayHaveChangedSlots(epoch: Epoch, partition: number, member: StoreId, owner: StoreId): boolean {
   const { placement, ownerPlacement, cause, previous } = epoch

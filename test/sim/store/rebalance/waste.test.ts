@@ -20,7 +20,7 @@ test('random restarts, joins, drains and deaths cause no needless copy', async (
 
 // In both, a member has the slot of an owner that is briefly away, so a lost owner's slot needs another substitute.
 test.each([
-  [7002, 'a drain of it has ended'],
+  [7002, 'its drain has ended'],
   [7003, 'an earlier substitute has returned']
 ])('seed %i: a member may stand in for another owner once %s', async seed => {
   expect((await runRestartScenario(seed, 20_000)).copies).toHaveProperty(['long absence'])
