@@ -55,7 +55,7 @@ export class DeficitQueue {
    * @param hash chooses the starting point among items of equal need
    */
   pick<Result>(hash: number, accept: (item: number) => Result | undefined): Result | undefined {
-    for (let start = 0; start < this.#order.length; ) {
+    for (let start = 0; start < this.#order.length;) {
       const need = this.#needs.get(this.#order[start]!)!
       if (need === 0) return undefined
       const size = this.#above[need - 1]! - start

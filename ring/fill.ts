@@ -109,7 +109,7 @@ export function slotsToReturn(draft: Draft, former: FormerHolders): Int32Array {
 export function freeCrowdedSlots(draft: Draft, targets: Int32Array): void {
   for (let partition = 0; partition < draft.partitions; partition++) {
     const start = partition * draft.replicas
-    for (let index = 0; index < draft.held[partition]!; ) {
+    for (let index = 0; index < draft.held[partition]!;) {
       const zone = draft.zones[draft.cells[start + index]!]!
       if (draft.zoneSeats(partition, zone) <= draft.shares.depth) {
         index++

@@ -151,7 +151,7 @@ function shiftLeadership(
       }
     }
     if (end !== EMPTY) {
-      for (let node = end; node !== start; ) {
+      for (let node = end; node !== start;) {
         const { parent, partition } = steps.get(node)!
         applyStep(parent, node, partition)
         node = parent

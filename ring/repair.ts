@@ -132,7 +132,7 @@ class Search {
     const stores = this.#targets.length
     const slots = stores + this.#draft.partitions
     const change: AugmentingPath = { drops: [], adds: [] }
-    for (let node = end; ; ) {
+    for (let node = end; ;) {
       const parent = this.#parents.get(node)!
       if (parent === node) return change
       if (node < stores) change.adds.push({ partition: this.#slotOf(parent).partition, storeIndex: node })

@@ -127,7 +127,7 @@ function fillZones(
     let { total } = open
     let weight = open.slots.reduce((sum, storeIndex) => sum + weights[storeIndex]!, 0)
     const capped = new Set<number>()
-    for (let before = -1; before !== capped.size && weight > 0; ) {
+    for (let before = -1; before !== capped.size && weight > 0;) {
       before = capped.size
       const [levelTotal, levelWeight] = [total, weight]
       for (const storeIndex of open.slots) {

@@ -92,7 +92,7 @@ async function count(): Promise<void> {
 
 /** Waits until the partitions are evenly owned and increments succeed, then prints how many each process owns. */
 async function waitAndReport(title: string): Promise<void> {
-  for (const endMs = performance.now() + DEADLINE_MS; ; ) {
+  for (const endMs = performance.now() + DEADLINE_MS; ;) {
     const owned = await Promise.all(targets.map(async node => (await node.request()).owned ?? 0))
     const before = acknowledged
     await delay(200)

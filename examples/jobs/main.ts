@@ -23,8 +23,7 @@ const WORKER = fileURLToPath(new URL(`./worker${import.meta.url.slice(-3)}`, imp
 const workspace = new Workspace('jobs')
 const processes = new Map<string, ChildProcess>()
 const addresses: string[] = []
-let fail: (error: Error) => void
-const failure = new Promise<never>((_, reject) => (fail = reject))
+const { promise: failure, reject: fail } = Promise.withResolvers<never>()
 
 async function start(name: string, options: Partial<NodeOptions> = {}): Promise<void> {
   const nodeOptions = { directory: join(workspace.directory, name), seeds: addresses, partitions: 16, ...options }

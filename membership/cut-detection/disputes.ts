@@ -32,7 +32,7 @@ export function isFirm(tally: Tally, tallies: ReadonlyMap<MemberId, Tally>): boo
  */
 export function witnessed(tallies: readonly Tally[], suspected: ReadonlySet<MemberId>): Set<MemberId> {
   const found = new Set<MemberId>()
-  for (let before = -1; before < found.size; ) {
+  for (let before = -1; before < found.size;) {
     before = found.size
     for (const { subject, observers, reporters } of tallies)
       if (observers.some(id => !reporters.has(id) && (!suspected.has(id) || found.has(id)))) found.add(subject)

@@ -90,7 +90,7 @@ export class TallyTimeouts {
     const expiry: CutExpiry = { promoted: [], voided: [], lapsed: [], settled: [] }
     // An expiry can change the state of other tallies, so iterate to a fixed point. Every pass but the last expires at
     // least one tally.
-    for (let ended = true; ended; ) {
+    for (let ended = true; ended;) {
       // Promote first. A promotion may complete a cut that a joiner is waiting for, or make the last voter stable.
       const isDue = (tally: RemovalTally): boolean => this.#removalEndsMs(tally) <= now
       const unstable = this.#removals.filter(tally => this.#removals.isUnstable(tally) && isDue(tally))

@@ -14,8 +14,7 @@ export type InContext = <Result>(call: () => Result) => Result
 
 export function captureContext(): InContext {
   const captured = new AsyncResource('Coterie')
-  // Before Node.js 24, `enterWith` modifies the current resource. Each call has its own, or the next would see that.
-  return call => captured.runInAsyncScope(() => new AsyncResource('Coterie').runInAsyncScope(call))
+  return call => captured.runInAsyncScope(call)
 }
 
 /** Binds a function to the current context. Other values stay as they are, because many options take either. */

@@ -71,9 +71,8 @@ export function createRealClock({ unref = false }: SystemClockOptions = {}): Clo
   return clockOn(realTimers, unref)
 }
 
-/** `threadCpuUsage` exists from Node.js 22.19 and 23.9 on. */
 function cpuMs(): number {
-  const { user, system } = (process as { threadCpuUsage?(): NodeJS.CpuUsage }).threadCpuUsage?.() ?? process.cpuUsage()
+  const { user, system } = process.threadCpuUsage()
   return (user + system) / 1000
 }
 

@@ -142,7 +142,7 @@ export async function* readDataFile(file: LocatedFile): AsyncGenerator<BackupRec
   let position = 0
   const read = async (length: number): Promise<Buffer> => {
     const bytes = Buffer.allocUnsafe(Math.min(length, file.bytes - position))
-    for (let filled = 0; filled < bytes.length; ) {
+    for (let filled = 0; filled < bytes.length;) {
       const { bytesRead } = await onFile('read', path, () =>
         handle.read(bytes, filled, bytes.length - filled, position)
       )
@@ -157,7 +157,7 @@ export async function* readDataFile(file: LocatedFile): AsyncGenerator<BackupRec
     // Each read also gets the header of the next block, if there is one.
     const first = await read(HEADER.length + BLOCK_HEADER_BYTES)
     if (!first.subarray(0, HEADER.length).equals(HEADER)) throw damaged(path, 'is not a data file of this backup')
-    for (let header = first.subarray(HEADER.length), isLast = false; !isLast; ) {
+    for (let header = first.subarray(HEADER.length), isLast = false; !isLast;) {
       const offset = position - header.length
       const corrupt = (): Error => damaged(path, `is corrupt in the block at byte ${number(offset)}`)
       const length = header.length === BLOCK_HEADER_BYTES ? header.readUInt32BE(0) : 0

@@ -137,7 +137,7 @@ export class PartitionBackup {
       )
     const totals = { keys: 0, bytes: 0, version: filter.since }
     try {
-      for (let from: Uint8Array | null = EVERYTHING.from; from !== null; ) {
+      for (let from: Uint8Array | null = EVERYTHING.from; from !== null;) {
         signal.throwIfAborted()
         const { page, next } = await readPage(from)
         const difference = new PageDifference(page, filter, totals)
@@ -287,7 +287,7 @@ class PageDifference {
 
 /** Joins the views that follow each other in one buffer. A call to the hash costs more than hashing a small record. */
 function* joinAdjacent(views: readonly Uint8Array[]): Generator<Uint8Array> {
-  for (let next = 0; next < views.length; ) {
+  for (let next = 0; next < views.length;) {
     const { buffer, byteOffset } = views[next]!
     let end = byteOffset
     while (views[next]?.byteOffset === end && views[next]!.buffer === buffer) end += views[next++]!.length

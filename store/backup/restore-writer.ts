@@ -146,13 +146,7 @@ export class RestoreWriter {
 
   async #writeBatch(operations: readonly Operation[], signal: AbortSignal): Promise<void> {
     const { router } = this.#client.runner
-    const byPartition = new Map<number, Operation[]>()
-    for (const operation of operations) {
-      const partition = router.partitionOf(operation.key)
-      const list = byPartition.get(partition)
-      if (list === undefined) byPartition.set(partition, [operation])
-      else list.push(operation)
-    }
+    const byPartition = Map.groupBy(operations, ({ key }) => router.partitionOf(key))
     const load = Symbol('load')
     await inParallel([...byPartition], byPartition.size, signal, async ([partition, list], signal) => {
       const written = await this.#write(partition, list, load, signal)
@@ -172,7 +166,7 @@ export class RestoreWriter {
     const scope = this.#scope
     const options = { deadlineMs: this.#options.deadlineMs, signal }
     const marker = scope.kind === 'cluster' ? { restore: scope.epoch } : {}
-    for (let operations = all; ; ) {
+    for (let operations = all; ;) {
       if (scope.kind === 'range' && !scope.overwrite) operations = await this.#ifAbsent(operations, signal)
       if (operations.length === 0) return operations
       try {

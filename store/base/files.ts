@@ -82,7 +82,7 @@ export function rewriteFile(path: string): void {
   const descriptor = openSync(path, 'r+')
   try {
     const chunk = Buffer.allocUnsafe(REWRITE_CHUNK_BYTES)
-    for (let offset = 0, count; (count = readSync(descriptor, chunk, 0, chunk.length, offset)) > 0; )
+    for (let offset = 0, count; (count = readSync(descriptor, chunk, 0, chunk.length, offset)) > 0;)
       offset += writeSync(descriptor, chunk, 0, count, offset)
     fsyncSync(descriptor)
   } finally {

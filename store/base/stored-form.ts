@@ -30,7 +30,7 @@ export function refusePromise(data: unknown, role: Role): void {
 export function textForm(data: unknown, role: Role): string {
   const text = typeof data === 'string' ? data : convert(data, role)
   // UTF-8 has the same bytes for all unpaired surrogates.
-  if (isWellFormed(text)) return text
+  if (text.isWellFormed()) return text
   return refuseData(role, 'has an unpaired surrogate, which UTF-8 cannot store: call toWellFormed() on it first')
 }
 
@@ -50,6 +50,3 @@ function hasText(data: unknown, seen: Set<unknown>): boolean {
   if (!(Symbol.toPrimitive in data) && typeof data.toString !== 'function') return false
   return !PLACEHOLDER.test(String(data))
 }
-
-/** False if the text has an unpaired surrogate. */
-export const isWellFormed = (text: string): boolean => (text as string & { isWellFormed(): boolean }).isWellFormed()

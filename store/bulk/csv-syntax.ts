@@ -36,7 +36,7 @@ export interface SplitRow {
  */
 export function* splitRows(bytes: Buffer, start: number, dialect: Dialect, quoting: boolean): Generator<SplitRow> {
   // Batches start small, because the rows after a stray quotation mark are parsed in vain.
-  for (let [at, limit] = [start, 1]; at < bytes.length; ) {
+  for (let [at, limit] = [start, 1]; at < bytes.length;) {
     const { rows, error } = parseRows(bytes, at, dialect, quoting, limit)
     // Only the first row of a batch is read without its byte order mark.
     const bad = rows.findIndex(

@@ -102,7 +102,7 @@ class Splitter {
   }
 
   *read(text: string): Generator<Row> {
-    for (let at = 0; at < text.length; ) {
+    for (let at = 0; at < text.length;) {
       if (this.#depth === 0) {
         at = this.#kind === 'members' ? this.#readBetweenMembers(text, at) : this.#readBetweenObjects(text, at)
         continue

@@ -249,7 +249,7 @@ async function* startingWith<T>(first: T, rest: AsyncIterable<T>): AsyncGenerato
 
 async function headOf(chunks: AsyncIterator<Buffer>): Promise<Buffer> {
   const head: Buffer[] = []
-  for (let bytes = 0; bytes < HEAD_BYTES; ) {
+  for (let bytes = 0; bytes < HEAD_BYTES;) {
     const next = await chunks.next()
     if (next.done === true) break
     head.push(next.value)

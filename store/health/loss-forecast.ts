@@ -39,11 +39,8 @@ export function forecastLosses(
   const replicaBytes = replicaBytesOf(nodes) ?? 0
   const countOn = (store: StoreId): number => placement.partitionsOf(store).length
   const holders = placement.stores.filter(store => countOn(store) > 0)
-  const zones = new Map<string, StoreId[]>()
-  for (const store of holders) {
-    const zone = placement.zoneOf(store)
-    if (zone !== '') zones.set(zone, [...(zones.get(zone) ?? []), store])
-  }
+  const zones = Map.groupBy(holders, store => placement.zoneOf(store))
+  zones.delete('')
 
   /** The stores that lack room, if each has as many replicas as `countAfter` says. */
   const shortagesWith = (countAfter: (store: StoreId) => number): Omit<LossShortage, 'lost' | 'name'>[] =>

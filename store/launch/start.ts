@@ -34,7 +34,7 @@ import {
   type StartPlugins,
   type StorageHooks
 } from '../server/node/setup/plugins.ts'
-import { checkRuntime } from '../server/node/setup/runtime.ts'
+import { checkRuntime } from '../base/runtime.ts'
 import { type CoterieNode, SystemNode, type SystemNodeSetup } from './system-node.ts'
 import { parseListenAddress } from '../protocol/cluster/address.ts'
 import { CLIENT_HEAP_BYTES_MAX } from '../protocol/records/wire-limits.ts'
@@ -91,7 +91,7 @@ export async function startNode(options: NodeOptions, plugins: StartPlugins = {}
 /**
  * Creates a node without starting it, so that you can add event listeners before you call `start()`.
  * @throws {StoreError} STORE_INVALID_OPTIONS, also if the node would listen beyond loopback without a secret, mutual
- * TLS or `anonymous`; STORE_NOT_SUPPORTED on a Node.js before 20.8
+ * TLS or `anonymous`; STORE_NOT_SUPPORTED on a Node.js before 26.1
  * @throws {TransportError} TRANSPORT_ADDRESS_INVALID if `listen` is a wildcard that needs `advertise`
  */
 export function createNode(options: NodeOptions, plugins: NodePlugins = {}): CoterieNode {

@@ -110,7 +110,7 @@ export function decodeRecords(bytes: Uint8Array): BackupRecord[] | undefined {
   const { buffer, byteOffset, length } = bytes
   const records: BackupRecord[] = []
   try {
-    for (const reader = new ByteReader(bytes); reader.left > 0; ) {
+    for (const reader = new ByteReader(bytes); reader.left > 0;) {
       const start = reader.position
       const keyBytes = reader.varint()
       const valueBytes = reader.varint() - 1

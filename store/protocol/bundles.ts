@@ -160,7 +160,7 @@ function unpack(cluster: number, client: string, numbers: readonly number[], byt
   const { buffer, byteOffset, length } = bytes
   const writes: WriteRequest[] = []
   let position = 0
-  for (let index = 0; index < numbers.length; ) {
+  for (let index = 0; index < numbers.length;) {
     if (writes.length === BUNDLE_WRITES_MAX) return fail(`it has more than ${BUNDLE_WRITES_MAX} writes`)
     const request = natural(numbers[index++], 'a request number')
     const partition = numbers[index++]!

@@ -1,6 +1,5 @@
 /** Imports the user's module with the plugins, inside the node's thread. */
 import { messageOf, misspelledNameProblem } from '../../membership/base/index.ts'
-import { codeOf } from '../base/files.ts'
 import { importUserModule } from '../base/import-module.ts'
 import { exportsOf } from '../base/module-exports.ts'
 import type { NodeOptions } from '../server/node/setup/options.ts'
@@ -22,10 +21,9 @@ export async function loadPluginModule({ module: url, options, tls, hasLog }: Th
   const { fail } = optionChecks
   // A data URL can be long, and can contain a secret.
   const subject = url.startsWith('data:') ? 'the plugin module' : `the plugin module ${url}`
-  const namespace = await importUserModule(url).catch((cause: unknown) => {
-    const advice = codeOf(cause) === 'ERR_UNKNOWN_FILE_EXTENSION' ? '; name a JavaScript file, or install tsx' : ''
-    return fail(`${subject} cannot be loaded: ${messageOf(cause)}${advice}`, cause)
-  })
+  const namespace = await importUserModule(url).catch((cause: unknown) =>
+    fail(`${subject} cannot be loaded: ${messageOf(cause)}`, cause)
+  )
   const all = { ...namespace, ...(exportsOf(namespace) as object) }
   const known = Object.entries(all).filter(
     ([name, value]) => NAMES.includes(name) && value !== undefined && value !== null

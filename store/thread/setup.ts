@@ -18,8 +18,8 @@ export interface ThreadPlugins extends Pick<StartPlugins, 'log' | 'signal'> {
    * the options `seeds` and `secret`.
    *
    * The module shares no variables with your program, and must not start a node. A test runner's transforms and mocks
-   * do not apply to it, and TypeScript needs Node.js 22.18 or `tsx`. Code preloaded with `--import` or `--require` runs
-   * in the thread too, so it should check `isMainThread` before it opens a port.
+   * do not apply to it, so in a CommonJS package, name a TypeScript module `.mts`. Code preloaded with `--import` or
+   * `--require`, such as `tsx`, runs in the thread too, so it should check `isMainThread` before it opens a port.
    * @default none
    */
   readonly module?: URL | string | undefined

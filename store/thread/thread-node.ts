@@ -49,7 +49,7 @@ import { plainCopy, type ThreadPlugins, threadSetup } from './setup.ts'
 
 type SharedMember =
   ChangeMethod | 'address' | 'storeId' | 'connect' | 'waitFor' | 'readiness' | 'leave' | 'leaveOrClose' | 'close'
-type Events = Omit<NodeEvents, 'opened'>
+export type Events = Omit<NodeEvents, 'opened'>
 
 /**
  * A node that runs in a worker thread, as returned by `startNodeInThread`. It has the members and events of a

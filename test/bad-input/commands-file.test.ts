@@ -150,15 +150,6 @@ test.each([...bad.map(([name, file, , message]) => [name, file, message] as cons
   }
 )
 
-test('loads TypeScript if Node.js supports it, and gives advice otherwise', () => {
-  const { typescript = false } = process.features as { readonly typescript?: unknown }
-  expect(outcomes.get(TYPED)).toEqual(
-    typescript !== false
-      ? { names: ['a'] }
-      : {
-          error: 'UsageError',
-          message: expect.stringMatching(/Node\.js \S+ does not run TypeScript$/) as unknown,
-          next: expect.stringContaining('Node.js 22.18 or later') as unknown
-        }
-  )
+test('loads TypeScript', () => {
+  expect(outcomes.get(TYPED)).toEqual({ names: ['a'] })
 })

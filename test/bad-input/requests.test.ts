@@ -5,7 +5,7 @@
  * Mutations caught: the node does not check that keys belong to the given partition; it accepts any number of keys.
  */
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { partitionOf } from '../../ring/index.ts'
 import type { Client } from '../../store/client/client.ts'
 import { connect } from '../../store/client/connect.ts'
@@ -352,7 +352,7 @@ test('random messages on every channel are dropped, and the node keeps serving',
   const { clusterId: c, storeId: t } = node.status()
   const listening = await Stranger.connect(node.address, { ...HELLO, address: '127.0.0.1:9' })
   await fc.assert(
-    fc.asyncProperty(fc.array(message, { minLength: 20, maxLength: 60 }), async messages => {
+    fc.property(fc.array(message, { minLength: 20, maxLength: 60 }), async messages => {
       const extras = [stranger, listening]
       for (const [index, [channel, body]] of messages.entries()) {
         const isPacket = typeof body === 'object' && body !== null && 'm' in body

@@ -51,7 +51,7 @@ const options = {
   cwd: root,
   platform: 'node',
   external: id => !id.startsWith('.') && !isAbsolute(id),
-  transform: { target: 'es2023' },
+  transform: { target: 'es2025' },
   treeshake: { moduleSideEffects: false },
   write: false
 }

@@ -1,9 +1,8 @@
 /**
  * Builds a CommonJS copy of the package in `dist/commonjs/`, from the ES modules in `dist/`.
  *
- * It serves loaders that cannot `require()` an ES module: Node.js before 20.19 and 22.12, and Jest. Later releases of
- * Node.js apply the `module-sync` condition in the `exports` of package.json, so `import` and `require()` share one
- * copy.
+ * It serves Jest and Yarn's Plug'n'Play, which ignore the `module-sync` condition in the `exports` of package.json.
+ * Node.js applies that condition, so there `import` and `require()` share one copy.
  */
 import { readFileSync, rmSync } from 'node:fs'
 import { isAbsolute, join } from 'node:path'

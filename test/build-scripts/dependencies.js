@@ -19,14 +19,14 @@ export const isNested = process.env.COTERIE_SETUP_ROOT === root
 const INSTALL = 'npm ci --include=dev --include=optional --no-dry-run --loglevel=error --no-audit --no-fund'
 
 /**
- * Ends the process if the build tools do not run on this Node.js. npm would skip the bundler's executable without a
- * word, and the bundler would then advise deleting package-lock.json. A test compares these versions with that file.
+ * Ends the process if this Node.js is older than `engines` allows. npm only warns. It may also skip the bundler's
+ * executable, and the bundler would then advise deleting package-lock.json.
  */
 export function checkNodeVersion() {
   const [major, minor] = process.versions.node.split('.').map(Number)
-  if ((major === 20 && minor >= 19) || (major === 22 && minor >= 12) || major > 22) return
+  if (major > 26 || (major === 26 && minor >= 1)) return
   console.error(
-    `Building Coterie needs Node.js 20.19, 22.12 or later, but this is ${process.versions.node}. ` +
+    `Building Coterie needs Node.js 26.1 or later, but this is ${process.versions.node}. ` +
       'Upgrade Node.js, and run the same command again.'
   )
   process.exit(1)

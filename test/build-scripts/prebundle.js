@@ -8,7 +8,7 @@
  *
  * `#prom-client` always resolves to the file written here, since the package would add about 80 files to every import.
  *
- * So does `#exodus-bytes`, whose package is only an ES module and declares a later Node.js than Coterie needs.
+ * So does `#exodus-bytes`, of whose package Coterie needs one function.
  *
  * The stand-in's script needs no other file, so that a process can keep its text and run it again.
  */
@@ -74,7 +74,7 @@ for (const [name, entry] of Object.entries(ENTRIES)) {
 await bundle('stand-in.cjs', {
   input: 'membership/detection/stand-in/worker.ts',
   platform: 'node',
-  transform: { target: 'es2023' },
+  transform: { target: 'es2025' },
   // A worker evaluates text in the global scope, where the script's names could hide those of Node.js.
   output: { format: 'cjs', intro: "(() => {\n'use strict'", outro: '})()' }
 })

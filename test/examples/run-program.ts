@@ -2,10 +2,9 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readdirSync } from 'node:fs'
-import { mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
+import { cp, mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { dirname, join, resolve } from 'node:path'
-import { pathToFileURL } from 'node:url'
+import { join, resolve } from 'node:path'
 
 export interface Run {
   readonly code: number | null
@@ -47,24 +46,10 @@ interface Setup {
 /** How often a run checks whether it is time for Ctrl-C. */
 const POLL_MS = 10
 
-/** Makes Node.js 20 load `.ts` files as modules, as later versions do. Their types are removed in advance. */
-const LOADER = `import { register } from 'node:module'
-export const load = (url, context, next) => next(url, url.endsWith('.ts') ? { ...context, format: 'module' } : context)
-if (!process.features.typescript && !import.meta.url.endsWith('?hooks')) register(import.meta.url + '?hooks')
-`
-
 /** Copies the examples into an empty directory, as the TypeScript files of a project that has installed Coterie. */
 export async function copyExamples(project: string): Promise<void> {
-  const { default: ts } = await import('typescript')
-  const compilerOptions = { target: ts.ScriptTarget.ESNext, verbatimModuleSyntax: true }
-  for (const name of await readdir('examples', { recursive: true })) {
-    if (!name.endsWith('.ts')) continue
-    const { outputText } = ts.transpileModule(await readFile(join('examples', name), 'utf8'), { compilerOptions })
-    await mkdir(dirname(join(project, name)), { recursive: true })
-    await writeFile(join(project, name), outputText)
-  }
+  await cp('examples', project, { recursive: true })
   await writeFile(join(project, 'package.json'), '{ "type": "module" }')
-  await writeFile(join(project, 'loader.mjs'), LOADER)
   await mkdir(join(project, 'node_modules'))
   await symlink(resolve('.'), join(project, 'node_modules/coterie'))
   // RocksDB is optional, and its link may dangle.
@@ -81,10 +66,7 @@ export const runProgram = (program: string, args: readonly string[] = [], drive?
 
 /** Runs a file of a project that `copyExamples` has made. */
 export const runCopy = (project: string, program: string, args: readonly string[] = [], drive?: Drive): Promise<Run> =>
-  runNode([join(project, program), ...args], {
-    variables: { NODE_OPTIONS: `--import ${pathToFileURL(join(project, 'loader.mjs')).href}` },
-    drive
-  })
+  runNode([join(project, program), ...args], { drive })
 
 export async function runNode(args: readonly string[], setup: Setup = {}): Promise<Run> {
   const { variables, drive = () => {}, openFiles, ctrlC } = setup

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the package as users do, with the manual's own commands and the newest npm, pnpm and Yarn, and uses it
-# outside the checkout. npm's install of the tarball runs on the current Node.js, on Bun and on Deno. The other installs
-# run on the newest Node.js that npm offers. The package is built twice: for the tarball, and for the git URL.
+# outside the checkout. npm's install of the tarball also runs on Bun and on Deno. The package is built twice: for the
+# tarball, and for the git URL.
 #
 # The package comes from a fresh clone, so it contains only committed changes.
 set -euo pipefail
@@ -22,7 +22,7 @@ install () { npm install "${quiet[@]}" "$@" > /dev/null; }
 project () { mkdir -p "$1" && cd "$1" && printf '{ "private": true, "type": "module" }\n' > package.json; }
 step () { echo "== [${SECONDS} s] $*"; }
 
-# Runs a command with the newest releases of Node.js and of the package managers.
+# Runs a command with the newest releases of the package managers.
 newest () { PATH="$work/newest/node_modules/.bin:$PATH" "$@"; }
 
 # Runs the command of a page of the manual that starts with the given words. Only its placeholders are replaced.
@@ -61,10 +61,9 @@ check_basics () {
 git clone --quiet "$root" "$clone"
 mkdir "$tools"
 
-step 'installing the newest Node.js, npm, pnpm and Yarn'
+step 'installing the newest npm, pnpm and Yarn'
 project "$work/newest"
-npm install --silent --no-audit --no-fund --ignore-scripts "node-$(node -p 'process.platform + "-" + process.arch')@latest" \
-  npm@latest pnpm@latest @yarnpkg/cli-dist@latest
+npm install --silent --no-audit --no-fund --ignore-scripts npm@latest pnpm@latest @yarnpkg/cli-dist@latest
 # pnpm and Yarn use npm's registry, and keep their caches here.
 registry=$(npm config get registry)
 export pnpm_config_registry=$registry pnpm_config_store_dir=$work/pnpm-store
@@ -87,9 +86,9 @@ tarball=$(echo "$clone"/coterie-*.tgz)
 step "with pnpm $(newest pnpm --version)"
 project "$work/pnpm"
 as_documented "$manual" 'pnpm add'
-newest check_readme node
+check_readme node
 newest pnpm exec coterie --help > /dev/null
-newest node query.mjs
+node query.mjs
 
 step "with Yarn $(newest yarn --version), in its default mode"
 project "$work/yarn"
@@ -101,7 +100,7 @@ newest yarn node require.cjs
 newest yarn node query.mjs
 for name in cli files missing-engines; do newest yarn node --test-reporter spec "$name.test.mjs"; done
 
-step "from the tarball alone, on Node.js $(node --version)"
+step 'from the tarball alone'
 project "$work/alone"
 as_documented "$manual" 'npm install /'
 check_basics
@@ -114,7 +113,7 @@ step 'the newest TypeScript, strict, without skipLibCheck'
 # The manual states these versions.
 step 'the oldest TypeScript, Bun and Deno'
 project "$work/others"
-install --ignore-scripts "$tarball" typescript@5.4 @types/node@20 bun@1.5 deno@2.9
+install --ignore-scripts "$tarball" typescript@5.6 bun@1.5 deno@2.9
 cp "$here"/user/* .
 node_modules/.bin/tsc -p tsconfig.json
 node --test-reporter spec runtimes.test.mjs
@@ -145,7 +144,7 @@ node --test built/*.js
 
 wait "$git_install"
 PATH="$work/newest/node_modules/.bin:$PATH"
-step "from a git URL, on Node.js $(node --version)"
+step 'from a git URL'
 cd "$work/git"
 # The files are the same, so the checks with other packages need no second run.
 diff -r "$work/alone/node_modules/coterie" node_modules/coterie

@@ -8,7 +8,7 @@
  */
 import { X509Certificate } from 'node:crypto'
 import { once } from 'node:events'
-import { Duplex, PassThrough } from 'node:stream'
+import { duplexPair, PassThrough } from 'node:stream'
 import { connect, createSecureContext, type DetailedPeerCertificate, TLSSocket } from 'node:tls'
 import { warningTime } from '../../base/expiry.ts'
 import type { TransportTls } from './options.ts'
@@ -115,11 +115,10 @@ export async function hiddenIssuers(options: TransportTls): Promise<X509Certific
 }
 
 async function issuersInHandshake({ cert, key, pfx, passphrase, ca }: TransportTls): Promise<X509Certificate[]> {
-  const [there, back] = [new PassThrough(), new PassThrough()]
-  const end = (readable: PassThrough, writable: PassThrough): Duplex => Duplex.from({ readable, writable })
+  const [serverEnd, clientEnd] = duplexPair()
   const secureContext = createSecureContext({ cert, key, pfx, passphrase })
-  const server = new TLSSocket(end(there, back), { isServer: true, secureContext })
-  const client = connect({ socket: end(back, there), ca, rejectUnauthorized: false })
+  const server = new TLSSocket(serverEnd, { isServer: true, secureContext })
+  const client = connect({ socket: clientEnd, ca, rejectUnauthorized: false })
   // Destroying one side also fails the other, after the outcome is known.
   server.on('error', error => client.destroy(error))
   client.on('error', () => server.destroy())

@@ -29,7 +29,7 @@ const isText = (bytes: Buffer): boolean => Buffer.from(bytes.toString('utf8'), '
 /** Decodes UTF-8, escaping control characters and writing each invalid byte in the form `\xff`. */
 function decode(bytes: Buffer): string {
   const parts: string[] = []
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const character = bytes.subarray(at, at + lengthOf(bytes[at]!))
     if (isText(character)) {
       parts.push(character.toString('utf8').replace(CONTROLS, escapeCharacter))

@@ -79,22 +79,16 @@ function locationOf({ stack = '' }: Error): string | undefined {
 }
 
 /** Turns an import failure into a `UsageError` with advice. */
-function loadError(file: string, { option, contents }: ModuleKind, error: unknown): UsageError {
+function loadError(file: string, { contents }: ModuleKind, error: unknown): UsageError {
   const message = error instanceof Error ? error.message : String(error)
   const fail = (problem: string, next: string): UsageError =>
     new UsageError(`cannot load the ${contents} in ${file}: ${problem}`, next)
   const [, extension] = /^Unknown file extension "(.*?)"/.exec(message) ?? []
-  if (extension !== undefined) {
-    return /^\.[cm]?ts$/.test(extension)
-      ? fail(
-          `Node.js ${process.versions.node} does not run TypeScript`,
-          `use Node.js 22.18 or later, or compile the module to JavaScript (for example with npx tsc) and pass the output to --${option}`
-        )
-      : fail(
-          `Node.js cannot import files that end in '${extension}'`,
-          `put the ${contents} in a .mjs, .cjs or .js file`
-        )
-  }
+  if (extension !== undefined)
+    return fail(
+      `Node.js cannot import files that end in '${extension}'`,
+      `put the ${contents} in a .mjs, .cjs, .js or .ts file`
+    )
   if (!(error instanceof Error)) return fail(`it threw ${message}`, FIX_MODULE)
   const place = locationOf(error)
   if (!(error instanceof SyntaxError)) {

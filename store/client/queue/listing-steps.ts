@@ -27,7 +27,7 @@ export class ListingSteps {
     window: RequestWindow,
     read: (ids: readonly string[], bytesMax: number | undefined) => Promise<Found>
   ): AsyncGenerator<[ids: readonly string[], found: Found], void> {
-    for (let from = 0; from < ids.length; ) {
+    for (let from = 0; from < ids.length;) {
       const step = ids.slice(from, from + this.#count)
       const bytesMax = Math.min(STEP_BYTES_MAX, window.shareBytes)
       let found: Found

@@ -110,7 +110,7 @@ export class Remover {
 
   /** Ends the leases that have expired by now. The first command also checks the permission to write. */
   async #endExpiredLeases(prefix: string): Promise<void> {
-    for (let until = Infinity; ; ) {
+    for (let until = Infinity; ;) {
       await this.#run(prefix, { kind: 'expire' })
       const { head, now } = await new ShardReader(this.#runner, prefix, this.#options, this.#window).state(0)
       until = Math.min(until, now)

@@ -114,7 +114,7 @@ class Clearing implements RangeWrite {
 
   async #readRound(): Promise<Round> {
     const round: Round = new Map()
-    for (let [count, bytes] = [0, 0]; this.#left > 0 && count < ROUND.keys && bytes < ROUND.bytes; ) {
+    for (let [count, bytes] = [0, 0]; this.#left > 0 && count < ROUND.keys && bytes < ROUND.bytes;) {
       const items = await this.#scan.take(Math.min(WRITE_KEYS_MAX, this.#left))
       this.#permission ??= Promise.resolve()
       const keys = this.#unclaimed(items.map(([key]) => key))
@@ -228,7 +228,7 @@ class Clearing implements RangeWrite {
     const inRounds = this.isLimited ? [...ahead, ...behind] : behind
     for (const partition of this.#addTo(new Map(), inRounds).keys()) await this.#sent.get(partition)?.write
     if (existing.length > 0 && runner.hasToken) await (this.#permission ??= this.#askPermission(existing[0]!))
-    for (const round = this.#addTo(new Map(), existing); round.size > 0; ) await this.#deleteNext(round, false)
+    for (const round = this.#addTo(new Map(), existing); round.size > 0;) await this.#deleteNext(round, false)
   }
 
   /** A clear that is refused must delete nothing, but the scan may be waiting for other partitions than this key's. */

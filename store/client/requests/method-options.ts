@@ -20,7 +20,6 @@ import {
   optionTables,
   rangeLimit
 } from '../../base/option-table.ts'
-import { isWellFormed } from '../../base/stored-form.ts'
 import { optionChecks } from '../../base/validation.ts'
 import { WIRE_LIMITS } from '../../protocol/records/wire-limits.ts'
 import { fenceOf } from './lock-fence.ts'
@@ -54,7 +53,7 @@ const sublevel: OptionRule = value =>
 /** An undefined tag would widen a query to all partitions. */
 const tag: OptionRule = value =>
   value instanceof Uint8Array ||
-  (typeof value === 'string' && isWellFormed(value)) ||
+  (typeof value === 'string' && value.isWellFormed()) ||
   fail(`the option tag must be text or bytes, not ${describeValue(value)}: leave it out to query all partitions`)
 
 const ttlMs: OptionRule = optional((value, name) => integer(value, name, 1, WIRE_LIMITS.ttlMsMax))

@@ -54,7 +54,7 @@ export async function* recordPages(
     }
     return (await runner.perform({ kind: 'scan', scan }, partition, start.length, options)).page
   }
-  for (let last: Pick<Page, 'next' | 'nextBytes'> = { next: from }; last.next !== null; ) {
+  for (let last: Pick<Page, 'next' | 'nextBytes'> = { next: from }; last.next !== null;) {
     const start = last.next
     const bytesMax = Math.min(PAGE_BYTES_MAX, Math.max(window.shareBytes, last.nextBytes ?? 0))
     const page = await window.send(

@@ -214,7 +214,7 @@ export async function readMany(
   await Promise.all(
     groups.map(async ({ partition, items, places, bytes }) => {
       // A response has as many values as fit, and at least one. Request the rest again.
-      for (let from = 0; from < items.length; ) {
+      for (let from = 0; from < items.length;) {
         const read = readOf(from === 0 ? items : items.slice(from), options)
         const call = from === 0 ? options : { ...options, deadlineMs: remainingMs() }
         const response = await runner.perform(read, partition, bytes, call)

@@ -84,14 +84,7 @@ export class PinSet {
 
   /** Groups items by the pin that has their partition, and keeps their order. */
   groupByPin<Item>(items: Iterable<Item>, partitionOf: (item: Item) => number): Map<RemotePin, Item[]> {
-    const groups = new Map<RemotePin, Item[]>()
-    for (const item of items) {
-      const pin = this.pinOf(partitionOf(item))
-      const group = groups.get(pin)
-      if (group === undefined) groups.set(pin, [item])
-      else group.push(item)
-    }
-    return groups
+    return Map.groupBy(items, item => this.pinOf(partitionOf(item)))
   }
 
   /** @throws {StoreError} SNAPSHOT_LOST; the errors of any call */

@@ -76,7 +76,7 @@ export async function readFromSnapshot(
   const groups = pins.groupByPin(visible, place => runner.router.partitionOf(keys[place]!))
   await Promise.all(
     Array.from(groups, async ([pin, places]) => {
-      for (let from = 0; from < places.length; ) {
+      for (let from = 0; from < places.length;) {
         const wanted = places.slice(from, from + CLIENT_LIMITS.keysPerRequestMax).map(place => keys[place]!)
         const body = { kind: 'snapshotRead', pin: pin.pin, keys: wanted, ...keysOnly } as const
         const response = await pins.read('values', pin, body, { deadlineMs: remainingMs(), signal })

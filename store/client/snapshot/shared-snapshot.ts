@@ -21,8 +21,7 @@ export class SharedSnapshot implements SnapshotSource {
   pins: PinSet | undefined
   readonly #barrier: Barrier
   readonly #failing = new AbortController()
-  #resolve!: (pins: PinSet) => void
-  #reject!: (error: unknown) => void
+  readonly #taking = Promise.withResolvers<PinSet>()
   #isStarted = false
   #users = 0
   #remainingMs = (): number => 1
@@ -31,10 +30,7 @@ export class SharedSnapshot implements SnapshotSource {
   constructor(runner: Runner, tag: Uint8Array | undefined, previous: SharedSnapshot | undefined) {
     this.runner = runner
     this.tag = tag
-    this.taken = new Promise((resolve, reject) => {
-      this.#resolve = resolve
-      this.#reject = reject
-    })
+    this.taken = this.#taking.promise
     // The reads of the snapshot report the error.
     this.settled = Promise.allSettled([this.taken])
     this.#barrier = {
@@ -73,13 +69,13 @@ export class SharedSnapshot implements SnapshotSource {
     // The writes that waited have been sent, so the pins may have them.
     if (signal.aborted) return await pins.close()
     this.pins = pins
-    this.#resolve(pins)
+    this.#taking.resolve(pins)
     this.runner.writes.remove(this.#barrier)
   }
 
   #fail(error: unknown): void {
     this.#failing.abort()
-    this.#reject(error)
+    this.#taking.reject(error)
     this.runner.writes.remove(this.#barrier)
   }
 }

@@ -115,7 +115,7 @@ export class RetryLoop<T> {
     let run: TransactionRun
     let outcome: Outcome<T> | undefined
     try {
-      for (let failed: FailedRun | undefined; ; ) {
+      for (let failed: FailedRun | undefined; ;) {
         if (failed?.writes.length === 0) reserver.release()
         else if (failed !== undefined) await reserver.reserve([...failed.checks, ...failed.writes], failed.ms, options)
         run = this.#newRun(options)

@@ -221,7 +221,7 @@ export class SyncSource implements WatchSource {
     const to = prefixEnd(scope.prefix)
     await this.#deliver(['reset'])
     let limit = CHUNK_ENTRIES_MAX
-    for (let from: Uint8Array | null = scope.prefix; from !== null && isBelow(from, to); ) {
+    for (let from: Uint8Array | null = scope.prefix; from !== null && isBelow(from, to);) {
       const release = await reserve?.(windowBytes + WIRE_LIMITS.valueBytesMax)
       try {
         // After a key of the maximum length, `from` is one byte too long for an iterator.

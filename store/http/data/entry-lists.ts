@@ -65,7 +65,7 @@ export async function scanPage(
   const iterator = client.iterator(options)
   try {
     // `next` would begin with a short round, as if the caller might stop early.
-    for (let items; (items = await iterator.nextv(limit + 1)).length > 0; )
+    for (let items; (items = await iterator.nextv(limit + 1)).length > 0;)
       for (const [key, value, ttlMs] of items as ScanItem[]) {
         if (entries.length === limit) return unfinished()
         entries.push({ key, value: value!, ttlMs })

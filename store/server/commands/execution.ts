@@ -66,8 +66,7 @@ export class Execution {
   readonly #deadline: number
   readonly #cancelTimeout: CancelTimer
   #cancelDrain: CancelTimer | undefined
-  #resolve!: (outcome: Outcome) => void
-  #reject!: (reason: unknown) => void
+  readonly #outcome = Promise.withResolvers<Outcome>()
   /** The encoded result, once the function has returned. */
   #result: Uint8Array | undefined
   /** True once the function has returned or thrown. */
@@ -81,10 +80,7 @@ export class Execution {
   constructor(components: ExecutionComponents, options: ExecutionOptions) {
     this.#components = components
     this.#options = options
-    this.outcome = new Promise((resolve, reject) => {
-      this.#resolve = resolve
-      this.#reject = reject
-    })
+    this.outcome = this.#outcome.promise
     this.#deadline = components.clock.now() + options.timeoutMs
     this.#cancelTimeout = components.clock.setTimer(options.timeoutMs, () => {
       this.#timeOut()
@@ -146,7 +142,7 @@ export class Execution {
 
   /** Ends the execution and rejects `outcome`. */
   interrupt(reason: Error): void {
-    if (this.#end(reason)) this.#reject(reason)
+    if (this.#end(reason)) this.#outcome.reject(reason)
   }
 
   /** Ends the execution and leaves `outcome` pending. */
@@ -218,13 +214,13 @@ export class Execution {
   }
 
   #succeed(): void {
-    if (this.#end()) this.#resolve({ outcome: this.#result!, failed: false })
+    if (this.#end()) this.#outcome.resolve({ outcome: this.#result!, failed: false })
   }
 
   #fail(error: unknown): void {
     if (this.#isEnded) return
     // Resolve first, so that there is an outcome even if the watchdog interrupts this method.
-    this.#resolve({ outcome: encodeFailure(error), failed: true })
+    this.#outcome.resolve({ outcome: encodeFailure(error), failed: true })
     this.#end()
   }
 

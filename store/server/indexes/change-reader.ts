@@ -86,7 +86,7 @@ export class ChangeReader {
     }
     const [stored = []] = onDisk.length === 0 ? [] : await this.#reader.fetch([wanted])
     const changes: Change[] = []
-    for (let next = 0, bytes = 0; changes.length < keys.length && bytes < READ_BYTES; ) {
+    for (let next = 0, bytes = 0; changes.length < keys.length && bytes < READ_BYTES;) {
       const found = unapplied[changes.length] ?? stored[next++]
       if (found === undefined) break
       const value = found?.value ?? null

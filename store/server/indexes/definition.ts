@@ -6,7 +6,6 @@
 import { isAbsolute } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { describeValue, misspelledNameProblem } from '../../../membership/base/index.ts'
-import { isWellFormed } from '../../base/stored-form.ts'
 import { optionChecks } from '../../base/validation.ts'
 import { INDEX_NAME_RULE, isIndexName } from '../../protocol/index-messages.ts'
 import { WIRE_LIMITS } from '../../protocol/records/wire-limits.ts'
@@ -86,7 +85,7 @@ export function checkDefinition(given: unknown, what: string): IndexDefinition {
   const { prefix, version, parse, open } = members
   const misspelling = misspelledNameProblem(members, DEFINITION_NAMES, '')
   if (misspelling !== undefined) fail(`${what} has a misspelled name: ${misspelling}`)
-  if (typeof prefix !== 'string' || !isWellFormed(prefix) || Buffer.byteLength(prefix) > WIRE_LIMITS.keyBytesMax)
+  if (typeof prefix !== 'string' || !prefix.isWellFormed() || Buffer.byteLength(prefix) > WIRE_LIMITS.keyBytesMax)
     fail(`the prefix of ${what} must be the text that its keys begin with, not ${describeValue(prefix)}`)
   if (version !== undefined) integer(version, `the version of ${what}`, 0, Number.MAX_SAFE_INTEGER)
   if (parse !== undefined) callable(parse, `parse of ${what}`, 'takes a value and its key')

@@ -165,7 +165,7 @@ export class IndexRunner {
   async #supervise(ending: AbortSignal): Promise<void> {
     const { environment, name } = this.#components
     const { clock } = environment
-    for (let crashes = 0; !ending.aborted && !this.#isStopped; ) {
+    for (let crashes = 0; !ending.aborted && !this.#isStopped;) {
       const startedAt = clock.now()
       const { error, phase, hasCaughtUp } = await this.#runOnce(ending)
       if (ending.aborted) break
@@ -248,7 +248,7 @@ export class IndexRunner {
   /** Returns true if queries are left that it had no time for. */
   async #answerQueries(run: Run, runtime: IndexRuntime, feed: Feed): Promise<boolean> {
     const { clock } = this.#components.environment
-    for (const endsAt = clock.now() + BATCH_MS; clock.now() <= endsAt && !run.ending.signal.aborted; ) {
+    for (const endsAt = clock.now() + BATCH_MS; clock.now() <= endsAt && !run.ending.signal.aborted;) {
       const due = this.#queries.take(clock.now(), partition => feed.partition(partition))
       if (due === undefined) return false
       run.phase = 'query'

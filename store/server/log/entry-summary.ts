@@ -172,7 +172,7 @@ export function readSummaries(block: Uint8Array, first: number): EntrySummary[] 
   const bytes = asBuffer(block)
   const summaries: EntrySummary[] = []
   let ballot: Ballot | undefined
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const flags = bytes[at++]!
     if ((flags & HAS_BALLOT) !== 0) [ballot, at] = [readBallot(bytes, at), ballotEnd(bytes, at)]
     const start = at + FIELDS_BYTES

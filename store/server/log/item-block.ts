@@ -104,7 +104,7 @@ export class ItemCursor {
 /** Keys and values are views of the block. @throws {StoreError} STORE_INVALID_MESSAGE */
 export function unpackItems(block: Uint8Array): Item[] {
   const items: Item[] = []
-  for (const cursor = new ItemCursor(block); cursor.next(); ) {
+  for (const cursor = new ItemCursor(block); cursor.next();) {
     const { keyStart, valueStart, end, seq, expires } = cursor
     const item = { key: block.subarray(keyStart, valueStart), value: block.subarray(valueStart, end), seq }
     items.push(expires === undefined ? item : { ...item, expires })

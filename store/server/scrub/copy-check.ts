@@ -40,7 +40,7 @@ export async function checkCopies(
     const read = { kind: 'read', partition, generation, upTo, commit: latest.start, skipsValues: true } as const
     const parts: ReplicaPage[] = []
     // With the keys that were inserted during the transfer, the range may take several pages.
-    for (let after = from; ; ) {
+    for (let after = from; ;) {
       const response = await pages.request(witness, { ...read, after })
       const { changed } = latest
       if (leader.ended || changed === undefined || response.kind !== 'page') return 'unknown'

@@ -166,7 +166,7 @@ export class Collector {
     } = this.#components
     const steps: Candidate[][] = [[]]
     let stepBytes = 0
-    for (let offset = 0; offset < bytes.length; ) {
+    for (let offset = 0; offset < bytes.length;) {
       const frame = frameAt(bytes, { salt, segment, offset })
       if (frame === undefined) break
       /** Both `key` and `value` are views of `bytes`. */
@@ -188,7 +188,7 @@ export class Collector {
             if (change.kind === 'put') found(partition, dataId, change.key, change.value)
         },
         items: (partition, dataId, block) => {
-          for (const item = new ItemCursor(block); item.next(); ) {
+          for (const item = new ItemCursor(block); item.next();) {
             const { keyStart, valueStart, end } = item
             found(partition, dataId, block.subarray(keyStart, valueStart), block.subarray(valueStart, end))
           }

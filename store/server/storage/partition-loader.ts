@@ -135,7 +135,7 @@ const KEYS_PER_READ = Object.freeze({ few: 16, many: 256 })
 export async function* replicaRecordsIn(database: Database): AsyncGenerator<ReplicaRecords> {
   for (const kind of ['log', 'data', 'expiry'] as const) {
     const { gte, lt } = KINDS[kind]
-    for (let from = gte, limit: number = KEYS_PER_READ.few; ; ) {
+    for (let from = gte, limit: number = KEYS_PER_READ.few; ;) {
       const keys = await database.keys<Uint8Array>({ gte: from, lt, limit, keyEncoding: 'view' }).all()
       if (keys.length === 0) break
       let replicas = 0

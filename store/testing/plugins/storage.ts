@@ -68,7 +68,7 @@ async function readEveryWay(database: Database, range: object, pageSize: number)
   const [single, paged]: [Uint8Array, Uint8Array][][] = [[], []]
   for await (const entry of iterate()) single!.push(entry)
   const pages = iterate({ highWaterMarkBytes: 1, fillCache: false })
-  for (let page; paged!.length <= single!.length && (page = await pages.nextv(pageSize)).length > 0; )
+  for (let page; paged!.length <= single!.length && (page = await pages.nextv(pageSize)).length > 0;)
     paged!.push(...page)
   await pages.close()
   return {

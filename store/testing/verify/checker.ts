@@ -109,7 +109,7 @@ function minimize(history: readonly HistoryOperation[]): HistoryOperation[] {
   }
   let kept = sorted
   for (let size = Math.ceil(kept.length / 2); size >= 1; size = size === 1 ? 0 : Math.ceil(size / 2)) {
-    for (let at = 0; at < kept.length; ) {
+    for (let at = 0; at < kept.length;) {
       const fewer = withSeenWrites([...kept.slice(0, at), ...kept.slice(at + size)])
       if (fewer.length < kept.length && !isLinearizable(fewer)) kept = fewer
       else at += size

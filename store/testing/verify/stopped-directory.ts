@@ -96,7 +96,7 @@ export class StoppedDirectory {
    */
   async data(partition: number, dataId: number): Promise<Map<string, StoredValue>> {
     const data = new Map<string, StoredValue>()
-    for (let after: Uint8Array | null = null; ; ) {
+    for (let after: Uint8Array | null = null; ;) {
       const { items, done } = await this.#engine.reader.chunk(partition, dataId, {
         after,
         bytesMax: REPLICATION_DEFAULTS.chunkBytes

@@ -106,7 +106,7 @@ export class WorkerWorkload {
     const { progress } = this.#components
     const random = new SeededRandom(this.#seed).fork('worker faults')
     const wait = async (ms: number): Promise<void> => {
-      for (const end = machineNow() + ms; machineNow() < end && !isDone(); ) await sleep(THINK_MS)
+      for (const end = machineNow() + ms; machineNow() < end && !isDone();) await sleep(THINK_MS)
     }
     const tokenOf = ({ events }: WorkerProcess): number => eventsOf(events, 'granted').at(-1)?.token ?? 0
     for (;;) {

@@ -59,7 +59,7 @@ export async function untilBalanced(
 ): Promise<NodeStatus[]> {
   let state: unknown
   let busy: NodeStatus | undefined
-  for (const deadlineMs = performance.now() + timeoutMs; performance.now() < deadlineMs; ) {
+  for (const deadlineMs = performance.now() + timeoutMs; performance.now() < deadlineMs;) {
     await delay(Math.max(POLL_MS.min, Math.min(POLL_MS.max, (busy?.transfers.leftMs ?? 0) / POLLS_UNTIL_END)))
     const ended = nodes.map(index => cluster.node(index)).find(node => node.exited)
     if (ended !== undefined) throw new Error(`a node exited during the rebalance: ${ended.errors}`)

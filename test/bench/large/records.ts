@@ -51,7 +51,7 @@ export function zipfian(count: number): () => number {
   return () => {
     const target = Math.random() * total
     let first = 0
-    for (let last = count - 1; first < last; ) {
+    for (let last = count - 1; first < last;) {
       const middle = (first + last) >>> 1
       if (cumulative[middle]! >= target) last = middle
       else first = middle + 1

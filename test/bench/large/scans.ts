@@ -71,7 +71,7 @@ function coterieSystem({ client, pids }: CoterieSubject): System {
     async scanAll() {
       const iterator = client.iterator({ prefix: 'user' })
       let count = 0
-      for (let entries; (entries = await iterator.nextv(BATCH_RECORDS)).length > 0; ) count += entries.length
+      for (let entries; (entries = await iterator.nextv(BATCH_RECORDS)).length > 0;) count += entries.length
       await iterator.close()
       return count
     }

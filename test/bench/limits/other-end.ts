@@ -7,16 +7,12 @@ export interface OtherEnd<Where> {
   stop(): void
 }
 
-/**
- * Always runs the built program, because tests run from source and Node.js 20 cannot execute TypeScript.
- * @throws {Error} if the process exits before it is ready
- */
+/** @throws {Error} if the process exits before it is ready */
 export async function startOtherEnd<Where>(
   program: 'level-sender-process',
   args: readonly string[] = []
 ): Promise<OtherEnd<Where>> {
-  const folder = import.meta.url.endsWith('.ts') ? '../../../dist/test/bench/limits' : '.'
-  const child: ChildProcess = fork(new URL(`${folder}/${program}.js`, import.meta.url), args)
+  const child: ChildProcess = fork(new URL(`./${program}${import.meta.url.slice(-3)}`, import.meta.url), args)
   const where = await new Promise<Where>((resolve, reject) => {
     child.once('message', message => {
       resolve(message as Where)

@@ -47,7 +47,7 @@ class Subject {
   }
 
   async fill(queue: string, jobs: number): Promise<void> {
-    for (let waiting; (waiting = this.#waiting.get(queue) ?? 0) < jobs; ) {
+    for (let waiting; (waiting = this.#waiting.get(queue) ?? 0) < jobs;) {
       const count = Math.min(ADDED_AT_ONCE, Math.ceil(jobs - waiting))
       await this.system.addMany(queue, count)
       this.#waiting.set(queue, waiting + count)
@@ -141,7 +141,7 @@ class Subject {
       await operation()
       samples.push(performance.now() - before)
     }
-    for (const endsAt = performance.now() + 2 * this.#windowMs; performance.now() < endsAt; ) {
+    for (const endsAt = performance.now() + 2 * this.#windowMs; performance.now() < endsAt;) {
       await time(puts, () => this.system.put('latency'))
       await time(starts, () =>
         Promise.all([new Promise<void>(resolve => (started = resolve)), this.system.add('idle')])

@@ -70,7 +70,7 @@ async function traffic(
 ): Promise<{ written: number; longestGapMs: number }> {
   let written = 0
   let longestGapMs = 0
-  for (let last = performance.now(); !signal.aborted; ) {
+  for (let last = performance.now(); !signal.aborted;) {
     const key = `during-${written % 1000}`
     await client.put(key, Buffer.from(String(written)))
     const found = await client.get(key)

@@ -3,7 +3,6 @@
 import { type StartableDetector, startNode } from 'coterie'
 import type { DetectorFactory } from 'coterie/membership'
 import assert from 'node:assert/strict'
-import type { StatsFs } from 'node:fs'
 import { statfs } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -70,8 +69,7 @@ function diskWatch(freeBytes: () => Promise<number>, neededBytes = 1e6): Startab
 
 test('a node with a full disk is removed', async () => {
   const room = async (): Promise<number> => {
-    // The unit is `frsize`, which only recent releases of Node.js return. On virtiofs, `bsize` is much larger.
-    const { bavail, bsize, frsize = bsize }: StatsFs & { frsize?: number } = await statfs('.')
+    const { bavail, frsize } = await statfs('.')
     return bavail * frsize
   }
   let left = 1e9

@@ -29,7 +29,7 @@ const BUNDLERS = {
     const stats = await promisify(webpack)({
       entry: input,
       externals,
-      target: 'node20',
+      target: 'node26',
       mode: 'production',
       // Minifying takes ten times as long as bundling.
       optimization: { minimize: false },
@@ -149,9 +149,6 @@ for (const format of ['esm', 'cjs']) {
     const body = format === 'cjs' ? `\nrequire('level')${NODE_BODY}` : NODE_BODY
     const [input, file] = save('nft', format, 'coterie', NODE_NAMES, body)
     for (const path of (await nodeFileTrace([input])).fileList) cpSync(path, join(dirname(file), path))
-    // The flag selects the CommonJS copy, which is all that nft traces for require() on Node.js 20.
-    await expectOutput(join(dirname(file), 'programs', basename(input)), NODE_OUTPUT, [
-      '--no-experimental-require-module'
-    ])
+    await expectOutput(join(dirname(file), 'programs', basename(input)), NODE_OUTPUT)
   })
 }

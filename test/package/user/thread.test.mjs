@@ -22,10 +22,12 @@ ${ending}`
 
 const FILES = {
   'plugins.mjs': PLUGINS,
-  'plugins.ts': `export const unused: number = 1\n${PLUGINS}`,
+  // Only tsx compiles an enum.
+  'plugins.ts': `export enum Unused { one }\n${PLUGINS}`,
+  'plugins.mts': `export const unused: number = 1\n${PLUGINS}`,
   'app.mjs': program('plugins.mjs'),
   'app.ts': program('plugins.ts'),
-  'app.spec.ts': program('plugins.ts', "test('runs', main, 120_000)")
+  'app.spec.ts': program('plugins.mts', "test('runs', main, 120_000)")
 }
 
 const CASES = [

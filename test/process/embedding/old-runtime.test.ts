@@ -1,4 +1,4 @@
-/** Every way to start a node refuses a Node.js that is too old, says so, and creates no directory. */
+/** Every way to start a node or a client refuses a Node.js that is too old, says so, and creates no directory. */
 import { spawn } from 'node:child_process'
 import { existsSync, writeFileSync } from 'node:fs'
 import { resolve } from 'node:path'
@@ -7,14 +7,14 @@ import { afterAll, expect, test } from 'vitest'
 import { Nodes } from '../../bad-input/nodes.ts'
 import { launchCli, resultOf } from '../harness/cli.ts'
 
-const REFUSAL = 'STORE_NOT_SUPPORTED: a node needs Node.js 20.8 or later, but this is 20.7.0'
+const REFUSAL = 'STORE_NOT_SUPPORTED: Coterie needs Node.js 26.1 or later, but this is 24.11.0'
 
 const nodes = await Nodes.create()
 afterAll(() => nodes.close())
 
 // Worker threads run this file too.
 const preload = `${nodes.directory()}.cjs`
-writeFileSync(preload, "Object.defineProperty(process.versions, 'node', { value: '20.7.0' })")
+writeFileSync(preload, "Object.defineProperty(process.versions, 'node', { value: '24.11.0' })")
 
 test.each(['startNode', 'startNodeInThread'])('%s', async start => {
   const directory = nodes.directory()
@@ -30,6 +30,13 @@ test.each(['startNode', 'startNodeInThread'])('%s', async start => {
   const result = await resultOf(spawn(process.execPath, ['--require', preload, program, directory]))
   expect(result).toMatchObject({ code: 0, stdout: `${REFUSAL}\n` })
   expect(existsSync(directory)).toBe(false)
+})
+
+test('connect', async () => {
+  const program = `import { connect } from '${pathToFileURL(resolve('dist/store/client/index.js')).href}'
+    await connect('127.0.0.1:1').catch(error => console.log(error.code + ': ' + error.message))`
+  const result = await resultOf(spawn(process.execPath, ['--require', preload, '--input-type=module', '-e', program]))
+  expect(result).toMatchObject({ code: 0, stdout: `${REFUSAL}\n` })
 })
 
 test('coterie start', async () => {

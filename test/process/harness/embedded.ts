@@ -12,7 +12,7 @@ interface Closable {
 /** @param onFinished a concurrent test must pass the `onTestFinished` of its context */
 export function embedded<Node extends Closable>(
   startNode: (options: NodeOptions, plugins: ThreadPlugins) => Promise<Node>,
-  onFinished = onTestFinished
+  onFinished: typeof onTestFinished = onTestFinished
 ) {
   const root = mkdtempSync(join(tmpdir(), 'coterie-test-embedded-'))
   const open: Closable[] = []

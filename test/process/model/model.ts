@@ -59,7 +59,7 @@ export class Model {
     this.#longValueShare = random.between(0.05, 0.4)
     const longKeyShare = random.between(0.2, 0.8)
     const keys: Buffer[] = []
-    for (let total = 0; total < bytes; ) {
+    for (let total = 0; total < bytes;) {
       const start = random.below(NOISE_BYTES)
       const length = random.chance(longKeyShare) ? 1 + random.below(KEY_BYTES_MAX) : logUniform(random, 1, 64)
       keys.push(Buffer.concat([Buffer.from(random.pick(PREFIXES)), this.#noise.subarray(start, start + length)]))

@@ -42,7 +42,7 @@ export class Writer {
 
   /** Overwrites and deletes keys until it has written at least `bytes`. */
   async write(bytes: number): Promise<void> {
-    for (const end = this.bytes + bytes; this.bytes < end; ) {
+    for (const end = this.bytes + bytes; this.bytes < end;) {
       const changes = this.nextWave(end - this.bytes)
       await together(this.#random.chance(RACE_SHARE) && this.#getDuring(changes), this.commit(changes))
     }

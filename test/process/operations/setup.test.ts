@@ -126,7 +126,7 @@ test('an executable that npm cannot install is reported, and causes no further i
   expect(setUp(withFakeNpm()).stderr).toContain('because node_modules/other-native is missing')
 })
 
-test('the set-up accepts exactly the versions of Node.js on which all build tools run', () => {
+test('the set-up accepts exactly the versions of Node.js that `engines` allows, and the build tools run on them', () => {
   const { satisfies } = createRequire(resolve('package.json'))('semver') as {
     satisfies: (version: string, range: string) => boolean
   }
@@ -138,12 +138,11 @@ test('the set-up accepts exactly the versions of Node.js on which all build tool
   for (const name of tools) for (const needed of Object.keys(lockOf(name).dependencies ?? {})) tools.add(needed)
   const ranges = [...tools].map(name => lockOf(name).engines?.node ?? '*')
 
-  const versions = ['18.20.8', '20.18.3', '20.19.0', '21.7.3', '22.11.0', '22.12.0', '23.0.0', '24.0.0', '26.0.0']
-  expect(versions.filter(version => onNode(version, 'setup').status === 0)).toEqual(
-    versions.filter(version => ranges.every(range => satisfies(version, range)))
-  )
-  for (const page of ['README.md', 'CONTRIBUTING.md'])
-    expect(readFileSync(page, 'utf8')).toContain('20.19, 22.12 or later')
+  const versions = ['20.20.2', '24.11.0', '26.0.0', '26.1.0', '26.15.1', '27.0.0']
+  const accepted = versions.filter(version => onNode(version, 'setup').status === 0)
+  expect(accepted).toEqual(versions.filter(version => satisfies(version, packages['']!.engines!.node!)))
+  expect(accepted.filter(version => !ranges.every(range => satisfies(version, range)))).toEqual([])
+  for (const page of ['README.md', 'CONTRIBUTING.md']) expect(readFileSync(page, 'utf8')).toContain('26.1 or later')
 })
 
 test.each([
@@ -155,14 +154,14 @@ test.each([
   if (!isInstalled) remove('node_modules')
   expect(onNode('22.11.0', script, variables)).toMatchObject({
     status: 1,
-    stderr: expect.stringMatching(/^Building Coterie needs Node.js 20.19, 22.12 or later, but this is 22.11.0\..*\n$/)
+    stderr: expect.stringMatching(/^Building Coterie needs Node.js 26.1 or later, but this is 22.11.0\..*\n$/)
   })
   expect([existsSync(at('node_modules')), existsSync(at('builds'))]).toEqual([isInstalled, false])
 })
 
-test('an install without the build tools works on the oldest supported Node.js', () => {
+test('an install without the build tools does not check the version of Node.js', () => {
   remove(COMPILER)
-  expect(onNode('20.8.0', 'prepare', { npm_config_omit: 'dev' })).toMatchObject({ status: 0 })
+  expect(onNode('22.11.0', 'prepare', { npm_config_omit: 'dev' })).toMatchObject({ status: 0 })
 })
 
 test('a failed install shows its error, and leaves the packages of a linked checkout alone', () => {

@@ -60,7 +60,7 @@ process.on('message', message => {
       .then(() => membership.leave())
       .then(() => transport.close())
       .then(() => {
-        process.disconnect()
+        process.disconnect!()
       })
     return
   }

@@ -21,7 +21,7 @@ async function runBlocked(): Promise<void> {
   process.send!('over')
   await once(process, 'message')
   await node.close()
-  process.disconnect()
+  process.disconnect!()
 }
 
 async function runWatching(): Promise<void> {

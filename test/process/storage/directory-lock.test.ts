@@ -6,7 +6,7 @@ import { join, relative, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { isDeepStrictEqual } from 'node:util'
 import { Worker } from 'node:worker_threads'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Level } from 'level'
 import { MemoryLevel } from 'memory-level'
 import { afterAll, describe, expect, onTestFinished, test } from 'vitest'
@@ -188,7 +188,7 @@ test.runIf(POSIX)(
   'a lock is refused exactly while that directory is locked, through renames and deletions',
   async () => {
     const step = fc.tuple(fc.constantFrom('take', 'take', 'release', 'recreate', 'swap'), fc.nat(1))
-    const property = fc.asyncProperty(fc.array(step, { minLength: 12 }), async steps => {
+    const property = fc.property(fc.array(step, { minLength: 12 }), async steps => {
       const paths = [nodes.directory(), nodes.directory(), nodes.directory()]
       for (const path of paths.slice(0, 2)) mkdirSync(path)
       const holders: (DirectoryLock | undefined)[] = [undefined, undefined]

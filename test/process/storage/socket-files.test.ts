@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import { isListening, tryListen } from '../../../store/server/storage/locks/lock-sockets.ts'
 import { areFilesLocked } from '../../../store/server/storage/locks/socket-files.ts'
@@ -65,7 +65,7 @@ describe.runIf(POSIX)('a lock of socket files', () => {
       end: fc.constantFrom('keep', 'release', 'release', 'release', 'release', 'kill')
     })
     let holder: number | undefined
-    for (const { asking, end } of fc.sample(round, { seed: 22, numRuns: 50 })) {
+    for (const { asking, end } of await fc.sample(round, { seed: 22, numRuns: 50 })) {
       const contenders = asking.filter(index => index !== holder)
       const results = await Promise.all(contenders.map(index => ask(children[index]!, name)))
       const winners = contenders.filter((_, place) => results[place])

@@ -126,7 +126,7 @@ export class IndexedWorld {
 
   /** Adds documents, and waits until every replica has indexed them. */
   async load(count: number): Promise<void> {
-    for (const end = this.#documents + count; this.#documents < end; ) {
+    for (const end = this.#documents + count; this.#documents < end;) {
       const puts = Array.from({ length: Math.min(2000, end - this.#documents) }, () => ({
         type: 'put' as const,
         key: `docs/${this.#documents++}`,

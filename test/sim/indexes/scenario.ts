@@ -92,7 +92,7 @@ export async function runIndexScenario(
     })
   if (hasOverlaps(seed)) faults.startOverlaps()
   areFaultsOn = true
-  for (const end = simulation.nowMs + durationMs; simulation.nowMs < end; ) {
+  for (const end = simulation.nowMs + durationMs; simulation.nowMs < end;) {
     await simulation.runFor(random.between(...FAULT_PAUSE_MS))
     faults.disturb()
   }

@@ -59,7 +59,7 @@ async function main(): Promise<number> {
   const work = async (worker: number): Promise<void> => {
     const sandbox = new Sandbox(join(base, String(worker)))
     sandboxes.push(sandbox)
-    for (let tests; (tests = queue.shift()) !== undefined; ) {
+    for (let tests; (tests = queue.shift()) !== undefined;) {
       const mutants = chosen.filter(({ test = seedsMax }) => test === tests)
       for await (const { mutant, verdict, reason } of judge(mutants, sandbox.run.bind(sandbox, tests))) {
         counts.set(verdict, counts.get(verdict)! + 1)

@@ -6,7 +6,7 @@
  * `fill` omits `takeBack`, `repair` or `exchange`; `admits` ignores zones; `chooseLeaders` omits `balance`; an
  * unchanged replica's epoch is reset.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import { foldPlacement, type FoldState, type PartitionIndex, plan, type RosterEntry } from '../../../ring/index.ts'
@@ -244,7 +244,7 @@ describe('zones', () => {
   })
 })
 
-test('any sequence of configurations keeps every rule', () => {
+test('any sequence of configurations keeps every rule', async () => {
   const member = fc.record({
     name: fc.integer({ min: 0, max: 11 }),
     weight: fc.constantFrom(0, 1, 1, 1, 2, 5, 100),
@@ -256,7 +256,7 @@ test('any sequence of configurations keeps every rule', () => {
     partitions: fc.constantFrom(1, 2, 8, 32, 64),
     steps: fc.array(configuration, { minLength: 1, maxLength: 8 })
   })
-  fc.assert(
+  await fc.assert(
     fc.property(scripts, ({ replicas, partitions, steps }) => {
       const configurations = steps.map(members =>
         members.map(({ name, weight, zone }) => entry(`s${name}`, zone, weight))

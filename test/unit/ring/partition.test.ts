@@ -1,5 +1,5 @@
 /** Mapping keys to partitions. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { partitionOf, type RingError, routingKey } from '../../../ring/index.ts'
 
@@ -15,16 +15,16 @@ describe('partitionOf', () => {
     for (let bits = 0; bits <= 16; bits++) expect(partitionOf(key, 2 ** bits)).toBe(Number(hash >> BigInt(64 - bits)))
   })
 
-  test('halving Q merges neighbours, so arcs nest', () => {
-    fc.assert(
+  test('halving Q merges neighbours, so arcs nest', async () => {
+    await fc.assert(
       fc.property(fc.string(), fc.integer({ min: 1, max: 16 }), (key, bits) => {
         expect(partitionOf(key, 2 ** (bits - 1))).toBe(partitionOf(key, 2 ** bits) >>> 1)
       })
     )
   })
 
-  test('a string and its UTF-8 bytes agree', () => {
-    fc.assert(
+  test('a string and its UTF-8 bytes agree', async () => {
+    await fc.assert(
       fc.property(fc.string({ unit: 'grapheme' }), key => {
         expect(partitionOf(bytes(key), 1024)).toBe(partitionOf(key, 1024))
       })

@@ -4,7 +4,7 @@
  * Mutations caught: all moves in a partition replace the same store; the lower bound ignores stores that hold more than
  * their share rounded down; half of a group counts as a majority.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { foldPlacement, type PartitionIndex, type Placement, plan, tokenRing, whatIf } from '../../../ring/index.ts'
 import { entry, flat, partitionIndexes, racks, roster, storeId } from '../../../store/testing/plugins/rosters.ts'
@@ -64,9 +64,9 @@ describe('plan', () => {
     )
   })
 
-  test('the lower bound matches an exhaustive search', () => {
+  test('the lower bound matches an exhaustive search', async () => {
     const weights = fc.array(fc.constantFrom(0, 1, 1, 1, 2, 3), { minLength: 1, maxLength: 7 })
-    fc.assert(
+    await fc.assert(
       fc.property(weights, weights, fc.integer({ min: 1, max: 3 }), (first, second, replicas) => {
         const members = (list: number[]) => list.map((weight, index) => entry(`s${index}`, '', weight))
         const before = foldPlacement.first(roster(1, members(first)), { partitions: 16, replicas })

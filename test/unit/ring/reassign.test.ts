@@ -1,5 +1,5 @@
 /** `reassign`, against a model that tries every way of rounding the shares. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { StoreId } from '../../../membership/model/index.ts'
 import { reassign, type WeightedStore } from '../../../ring/internal.ts'
@@ -39,15 +39,15 @@ const inputs = fc.record({
   stores: fc.array(fc.oneof(fc.nat(3), fc.nat(1000)), { minLength: 1, maxLength: 7 }).map(storesOf)
 })
 
-function check(holds: (holders: Holders, stores: WeightedStore[]) => void): void {
-  fc.assert(
+function check(holds: (holders: Holders, stores: WeightedStore[]) => void): Promise<void> {
+  return fc.assert(
     fc.property(inputs, ({ holders, stores }) => holds(holders, stores)),
     { seed: 1, numRuns: 500 }
   )
 }
 
-test('gives every store its share, with the fewest moves', () => {
-  check((holders, stores) => {
+test('gives every store its share, with the fewest moves', async () => {
+  await check((holders, stores) => {
     const next = reassign(holders, stores)
     const allowed = allowedCounts(holders.length, stores)
     for (const [index, { storeId }] of stores.entries()) expect(allowed[index]).toContain(countOf(next, storeId))
@@ -56,8 +56,8 @@ test('gives every store its share, with the fewest moves', () => {
   })
 })
 
-test('does not depend on the order of the stores, and leaves its own result unchanged', () => {
-  check((holders, stores) => {
+test('does not depend on the order of the stores, and leaves its own result unchanged', async () => {
+  await check((holders, stores) => {
     const next = reassign(holders, stores)
     expect(reassign(holders, [...stores].reverse())).toEqual(next)
     expect(reassign(next, stores)).toEqual(next)

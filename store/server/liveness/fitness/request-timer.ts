@@ -6,7 +6,7 @@
  * also take long on a node that lacks CPU. The clock is read only per span, and only while the node is late.
  *
  * The figure is a lower bound. It misses checkpoints, some garbage collection, and code that a command runs after it
- * has awaited something other than the store. Before Node.js 22.19, however, the clock includes the other threads.
+ * has awaited something other than the store.
  *
  * Owns the callback that ends the open span.
  */

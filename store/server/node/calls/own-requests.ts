@@ -41,7 +41,7 @@ export class OwnRequests {
     const { calls, host } = this.#components
     const spec = { ...range, ...more, partitions: [partition], reverse: false, limit }
     let bytesMax = PAGE_BYTES
-    for (let from: Uint8Array | null = range.from; from !== null; ) {
+    for (let from: Uint8Array | null = range.from; from !== null;) {
       const scan: ScanSpec = { ...spec, from, returns: 'entries', only: 'records', bytesMax }
       const response = await this.request(partition, () =>
         calls.local(ticket => host.reads.scans.request(ticket, partition, scan))

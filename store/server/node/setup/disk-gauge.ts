@@ -1,10 +1,9 @@
 /** Measures the size of a data directory, and the capacity of its file system. */
 import type { Stats } from 'node:fs'
-import { lstat, readdir, stat } from 'node:fs/promises'
+import { lstat, readdir, stat, statfs } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { codeOf } from '../../../base/files.ts'
 import type { DiskGauge } from '../../partitions/disk/disk-monitor.ts'
-import { capacityMeter } from './disk-capacity.ts'
 
 /** The unit of `Stats.blocks`. */
 const BLOCK_BYTES = 512
@@ -55,7 +54,11 @@ async function* filesAt(path: string): AsyncGenerator<Stats> {
 export async function openDiskGauge(directory: string): Promise<DiskGauge | undefined> {
   const path = resolve(directory)
   const gauge: DiskGauge = {
-    capacity: capacityMeter(path),
+    async capacity() {
+      // The unit is `frsize`. `bsize` is the preferred transfer size, which on virtiofs is 256 times as large.
+      const { blocks, bavail, frsize } = await statfs(path)
+      return { totalBytes: blocks * frsize, freeBytes: bavail * frsize }
+    },
     async usedBytes() {
       let bytes = 0
       for await (const { blocks } of filesAt(path)) bytes += blocks * BLOCK_BYTES

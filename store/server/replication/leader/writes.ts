@@ -305,7 +305,7 @@ export class Writes implements LeaderModule {
   committed(): void {
     const { commit } = this.#term.data
     this.#conditions.committed()
-    for (let waiter; (waiter = this.#firstWaiter) !== undefined && waiter.seq <= commit; ) {
+    for (let waiter; (waiter = this.#firstWaiter) !== undefined && waiter.seq <= commit;) {
       this.#firstWaiter = waiter.next
       if (waiter.next === undefined) this.#lastWaiter = undefined
       this.#waiting--

@@ -96,7 +96,7 @@ export async function* pagesOf(
     highWaterMarkBytes: bytesMax
   } as object)
   try {
-    for (let page; (page = await iterator.nextv(count)).length > 0; ) {
+    for (let page; (page = await iterator.nextv(count)).length > 0;) {
       const bytes = page.reduce(
         (sum, [key, value]) => sum + key.length + (range.values === false ? 0 : value.length),
         0
@@ -127,7 +127,7 @@ export async function firstPage(
 
 /** Deletes a range durably. `clear` does not sync. */
 export async function deleteRange(database: Database, clock: Clock, range: KeyBounds): Promise<void> {
-  for (let rest = range; ; ) {
+  for (let rest = range; ;) {
     const keys = await database.keys<Uint8Array>({ ...rest, limit: 10_000, keyEncoding: 'view' }).all()
     if (keys.length === 0) return
     // Starting over would step through all tombstones written so far, which takes quadratic time.

@@ -53,7 +53,7 @@ export class PackedBatch implements Iterable<DatabaseChange> {
   *[Symbol.iterator](): Generator<DatabaseChange> {
     const { bytes, length } = this.#out
     const { buffer, byteOffset } = bytes
-    for (let at = 0; at < length; ) {
+    for (let at = 0; at < length;) {
       const keyLength = read32(bytes, at)
       const recordLength = read32(bytes, at + 4) - 1
       const keyAt = byteOffset + at + HEAD_BYTES

@@ -240,7 +240,7 @@ export class StoreIndex {
 
   #applyItems(partition: number, dataId: number, block: Buffer, { segment, offset }: WalPosition): void {
     const views = new Block(block)
-    for (const cursor = new ItemCursor(block); cursor.next(); ) {
+    for (const cursor = new ItemCursor(block); cursor.next();) {
       const { keyStart, valueStart, end, seq, expires } = cursor
       const bytes = views.view(valueStart, end)
       const { length } = bytes
@@ -419,7 +419,7 @@ export class StoreIndex {
   async #addMemtable(builder: UpdateBuilder, memtable: Memtable): Promise<void> {
     for (const replica of memtable.replicas) this.stored.register(replica % 0x1_0000, Math.floor(replica / 0x1_0000))
     const slices = memtable.visit(SLICE_RECORDS, builder)
-    for (let isLast = false; !isLast; ) {
+    for (let isLast = false; !isLast;) {
       isLast = slices.next().done === true
       if (builder.unreadKeys.length > 0) builder.wereRead(await this.#read(builder.unreadKeys))
       else if (!isLast) await nextTurn(this.#components.clock)

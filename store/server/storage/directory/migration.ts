@@ -218,7 +218,7 @@ async function copyLogs(
   const { journal } = engine
   const bodies = new BodyBytes()
   try {
-    for (let copied = 0; copied < total; ) {
+    for (let copied = 0; copied < total;) {
       for (const log of logs.filter(({ next, last }) => next <= last)) {
         const { partition, dataId } = log
         for await (const entries of readOldEntries(components.database, log, Math.floor((log.next + log.last) / 2))) {

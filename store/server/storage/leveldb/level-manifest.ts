@@ -184,7 +184,7 @@ export async function readLevelManifest(path: string, pace: Pace): Promise<Level
   let bytes = 0
   const file = await open(path, 'r')
   try {
-    for (let end = CHUNK_BYTES; end === CHUNK_BYTES; ) {
+    for (let end = CHUNK_BYTES; end === CHUNK_BYTES;) {
       end = 0
       for (let bytesRead = Infinity; end < CHUNK_BYTES && bytesRead > 0; end += bytesRead)
         ({ bytesRead } = await file.read(chunk, end, CHUNK_BYTES - end, bytes + end))

@@ -38,7 +38,7 @@ export class RecordReader {
    */
   *read(block: Buffer): Generator<Buffer, void, void> {
     const view = viewOf(block)
-    for (let at = 0; at + HEADER_BYTES <= block.length; ) {
+    for (let at = 0; at + HEADER_BYTES <= block.length;) {
       const length = view.getUint16(at + LENGTH_OFFSET, true)
       const part = block[at + TYPE_OFFSET]!
       const end = at + HEADER_BYTES + length

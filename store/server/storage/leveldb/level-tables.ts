@@ -71,7 +71,7 @@ export const readHandle = (reader: ByteReader): BlockHandle => ({
 function decompress(input: Buffer): Buffer {
   const header = new ByteReader(input)
   const output = Buffer.alloc(readNumber(header))
-  for (let at = header.position, end = 0; at < input.length; ) {
+  for (let at = header.position, end = 0; at < input.length;) {
     const tag = input[at++]!
     const kind = tag & 3
     if (kind === 0) {
@@ -107,7 +107,7 @@ function handlesIn(table: Buffer, handle: BlockHandle): BlockHandle[] {
   const block = contentsOf(table, handle)!
   const end = block.length - 4 * (1 + block.readUInt32LE(block.length - 4))
   const handles: BlockHandle[] = []
-  for (const reader = new ByteReader(block); reader.position < end; ) {
+  for (const reader = new ByteReader(block); reader.position < end;) {
     const [, keyBytes] = [readNumber(reader), readNumber(reader), readNumber(reader)]
     reader.position += keyBytes
     handles.push(readHandle(reader))

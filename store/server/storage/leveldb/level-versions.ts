@@ -45,7 +45,7 @@ export const levelFile = (directory: string, number: number, extension: 'ldb' | 
 function addVersions(versions: Version[], block: Buffer): void {
   const end = block.length - 4 * (1 + block.readUInt32LE(block.length - 4))
   let key = Buffer.allocUnsafe(256)
-  for (const reader = new ByteReader(block); reader.position < end; ) {
+  for (const reader = new ByteReader(block); reader.position < end;) {
     const shared = reader.varint()
     const added = reader.varint()
     const valueBytes = reader.varint()
@@ -63,7 +63,7 @@ async function readPart(path: string, start: number, length: number): Promise<Bu
     const from = start < 0 ? size + start : start
     if (from < 0 || from + length > size) throw damaged(`${basename(path)} is cut off`)
     const bytes = Buffer.allocUnsafe(length)
-    for (let end = 0; end < length; ) {
+    for (let end = 0; end < length;) {
       const { bytesRead } = await file.read(bytes, end, length - end, from + end)
       if (bytesRead === 0) throw damaged(`${basename(path)} is cut off`)
       end += bytesRead

@@ -98,7 +98,7 @@ async function* findMisplaced(
     let previous = first
     let isMisplaced = false
     for (const run of runs) {
-      for (const { table } = run; run.head?.key === first.key; ) {
+      for (const { table } = run; run.head?.key === first.key;) {
         const version: Version = run.head
         if (version.sequence > newest.sequence) newest = version
         isMisplaced ||= run.table !== table || version.sequence > previous.sequence

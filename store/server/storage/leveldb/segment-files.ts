@@ -181,7 +181,7 @@ export class SegmentFiles implements SegmentStore {
   async rewrite(segment: number, offset: number, bytes: Uint8Array): Promise<void> {
     const file = await open(this.#path(segment), 'r+')
     try {
-      for (let done = 0; done < bytes.length; )
+      for (let done = 0; done < bytes.length;)
         done += (await file.write(bytes, done, bytes.length - done, offset + done)).bytesWritten
       await syncFileData(file)
     } finally {

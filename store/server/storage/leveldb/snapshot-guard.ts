@@ -90,7 +90,7 @@ function clearInBatches(database: Database, hooks: Hooks): void {
   hooks._clear = async options => {
     const iterator = database.keys<Buffer>({ ...options, keyEncoding: 'buffer' })
     try {
-      for (let keys; (keys = await iterator.nextv(KEYS_PER_DELETION)).length > 0; ) {
+      for (let keys; (keys = await iterator.nextv(KEYS_PER_DELETION)).length > 0;) {
         const deletions = keys.map(key => ({ type: 'del', key }))
         await hooks._batch(deletions, {})
       }

@@ -54,7 +54,7 @@ export class Inspector {
       if (size === undefined) continue
       const bytes = await values.protect(() => readSegment(store, segment, size))
       let [offset, paced] = [0, 0]
-      for (let frame; offset < size && (frame = frameAt(bytes, { salt, segment, offset })) !== undefined; ) {
+      for (let frame; offset < size && (frame = frameAt(bytes, { salt, segment, offset })) !== undefined;) {
         offset += frame.length
         if (offset - paced < STEP_BYTES && offset < size) continue
         await pace(offset - paced)

@@ -170,7 +170,7 @@ export async function* stepsOf(
   { gte, lt }: RecordRange,
   pace: Pace
 ): AsyncGenerator<DatabaseRecord[]> {
-  for (let rest: KeyBounds = { gte, lt }; ; ) {
+  for (let rest: KeyBounds = { gte, lt }; ;) {
     const records: DatabaseRecord[] = []
     let bytes = 0
     for await (const page of pagesOf(database, { ...rest, limit: STEP.records, fillCache: false })) {

@@ -139,7 +139,7 @@ export class KeyReader {
     isCancelled
   }: KeyReadRequest): Promise<StoredValues> {
     const values: StoredValues[number][] = []
-    for (let bytes = 0; values.length < keys.length && bytes < bytesMax; ) {
+    for (let bytes = 0; values.length < keys.length && bytes < bytesMax;) {
       const part = keys.slice(values.length, values.length + KEYS_PER_REQUEST_MAX)
       const [found] = await this.read([{ partition, dataId, keys: part, bytesMax: bytesMax - bytes, isCancelled }])
       if (found!.length === 0) break

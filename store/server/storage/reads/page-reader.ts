@@ -254,7 +254,7 @@ export class PageReader {
     const number = ++this.#pagesBegun
     let skipTo = deadSpans?.skip(source, scan, reverse)
     let startsDead = skipTo !== undefined
-    for (let range: KeyRange = scan; ; ) {
+    for (let range: KeyRange = scan; ;) {
       const count = Math.min(Math.max(allowed - examined, examined), EXAMINED_MAX - examined)
       let step: Step
       const isSkipped = skipTo !== undefined
@@ -469,7 +469,7 @@ export class PageReader {
     const records: (Uint8Array | undefined)[] = []
     const { getSync } = this.#records
     if (getSync === undefined) return records
-    for (let now = this.#clock.now(); records.length < keys.length && this.#cost.isFast(now); ) {
+    for (let now = this.#clock.now(); records.length < keys.length && this.#cost.isFast(now);) {
       records.push(getSync(keys[records.length]!))
       const before = now
       now = this.#clock.now()

@@ -174,7 +174,7 @@ export class Pin {
     const step = keysPerRequest(hasPointers)
     const read = async (): Promise<(LoadedValue | null)[]> => {
       const records: (DataRecord | null)[] = []
-      for (let bytes = 0; records.length < wanted.length && bytes < bytesMax; ) {
+      for (let bytes = 0; records.length < wanted.length && bytes < bytesMax;) {
         for (const record of await this.#readRecords(wanted.slice(records.length, records.length + step))) {
           if (bytes >= bytesMax) break
           records.push(keysOnly && record !== null ? { ...record, value: new Uint8Array(0) } : record)

@@ -137,7 +137,7 @@ export class StoreReader {
     } as object)
     const found: ChunkRecords = { records: [], bytes: 0 }
     try {
-      for (let seen = 0; found.bytes < bytesMax; ) {
+      for (let seen = 0; found.bytes < bytesMax;) {
         const skipped = seen - found.records.length
         const page = await iterator.nextv(
           Math.min(CHUNK_RECORDS_MAX, 1 + skipped + Math.ceil((bytesMax - found.bytes) / this.#itemBytes))

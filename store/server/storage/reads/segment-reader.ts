@@ -105,7 +105,7 @@ export class SegmentReader {
   /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */
   async readAll(reads: readonly SegmentRead[]): Promise<void> {
     const store = this.#store
-    for (let next = 0; next < reads.length; ) {
+    for (let next = 0; next < reads.length;) {
       const slow: SegmentRead[] = []
       const from = this.#readSlice(reads, next, slow)
       const group = reads.slice(from, from + (from > next ? 1 : PARALLEL_READS_MAX))

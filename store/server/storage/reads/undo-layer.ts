@@ -139,7 +139,7 @@ export class UndoLayer {
       number
     ]
     const states: DatabaseChange[] = []
-    for (let bytes = 0; states.length < Math.min(limit, end - start) && bytes < bytesMax; ) {
+    for (let bytes = 0; states.length < Math.min(limit, end - start) && bytes < bytesMax;) {
       const name = keys[reverse ? end - 1 - states.length : start + states.length]!
       const state = this.#memory.get(name)!
       states.push([bytesOf(name), recordOf(state)])

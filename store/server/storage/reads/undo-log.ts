@@ -103,7 +103,7 @@ export class UndoLog {
    */
   async save(keys: readonly Uint8Array[], read: RecordSource['getMany']): Promise<void> {
     const { keysPerRequest } = this.#components
-    for (let next = 0; next < keys.length; ) {
+    for (let next = 0; next < keys.length;) {
       const [unknown, names]: [Uint8Array[], string[]] = [[], []]
       for (; next < keys.length && unknown.length < keysPerRequest; next++) {
         const name = keyText(keys[next]!)
@@ -204,7 +204,7 @@ export class UndoLog {
   async *#pages(view: View, range: KeyBounds & ReadBounds, bytesMax: number): AsyncGenerator<DatabaseChange[]> {
     const { reverse = false } = range
     let [from, to] = ['gte' in range ? range.gte : successor(range.gt), range.lt]
-    for (let left = range.limit ?? Infinity; left > 0; ) {
+    for (let left = range.limit ?? Infinity; left > 0;) {
       const window = { from, to, reverse, limit: Math.min(left, SLICE_RECORDS), bytesMax }
       const { states, isCut } = await this.#read(() => this.#page(view, window, range))
       if (states.length === 0) return

@@ -64,7 +64,7 @@ export class DatabaseSegments implements SegmentStore {
 
   async list(): Promise<Map<number, number>> {
     const sizes = new Map<number, number>()
-    for (let { lt } = ranges.chunks; ; ) {
+    for (let { lt } = ranges.chunks; ;) {
       const [last] = await this.#components.database
         .keys<Uint8Array>({ gte: ranges.chunks.gte, lt, reverse: true, limit: 1, keyEncoding: 'view' })
         .all()

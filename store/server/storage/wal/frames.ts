@@ -251,7 +251,7 @@ export const syncedBefore = (frame: Buffer): number => read32(frame, 8)
 export function wasSynced(bytes: Buffer, place: FramePlace): boolean {
   const magic = Buffer.allocUnsafe(4)
   write32(magic, 0, MAGIC)
-  for (let offset = place.offset; (offset = bytes.indexOf(magic, offset + 1)) >= 0; ) {
+  for (let offset = place.offset; (offset = bytes.indexOf(magic, offset + 1)) >= 0;) {
     if (isHeader(bytes, offset, { ...place, offset }) && read32(bytes, offset + 8) > place.offset) return true
   }
   return false
@@ -283,7 +283,7 @@ export interface FrameVisitor {
 /** @param frame a frame that was just built, or that `frameAt` has verified */
 export function visitFrame(frame: Buffer, visitor: FrameVisitor): void {
   let ballot: Ballot | undefined
-  for (let at = HEADER_BYTES; at < frame.length; ) {
+  for (let at = HEADER_BYTES; at < frame.length;) {
     const type = frame[at++]!
     if (type === VALUES) return
     if (type === BALLOT) {

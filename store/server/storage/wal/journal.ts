@@ -132,7 +132,7 @@ export class Journal {
     const { valueBytesMin } = this.#components
     this.#records.addLogged(records)
     if (bodyBytesMax < valueBytesMin) return
-    for (const cursor = new BlockCursor(asBuffer(block), 0, block.length); cursor.nextRun(); ) {
+    for (const cursor = new BlockCursor(asBuffer(block), 0, block.length); cursor.nextRun();) {
       while (cursor.dataId !== NOT_LOGGED && cursor.nextEntry()) {
         const { partition, dataId, seq, bodyStart, bodyEnd } = cursor
         if (bodyEnd - bodyStart >= valueBytesMin)

@@ -88,7 +88,7 @@ export class Wal {
       const size = sizes.get(segment)
       if (size === undefined) throw damaged(`${segmentName(segment)} is missing (it holds the latest writes)`)
       const bytes = await readSegment(segments, segment, size)
-      for (let frame; position.segment === segment && (frame = frameAt(bytes, { salt, ...position })) !== undefined; ) {
+      for (let frame; position.segment === segment && (frame = frameAt(bytes, { salt, ...position })) !== undefined;) {
         await replay(frame, position, bytes)
         const offset = Math.max(syncedBefore(frame), segment === checkpoint.segment ? checkpoint.offset : 0)
         unproven = { segment, offset, bytes: bytes.subarray(offset, position.offset + frame.length) }

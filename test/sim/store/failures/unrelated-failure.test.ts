@@ -48,7 +48,7 @@ function inScene(seed: number, work: (scene: Scene) => Promise<void>): Promise<v
     const lostReplicas = (key: string): number => holders(key).filter(name => victims.includes(name)).length
     let serial = 0
     const find = (isFit: (name: string) => boolean): string => {
-      for (const end = serial + 1000; ++serial < end; ) if (isFit(`${serial}`)) return `${serial}`
+      for (const end = serial + 1000; ++serial < end;) if (isFit(`${serial}`)) return `${serial}`
       throw new Error('no partition has these replicas')
     }
     await work({

@@ -46,7 +46,7 @@ export class Wiretap {
       return
     }
     const runs = []
-    for (const { cursor } = message.block; cursor.nextRun(); ) {
+    for (const { cursor } = message.block; cursor.nextRun();) {
       const { partition, generation, ballot, settled, commit, first, last } = cursor
       runs.push({ partition, generation, ballot, settled, commit, first, last })
       heard(partition, appendOfRun(message), true, to)

@@ -228,7 +228,7 @@ describe('workers', () => {
     host.breakLinks()
     await simulation.settle(db.queue('jobs').add('v'))
     const { log } = cluster.nodes.get(0)!.replicas.get(0)!.data!
-    for (const added = log.last; log.compactedIndex < added; ) await simulation.settle(db.put('key', 'v'))
+    for (const added = log.last; log.compactedIndex < added;) await simulation.settle(db.put('key', 'v'))
     simulation.network.faults.heal()
     await until(() => starts.length === 1)
   })

@@ -211,7 +211,7 @@ class LivenessScenario {
     const { simulation } = this.#cluster
     const { durationMs = 20_000 } = this.#options
     this.#core.observe()
-    for (const endMs = simulation.nowMs + durationMs; simulation.nowMs < endMs; ) {
+    for (const endMs = simulation.nowMs + durationMs; simulation.nowMs < endMs;) {
       this.#faults.disturb()
       await simulation.runFor(simulation.random.between(200, 2000))
     }

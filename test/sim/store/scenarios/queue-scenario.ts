@@ -122,7 +122,7 @@ class QueueScenario {
       const faults = { lossProbability: some(), duplicateProbability: some(), reorderProbability: some() }
       simulation.network.faults.setEverywhere(faults)
     }
-    for (const end = simulation.nowMs + durationMs; simulation.nowMs < end; ) {
+    for (const end = simulation.nowMs + durationMs; simulation.nowMs < end;) {
       await simulation.runFor(random.between(100, 1200))
       levels.beforeFault()
       const choice = random.below(10)

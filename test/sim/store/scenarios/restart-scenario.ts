@@ -60,7 +60,7 @@ class RestartScenario {
     await cluster.rest()
     if (random.chance(0.4)) await this.#loseNode()
     this.#disks.areCrowded = true
-    for (const end = simulation.nowMs + durationMs; simulation.nowMs < end; ) {
+    for (const end = simulation.nowMs + durationMs; simulation.nowMs < end;) {
       levels.beforeFault()
       this.#disturb()
       await simulation.runFor(random.between(500, GRACE_MS / 2))

@@ -125,7 +125,7 @@ class TransactionScenario {
       simulation.network.faults.setEverywhere(faults)
     }
     this.#disks.areCrowded = true
-    for (const end = simulation.nowMs + durationMs; simulation.nowMs < end; ) {
+    for (const end = simulation.nowMs + durationMs; simulation.nowMs < end;) {
       await simulation.runFor(random.between(100, 1200))
       levels.beforeFault()
       const choice = random.below(10)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { ByteReader, VARINT_BYTES_MAX, writeVarint } from '../../../../membership/base/varint.ts'
 
@@ -10,8 +10,8 @@ test('a varint has its lowest bits first', () => {
   expect(bytes).toEqual([0xe5, 0x8e, 0x26])
 })
 
-test('every safe integer is read as it was written', () => {
-  fc.assert(
+test('every safe integer is read as it was written', async () => {
+  await fc.assert(
     fc.property(fc.maxSafeNat(), value => {
       const bytes = new Uint8Array(VARINT_BYTES_MAX)
       const end = writeVarint(bytes, 0, value)

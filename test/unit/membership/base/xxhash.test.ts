@@ -5,7 +5,7 @@
  * Mutations caught: a wrong prime; a rotation that is one bit short; a four-byte tail read as single bytes; an ignored
  * seed.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import loadXxhash from 'xxhash-wasm'
 import { describe, expect, test } from 'vitest'
 import { h32Range, h32Raw, h64, h64Raw, wasmLoaded, PORTABLE_HASHES } from '../../../../membership/base/xxhash.ts'
@@ -20,7 +20,7 @@ describe('the JavaScript implementation', () => {
 
   test('agrees with the WebAssembly for any input length and seed', async () => {
     const wasm = await loadXxhash()
-    fc.assert(
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), fc.bigInt(0n, 2n ** 64n - 1n), (input, seed) => {
         expect(PORTABLE_HASHES.h64Raw(input, seed)).toBe(wasm.h64Raw(input, seed))
         const seed32 = Number(seed & 0xffff_ffffn)
@@ -28,7 +28,7 @@ describe('the JavaScript implementation', () => {
       }),
       { numRuns: 2000 }
     )
-    fc.assert(
+    await fc.assert(
       fc.property(fc.string({ unit: 'binary' }), text => {
         expect(PORTABLE_HASHES.h64(text)).toBe(wasm.h64(text))
       })
@@ -38,7 +38,7 @@ describe('the JavaScript implementation', () => {
   test('hashes a range like a view of it, whether it is short or long', async () => {
     const wasm = await loadXxhash()
     const whole = fc.uint8Array({ minLength: 300, maxLength: 300 })
-    fc.assert(
+    await fc.assert(
       fc.property(whole, fc.nat(20), fc.nat(280), fc.integer(), (input, start, length, seed) => {
         const expected = wasm.h32Raw(input.slice(start, start + length), seed >>> 0)
         expect(h32Range(input, start, start + length, seed)).toBe(expected)

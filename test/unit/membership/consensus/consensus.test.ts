@@ -302,7 +302,7 @@ describe('M2: the order and timing of coordinators', () => {
   it('recovery waits for T when no member is suspected', () => {
     const alone = new SingleMember(3, 0)
     const times: number[] = []
-    for (let effects = alone.durably({ kind: 'propose', cut: X }); times.length < 20; ) {
+    for (let effects = alone.durably({ kind: 'propose', cut: X }); times.length < 20;) {
       const timer = effects.findLast(effect => effect.kind === 'timer')
       if (kindsOf(effects).includes('prepare')) break
       expect(timer).toBeDefined()

@@ -5,7 +5,7 @@
  * are not awaited or never promoted; joins delay a cut twice; a joiner is admitted at a member's address or together
  * with a rival for its store; all members are removed; a deadline is in the past; cascading expiries are missed.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   nextConfiguration,
@@ -238,8 +238,8 @@ describe('section 4.2: stable cuts', () => {
     expect(detector.tally(subject.id)).toBe(1)
   })
 
-  it('invariant 8: fewer than L faulty observers can never remove a member', () => {
-    fc.assert(
+  it('invariant 8: fewer than L faulty observers can never remove a member', async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 3, max: 40 }), fc.integer({ min: 1, max: 1_000_000 }), (size, seed) => {
         const fixture = new Fixture(size)
         const random = makeRandom(seed)
@@ -259,8 +259,8 @@ describe('section 4.2: stable cuts', () => {
     )
   })
 
-  it('the order of reports does not matter', () => {
-    fc.assert(
+  it('the order of reports does not matter', async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 1, max: 1_000_000 }), seed => {
         const random = makeRandom(seed)
         const reports: [MemberId, MemberId][] = []
@@ -621,8 +621,8 @@ describe('M21: disputes', () => {
 })
 
 describe('random scripts', () => {
-  it('invariants 7 and 9: every proposal is valid, no removal stays unstable beyond three timeouts, deadlines are kept', () => {
-    fc.assert(
+  it('invariants 7 and 9: every proposal is valid, no removal stays unstable beyond three timeouts, deadlines are kept', async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 1, max: 16 }), fc.integer({ min: 1, max: 1_000_000 }), (size, seed) => {
         const random = makeRandom(seed)
         const { configuration, detector, overlay } = new Fixture(size)

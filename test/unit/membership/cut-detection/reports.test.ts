@@ -2,7 +2,7 @@
  * Reports (rules M3 and M11): the alerts about one subject merge into a mask, a joiner is identified by its whole
  * record, and bits without an observer are ignored.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { type Member, recordDigest } from '../../../../membership/model/configuration.ts'
 import { Overlay } from '../../../../membership/model/overlay.ts'
@@ -50,8 +50,8 @@ describe('reports', () => {
     }
   })
 
-  test('each bit is new only once, regardless of order and duplicates', () => {
-    fc.assert(
+  test('each bit is new only once, regardless of order and duplicates', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.integer({ min: 0, max: 2 ** 32 - 1 }), { maxLength: 20 }), masks => {
         const book = new ReportTable(overlay)
         let known = 0
@@ -74,11 +74,11 @@ describe('reports', () => {
     expect([...book.entries()]).toHaveLength(3)
   })
 
-  test.for([removal, join])("only each observer's latest attempt is new, and only those are kept: %#", create => {
+  test.for([removal, join])("only each observer's latest attempt is new, and only those are kept: %#", async create => {
     const reports = fc.array(fc.record({ attempt: fc.nat(30), observers: fc.integer({ min: 1, max: 1023 }) }), {
       maxLength: 60
     })
-    fc.assert(
+    await fc.assert(
       fc.property(reports, all => {
         const book = new ReportTable(overlay)
         const latest = Array.from({ length: 10 }, () => -1)

@@ -2,7 +2,7 @@
  * Metadata updates (rule M13). An update is stable by itself, and a member sends one per configuration. It delays no
  * other change, is dropped if the member is removed, and is announced until a configuration contains it.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { Alerting } from '../../../../membership/cut-detection/alerting.ts'
 import type { Broadcaster, BroadcastMessage } from '../../../../membership/dissemination/broadcaster.ts'
@@ -181,8 +181,8 @@ describe('reports of updates', () => {
     expect(createReport(b, overlay, { update: update(a) }, 0)).toBeUndefined()
   })
 
-  test('are new once per version regardless of order and duplicates, and the newest is forwarded', () => {
-    fc.assert(
+  test('are new once per version regardless of order and duplicates, and the newest is forwarded', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.integer({ min: 1, max: 6 }), { maxLength: 20 }), versions => {
         const book = new ReportTable(overlay)
         let newest = 0

@@ -6,7 +6,7 @@
  * threshold is 20 % too low; a response does not withdraw the verdict; the minimum deviation, the default pause or the
  * first response's grace period is missing; the series or continued fraction is truncated or has a wrong divisor.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import type { Detector } from '../../../../membership/detection/detector.ts'
 import { PhiAccrual, phiAccrual, type PhiAccrualOptions } from '../../../../membership/detection/phi-accrual.ts'
@@ -31,8 +31,8 @@ describe('the upper tail of the normal distribution', () => {
     expect(surprise(50)).toBeCloseTo(544.96634, 4)
   })
 
-  test('grows with its argument, and is finite however far out', () => {
-    fc.assert(
+  test('grows with its argument, and is finite however far out', async () => {
+    await fc.assert(
       fc.property(
         fc.double({ min: -1e6, max: 1e6, noNaN: true }),
         fc.double({ min: 0, max: 1e3, noNaN: true }),
@@ -45,8 +45,8 @@ describe('the upper tail of the normal distribution', () => {
     )
   })
 
-  test('deviationsOf is its inverse', () => {
-    fc.assert(
+  test('deviationsOf is its inverse', async () => {
+    await fc.assert(
       fc.property(fc.double({ min: 0.1, max: 300, noNaN: true }), level => {
         expect(surprise(deviationsOf(level))).toBeCloseTo(level, 6)
       })
@@ -106,12 +106,12 @@ function opened(options: PhiAccrualOptions = {}, tuning = LAN): PhiAccrual {
 }
 
 describe('phi (section 4)', () => {
-  test('never decreases during silence, and eventually exceeds any threshold', () => {
+  test('never decreases during silence, and eventually exceeds any threshold', async () => {
     const history = fc.array(fc.option(fc.integer({ min: 0, max: 900 }), { nil: undefined }), {
       minLength: 1,
       maxLength: 60
     })
-    fc.assert(
+    await fc.assert(
       fc.property(history, fc.array(fc.integer({ min: 0, max: 5000 }), { maxLength: 50 }), (latencies, steps) => {
         const detector = opened({ threshold: 300 })
         let now = respondToProbes(detector, 0, latencies.length * 1000, index => latencies[index])
@@ -204,8 +204,8 @@ describe('adapting', () => {
     expect([phi.faulty, ping.faulty]).toEqual([false, true])
   })
 
-  test('silenceMaxMs applies however irregular the link is', () => {
-    fc.assert(
+  test('silenceMaxMs applies however irregular the link is', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.integer({ min: 0, max: 3000 }), { minLength: 1, maxLength: 200 }), latencies => {
         const detector = opened()
         // The last response arrives no later than the end of the run.

@@ -6,7 +6,7 @@
  * beat is missed; waiting questions are unbounded; a blocked thread counts as alive forever; stale answers are passed
  * on, or all answers are ignored; a successor is not reported; the token or version is not checked.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import type { Detector } from '../../../../membership/detection/detector.ts'
 import { PhiAccrual, phiAccrual } from '../../../../membership/detection/phi-accrual.ts'
@@ -45,8 +45,8 @@ describe('on the wire', () => {
     blockedMs: fc.nat(2 ** 32 - 1)
   })
 
-  test('messages round-trip and all have the same length', () => {
-    fc.assert(
+  test('messages round-trip and all have the same length', async () => {
+    await fc.assert(
       fc.property(message, sent => {
         const datagram = encodeStandInMessage(sent)
         expect(datagram).toHaveLength(26)
@@ -55,8 +55,8 @@ describe('on the wire', () => {
     )
   })
 
-  test('other datagrams are ignored', () => {
-    fc.assert(
+  test('other datagrams are ignored', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 64 }), bytes => {
         fc.pre(!(bytes.length === 26 && bytes[0] === WIRE_VERSIONS.standIn && (bytes[1] === 1 || bytes[1] === 2)))
         expect(decodeStandInMessage(Buffer.from(bytes))).toBeUndefined()
@@ -139,9 +139,9 @@ describe('when a stand-in answers', () => {
     expect(responder.due(500, 8)).toContainEqual({ asker: 'later', ticket: 2, blockedMs: 400 })
   })
 
-  test('never overstating the blocked time', () => {
+  test('never overstating the blocked time', async () => {
     const step = fc.record({ afterMs: fc.nat(400), beats: fc.nat(1) })
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step), steps => {
         const responder = new StandInResponder<number>()
         let [now, beats, beatMs] = [0, 0, 0]

@@ -43,7 +43,7 @@ class Fixture {
   }
 
   run(durationMs: number): void {
-    for (const untilMs = this.now + durationMs; this.now < untilMs; ) {
+    for (const untilMs = this.now + durationMs; this.now < untilMs;) {
       this.now += STEP_MS
       const probed = this.now % LAN.probeIntervalMs === 0 ? this.subjects : []
       for (const id of [...probed, ...this.asked.splice(0)]) if (this.answering(id)) this.contact.answered(this.now, id)

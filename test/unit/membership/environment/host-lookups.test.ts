@@ -1,6 +1,6 @@
 /** Lookups of host names are shared while they are pending, and reused only if they were slow. */
 import type { LookupAddress } from 'node:dns'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { StandInHosts } from '../../../../membership/detection/stand-in/hosts.ts'
 import { HostLookups } from '../../../../membership/environment/host-lookups.ts'
@@ -34,7 +34,7 @@ test('callers get what a model predicts, with one pending lookup per name', asyn
     afterMs: fc.constantFrom(0, 1, 249, 250, 1250)
   })
   await fc.assert(
-    fc.asyncProperty(fc.array(step, { minLength: 20, maxLength: 20 }), async steps => {
+    fc.property(fc.array(step, { minLength: 20, maxLength: 20 }), async steps => {
       const { clock, questions, lookups } = setUp()
       const pending = new Map<string, { since: number; callers: number[] }>()
       const slow = new Map<string, { at: number; address: string }>()

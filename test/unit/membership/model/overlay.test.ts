@@ -4,7 +4,7 @@
  * Mutations caught: an observer is used twice; the successor is used instead of the predecessor; a joiner's position is
  * off by one.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   nextConfiguration,
@@ -37,8 +37,8 @@ function slowObservers(configuration: Configuration, ringCount: number, subject:
 }
 
 describe('overlay', () => {
-  it('section 4.1: each member has min(K, N - 1) different observers, never itself', () => {
-    fc.assert(
+  it('section 4.1: each member has min(K, N - 1) different observers, never itself', async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 1, max: 60 }), fc.integer({ min: 1, max: 12 }), (size, ringCount) => {
         const configuration = makeConfiguration(size)
         const overlay = new Overlay(configuration, ringCount)

@@ -3,7 +3,7 @@
  *
  * Mutations caught: unknown kinds are accepted; lists have no limit; unsorted cuts are accepted.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { MembershipError } from '../../../../membership/base/errors.ts'
 import { validateMessage } from '../../../../membership/protocol/messages.ts'
@@ -146,8 +146,8 @@ describe('validateMessage', () => {
     for (const message of bad) expect(() => validateMessage(message)).toThrow(MembershipError)
   })
 
-  test('rejects arbitrary values, always with a MembershipError', () => {
-    fc.assert(
+  test('rejects arbitrary values, always with a MembershipError', async () => {
+    await fc.assert(
       fc.property(fc.anything(), value => {
         expect(() => validateMessage(value)).toThrow(MembershipError)
       }),

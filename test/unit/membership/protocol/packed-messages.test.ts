@@ -1,5 +1,5 @@
 /** The compact encoding of removal reports and votes loses nothing. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { type CutDigest, recordDigest } from '../../../../membership/model/configuration.ts'
 import type { Report } from '../../../../membership/protocol/alerts.ts'
@@ -24,7 +24,7 @@ const removal = (index: number, observers = 3, attempt = 0): Report => ({
   observers
 })
 
-test('removal reports and join reports arrive unchanged', () => {
+test('removal reports and join reports arrive unchanged', async () => {
   const reports = fc.array(
     fc.record({
       index: fc.nat(members.length - 1),
@@ -32,7 +32,7 @@ test('removal reports and join reports arrive unchanged', () => {
       attempt: fc.nat(9)
     })
   )
-  fc.assert(
+  await fc.assert(
     fc.property(reports, list => {
       const sent = [join, ...list.map(({ index, observers, attempt }) => removal(index, observers, attempt))]
       const received = validateMessage(decodeMessage(encodeMessage(packMessage(alerts(sent), configuration)))) as Alerts

@@ -139,7 +139,7 @@ describe('WebSocket transport: large messages', () => {
     const before = a.traffic.sent.bytes
     a.send(to, CHANNELS.store, new Uint8Array(LARGE), 1)
     let most = 0
-    for (let last = before; a.isBusy(to, CHANNELS.store, 1); ) {
+    for (let last = before; a.isBusy(to, CHANNELS.store, 1);) {
       await nextTurn()
       const { bytes } = a.traffic.sent
       most = Math.max(most, bytes - last)

@@ -1,6 +1,6 @@
 /** Tests how `coterie import` reads quotation marks, line breaks and short rows in CSV and TSV. */
 import { Readable } from 'node:stream'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { type InputOptions, readRecords } from '../../../../store/index.ts'
 
@@ -88,7 +88,7 @@ describe('quotation marks that may be text', () => {
   test('are never removed silently from TSV without quoting', async () => {
     const cell = fc.constantFrom('web', '"Bolt"', '""', '5" nail', '"Hinge', '"Big" Ben', '"a, b"', '"a \\"b\\""')
     await fc.assert(
-      fc.asyncProperty(fc.array(fc.tuple(cell, cell), { minLength: 1, maxLength: 6 }), async cells => {
+      fc.property(fc.array(fc.tuple(cell, cell), { minLength: 1, maxLength: 6 }), async cells => {
         const rows = cells.map((row, index) => [`${index}`, ...row])
         const result = await read(tsv(rows))
         if (!result.notes.some(note => note.includes('--quoting off'))) expect(result.rows).toEqual(rows)
@@ -172,7 +172,7 @@ describe('a quoted cell whose lines could be rows of TSV', () => {
     const lines = fc.tuple(line(2), fc.array(line(3), { maxLength: 2 }), line(2)).map(parts => parts.flat().join('\n'))
     const rows = fc.array(fc.tuple(word, fc.oneof(word, lines), word), { minLength: 1, maxLength: 8 })
     await fc.assert(
-      fc.asyncProperty(rows, fc.nat(8), async (rows, at) => {
+      fc.property(rows, fc.nat(8), async (rows, at) => {
         expect((await read(write(rows, '\r\n'))).rows).toEqual(rows)
         const marked = [...rows.slice(0, at), ['a', 'Pipe 12"', 'b'], ...rows.slice(at)]
         expect((await read(write(marked))).rows).toEqual(marked)
@@ -184,7 +184,7 @@ describe('a quoted cell whose lines could be rows of TSV', () => {
   test('is read as rows in any numbered file without quoting', async () => {
     const cell = fc.oneof(word, fc.constantFrom('"Hinge', 'Pipe 12"', '5" nail', '"', 'say "hello"', '"Big" Ben'))
     await fc.assert(
-      fc.asyncProperty(fc.array(fc.tuple(cell, cell), { minLength: 1, maxLength: 8 }), async cells => {
+      fc.property(fc.array(fc.tuple(cell, cell), { minLength: 1, maxLength: 8 }), async cells => {
         const rows = cells.map((row, index) => [`${index}`, ...row])
         expect((await read(tsv(rows))).rows).toEqual(rows)
       }),
@@ -234,7 +234,7 @@ describe('column names', () => {
   test('any header keeps every cell, and the first column with each name keeps it', async () => {
     const name = fc.constantFrom('', 'a', 'A', 'a_2', 'a_2_2', 'A_3', 'column2', 'column3', 'column3_2', '__proto__')
     await fc.assert(
-      fc.asyncProperty(fc.array(name, { minLength: 1, maxLength: 8 }), async names => {
+      fc.property(fc.array(name, { minLength: 1, maxLength: 8 }), async names => {
         const header = ['id', ...names]
         const cells = header.map((_, index) => `${index}`)
         const { records } = await recordsOf(`${header.join()}\n${cells.join()}\n`)
@@ -270,7 +270,7 @@ describe('quoted cells', () => {
       .map(parts => parts.join(''))
     const row = fc.tuple(fc.constant('x'), cell, cell)
     await fc.assert(
-      fc.asyncProperty(fc.array(row, { minLength: 1 }), fc.constantFrom(',', '\t'), async (rows, delimiter) => {
+      fc.property(fc.array(row, { minLength: 1 }), fc.constantFrom(',', '\t'), async (rows, delimiter) => {
         const file = [['a', 'b', 'c'], ...rows].map(cells => `${cells.map(quote).join(delimiter)}\r\n`).join('')
         expect((await read(padded(file))).rows).toEqual(rows)
       }),
@@ -330,7 +330,7 @@ describe('files without a header', () => {
       ending: fc.constantFrom('\n', '\r\n'),
       start: fc.constantFrom('', '\ufeff', '\n')
     })
-    const property = fc.asyncProperty(files, async ({ rows, delimiter, ending, start }) => {
+    const property = fc.property(files, async ({ rows, delimiter, ending, start }) => {
       const lines = rows.map(row => row.map(text => (/[\s,;|"]/.test(text) ? quote(text) : text)).join(delimiter))
       expect((await read(start + lines.join(ending), { columns, delimiter, quoting: true })).rows).toEqual(rows)
     })

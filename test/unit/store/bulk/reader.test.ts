@@ -4,7 +4,7 @@
  */
 import { Readable } from 'node:stream'
 import { gzipSync } from 'node:zlib'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { nativeFields } from '../../../../store/bulk/records.ts'
 import { type InputOptions, type InputRecord, readRecords, type StoreError } from '../../../../store/index.ts'
@@ -186,7 +186,7 @@ test('the native format preserves any bytes', async () => {
     .map(data => Buffer.from(data))
   const item = fc.record({ key: bytes, value: bytes })
   await fc.assert(
-    fc.asyncProperty(fc.array(item), async items => {
+    fc.property(fc.array(item), async items => {
       const { records, error } = await read(
         items.map(({ key, value }) => JSON.stringify(nativeFields(key, value, undefined))).join('\n')
       )
@@ -198,7 +198,7 @@ test('the native format preserves any bytes', async () => {
 })
 
 test('a map yields its members in any layout, with strings as text and other values as JSON', async () => {
-  const property = fc.asyncProperty(fc.dictionary(fc.string(), fc.jsonValue()), fc.nat(2), async (map, indent) => {
+  const property = fc.property(fc.dictionary(fc.string(), fc.jsonValue()), fc.nat(2), async (map, indent) => {
     const pairs = Object.entries(map).map(([key, value]) => [
       key,
       typeof value === 'string' ? value : JSON.stringify(value)
@@ -219,7 +219,7 @@ test('a map yields its members in any layout, with strings as text and other val
 test('with numbered keys, every row below the first is a record, or the import fails before the first', async () => {
   const row = fc.array(fc.constantFrom('', 'a', 'b', '1', '2'), { minLength: 3, maxLength: 3 })
   const filled = row.filter(cells => cells.join('') !== '')
-  const property = fc.asyncProperty(filled, fc.array(filled, { minLength: 1 }), async (header, rows) => {
+  const property = fc.property(filled, fc.array(filled, { minLength: 1 }), async (header, rows) => {
     const lines = [header.map(name => name && `${name}0`), ...rows].map(cells => `${cells.join()}\n`)
     const { records, error } = await read(lines.join(''), { key: '${#}' })
     expect(records.map(({ line }) => line)).toEqual(error === undefined ? rows.map((_, index) => index + 2) : [])
@@ -375,7 +375,7 @@ describe('rows that are JSON arrays', () => {
       rows => lines(rows).join('\n'),
       rows => lines(rows, 2).join('\n')
     ]
-    const property = fc.asyncProperty(tables, async rows => {
+    const property = fc.property(tables, async rows => {
       const names = rows[0]!.map((_, index) => `column ${index}`)
       const records = rows.map(row => JSON.stringify(Object.fromEntries(names.map((name, at) => [name, row[at]]))))
       for (const layout of layouts) {
@@ -398,7 +398,7 @@ describe('rows that are JSON arrays', () => {
 
   test('keep any elements', async () => {
     const rows = fc.array(fc.tuple(fc.oneof(fc.string(), fc.array(fc.jsonValue())), fc.jsonValue()), { minLength: 2 })
-    const property = fc.asyncProperty(rows, async rows => {
+    const property = fc.property(rows, async rows => {
       const file = rows.map(row => JSON.stringify(row)).join('\n')
       const { pairs } = await read(file, { columns: ['a', 'b'], key: '${#}' })
       expect(pairs.map(([, value]) => value)).toEqual(rows.map(([a, b]) => JSON.stringify({ a, b })))

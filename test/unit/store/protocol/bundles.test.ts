@@ -1,7 +1,7 @@
 /**
  * A batch reaches each node as one message, and each of its writes still succeeds, fails and is retried independently.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { decodeMessage, encodeMessage } from '../../../../membership/transport/framing/message-codec.ts'
 import { UNFRAGMENTED_BYTES_MAX } from '../../../../membership/transport/framing/fragments.ts'
@@ -42,7 +42,7 @@ function encoded(requests: readonly ClientRequest[], load?: symbol): Uint8Array[
 const plain = (value: unknown): unknown => decodeMessage(Buffer.from(encodeMessage(value)))
 
 describe('the encoding', () => {
-  test.each([undefined, Symbol('load')])('keeps all requests, in their order, with load %s', load => {
+  test.each([undefined, Symbol('load')])('keeps all requests, in their order, with load %s', async load => {
     const key = fc.uint8Array()
     const operation = fc.oneof(
       { weight: 4, arbitrary: fc.record({ kind: fc.constant('put' as const), key, value: key }) },
@@ -50,7 +50,7 @@ describe('the encoding', () => {
       fc.record({ kind: fc.constant('del' as const), key }),
       fc.record({ kind: fc.constant('del' as const), key, ifVersion: fc.nat() })
     )
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fc.tuple(fc.array(operation, { minLength: 1, maxLength: 3 }), fc.nat(9))), drawn => {
         const requests = drawn.map(
           ([operations, kind], index): ClientRequest =>

@@ -1,5 +1,5 @@
 /** The short forms of gets, puts and transactions lose nothing, and are validated as strictly as the long forms. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
   decodeRequest,
@@ -53,9 +53,9 @@ test.each<[NodeResponse, boolean]>([
   expect(decodeResponse(encodeResponse(response, true))).toEqual(response)
 })
 
-test('rejects a short form that is truncated or has a value of the wrong type', () => {
+test('rejects a short form that is truncated or has a value of the wrong type', async () => {
   const junk = fc.oneof(fc.boolean(), fc.constant(null), fc.constant(0.5), fc.array(fc.nat()), fc.object())
-  fc.assert(
+  await fc.assert(
     fc.property(fc.constantFrom<ClientRequest>(get, put), fc.nat(), junk, (request, where, other) => {
       const list = encodeRequest(request) as unknown[]
       for (const changed of [list.slice(0, where % list.length), list.with(where % list.length, other)]) {

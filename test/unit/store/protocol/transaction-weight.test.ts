@@ -1,14 +1,14 @@
 /** The weight of a transaction does not fall with the number of partitions. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { splitTransaction, weightOf } from '../../../../store/protocol/transaction-parts.ts'
 
-test('a transaction weighs as many parts as it has in a cluster of at least 1,024 partitions', () => {
+test('a transaction weighs as many parts as it has in a cluster of at least 1,024 partitions', async () => {
   const key = fc.oneof(
     fc.nat().map(String),
     fc.nat().map(number => `{${number % 5}}${number}`)
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(key, { maxLength: 300, size: 'max' }), fc.nat(16), (keys, bits) => {
       const steps = keys.map(key => ({ kind: 'del' as const, key: Buffer.from(key) }))
       const partitions = 2 ** bits

@@ -3,7 +3,7 @@
  *
  * Mutations caught: weights are ignored; the order of the members matters; a single instance is not its own granter.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import type { Member, MemberId, StoreId } from '../../../../membership/model/configuration.ts'
 import { computeAssignment, grantersFor, tagValue } from '../../../../store/service/assignment.ts'
@@ -25,8 +25,8 @@ const counts = (members: readonly Member[]): number[] => {
 }
 
 describe('the owners of a configuration', () => {
-  test('have shares in proportion to their weights, whatever the order of the members', () => {
-    fc.assert(
+  test('have shares in proportion to their weights, whatever the order of the members', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.integer({ min: 0, max: 5 }), { minLength: 1, maxLength: 20 }), weights => {
         const members = weights.map((weight, index) => member(index, weight))
         const total = weights.reduce((sum, weight) => sum + weight, 0)

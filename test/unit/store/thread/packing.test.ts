@@ -1,5 +1,5 @@
 import { serialize } from 'node:v8'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { MembershipError, TransportError } from '../../../../membership/base/index.ts'
 import { StoreError } from '../../../../store/base/errors.ts'
@@ -7,9 +7,9 @@ import { pack, unpack } from '../../../../store/thread/packing.ts'
 
 const posted = (value: unknown) => unpack(structuredClone(pack(value)))
 
-test('plain data arrives unchanged', () => {
+test('plain data arrives unchanged', async () => {
   const isKept = (value: unknown) => JSON.stringify(posted(value)) === JSON.stringify(value)
-  fc.assert(fc.property(fc.jsonValue({ maxDepth: 4 }), isKept), { seed: 1 })
+  await fc.assert(fc.property(fc.jsonValue({ maxDepth: 4 }), isKept), { seed: 1 })
   expect(posted({ key: Buffer.from('key'), count: 1n })).toStrictEqual({ key: Buffer.from('key'), count: 1n })
 })
 

@@ -9,7 +9,7 @@
  * stream; small byte arrays keep a large message in memory; two large messages end in one frame; the values of a large
  * message count towards its frame; the first fragment allocates the whole message.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { type Channel, CHANNELS, RENEWAL_STREAM } from '../../../../../membership/environment/environment.ts'
 import { FrameDecoder, FrameEncoder } from '../../../../../membership/transport/framing/frame-codec.ts'
@@ -106,8 +106,8 @@ const act = fc.record({
 })
 
 describe('large messages', () => {
-  test('every stream arrives intact and in order, with any other traffic and any socket backlog', () => {
-    fc.assert(
+  test('every stream arrives intact and in order, with any other traffic and any socket backlog', async () => {
+    await fc.assert(
       fc.property(
         fc.array(act, { maxLength: 16 }),
         fc.integer({ min: 520_000, max: 3 * MIB }),
@@ -128,8 +128,8 @@ describe('large messages', () => {
     )
   })
 
-  test('draining a queue into another keeps the order, and resends partly sent messages in full', () => {
-    fc.assert(
+  test('draining a queue into another keeps the order, and resends partly sent messages in full', async () => {
+    await fc.assert(
       fc.property(fc.array(act, { maxLength: 15 }), acts => {
         const [first, second] = [new Pipe(), new Pipe()]
         const gone = new Set<number>()

@@ -1,5 +1,5 @@
 /** Decoding a frame returns the encoded messages, however similar they are, and invalid frames are rejected. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { type Channel, CHANNELS } from '../../../../../membership/environment/environment.ts'
 import { FrameDecoder, FrameEncoder, type FramePart } from '../../../../../membership/transport/framing/frame-codec.ts'
@@ -63,7 +63,7 @@ describe('the frame codec', () => {
     expect(size(2, probeOf(4))).toBeLessThan(10)
   })
 
-  test('returns any messages on any channels unchanged and in order', () => {
+  test('returns any messages on any channels unchanged and in order', async () => {
     const part = fc
       .oneof(
         fc.nat(300).map(probe),
@@ -76,7 +76,7 @@ describe('the frame codec', () => {
         fc.record({ channel: fc.constant(CHANNELS.membership), message: fc.uint8Array({ maxLength: 600, max: 2 }) })
       )
       .map(({ channel, message }) => ({ channel, message: normal(message) }))
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fc.array(part, { maxLength: 12 }), { maxLength: 12 }), frames => {
         const [encoder, decoder] = [new FrameEncoder(), new FrameDecoder(MIB)]
         for (const sent of frames)
@@ -132,8 +132,8 @@ describe('the frame codec', () => {
     expect(() => decoder.decode(frame)).toThrow(TypeError)
   })
 
-  test('throws only TypeErrors for arbitrary bytes', () => {
-    fc.assert(
+  test('throws only TypeErrors for arbitrary bytes', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.uint8Array({ maxLength: 60 }), { maxLength: 4 }), frames => {
         const decoder = new FrameDecoder(MIB)
         decoder.decode(Uint8Array.from([CHANNELS.membership, ...encodeMessage('x'.repeat(40))]))

@@ -1,5 +1,5 @@
 /** When a connection moves between WebSockets, each frame arrives once and in order, even if the counts wrap around. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { ACK_BYTES, ResendBuffer } from '../../../../../membership/transport/framing/resend-buffer.ts'
 
@@ -34,9 +34,9 @@ class Side {
   }
 }
 
-test('delivers each frame once and in order across any number of moves, and frees acknowledged frames', () => {
+test('delivers each frame once and in order across any number of moves, and frees acknowledged frames', async () => {
   const step = fc.constantFrom('send', 'receive', 'sendBack', 'receiveBack', 'ask', 'offer', 'move')
-  fc.assert(
+  await fc.assert(
     fc.property(fc.constantFrom(0, 0xfffffff8), fc.array(step, { maxLength: 200 }), (first, steps) => {
       const [a, b] = [new Side(first), new Side(first)]
       /** The count of received frames that b reported when a offered to move. */

@@ -1,9 +1,9 @@
 /** Creates certificates for 127.0.0.1 with any validity, which `openssl` can do only from version 3.4. */
-import { generateKeyPairSync, type KeyPairKeyObjectResult, randomBytes, sign, X509Certificate } from 'node:crypto'
+import { generateKeyPairSync, type KeyObject, randomBytes, sign, X509Certificate } from 'node:crypto'
 
 export interface Issued {
   readonly name: string
-  readonly keys: KeyPairKeyObjectResult
+  readonly keys: { readonly publicKey: KeyObject; readonly privateKey: KeyObject }
   readonly cert: string
   readonly key: string
 }

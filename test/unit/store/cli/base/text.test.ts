@@ -1,5 +1,5 @@
 /** Tests the CLI's text helpers: escaping, tables, suggestions for typos, and nohup detection. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { outlivesTerminal } from '../../../../../store/cli/base/hangup.ts'
 import { definitionList, table } from '../../../../../store/cli/base/table.ts'
@@ -25,13 +25,13 @@ describe('escaping', () => {
     expect(printableLine(new Uint8Array([0xf0, 0x9f]))).toBe('\\xf0\\x9f')
   })
 
-  test('leaves no control characters in any input', () => {
-    fc.assert(
+  test('leaves no control characters in any input', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 50 }), bytes => {
         expect(printableLine(bytes)).not.toMatch(CONTROL_CHARACTERS)
       })
     )
-    fc.assert(
+    await fc.assert(
       fc.property(fc.string({ unit: 'binary' }), text => {
         expect(printableFields(text).replaceAll('\t', '')).not.toMatch(CONTROL_CHARACTERS)
         const line = jsonLine({ text })

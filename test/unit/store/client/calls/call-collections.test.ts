@@ -1,13 +1,13 @@
 /** Compares `CallSet` with a Set, and `AttemptTable` with a Map. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { type Attempt, Call } from '../../../../../store/client/calls/call.ts'
 import { AttemptTable, CallSet } from '../../../../../store/client/calls/call-collections.ts'
 
 const steps = fc.array(fc.record({ add: fc.boolean(), pick: fc.nat({ max: 30 }) }), { maxLength: 200 })
 
-test('a CallSet has the same members as a Set', () => {
-  fc.assert(
+test('a CallSet has the same members as a Set', async () => {
+  await fc.assert(
     fc.property(steps, given => {
       const calls = Array.from(
         { length: 31 },
@@ -35,8 +35,8 @@ test('a CallSet has the same members as a Set', () => {
   )
 })
 
-test('finds attempts by number, even while an old attempt occupies a slot', () => {
-  fc.assert(
+test('finds attempts by number, even while an old attempt occupies a slot', async () => {
+  await fc.assert(
     fc.property(
       fc.array(fc.record({ answered: fc.boolean(), skip: fc.nat({ max: 5000 }) }), { maxLength: 100 }),
       given => {

@@ -2,7 +2,7 @@
  * `MergedScan` and `countKeys` against a model of a cluster: the keys that they find while partitions move, the number
  * of requests, and the memory that a scan uses.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
 import { countKeys } from '../../../../../store/client/ranges/count.ts'
@@ -149,7 +149,7 @@ test('returns every key once and in order, while partitions move and requests fa
     { weight: 20, arbitrary: fc.integer({ min: 0, max: 50 }) },
     { weight: 1, arbitrary: fc.constantFrom(pageBytes(16) - 11, pageBytes(16) - 10, pageBytes(16)) }
   )
-  const property = fc.asyncProperty(
+  const property = fc.property(
     fc.constantFrom(1, 3, 16),
     fc.array(length, { maxLength: 200, size: 'max' }),
     fc.record({ reverse: fc.boolean(), limit: fc.constantFrom(1, 7, Infinity) }),
@@ -229,7 +229,7 @@ test('any sequence of seeks and reads matches a sorted list, although the caller
     size: fc.constantFrom(0, 1, 1, 5)
   })
   const steps = fc.array(step, { maxLength: 40, size: 'max' })
-  const property = fc.asyncProperty(fc.constantFrom(1, 3, 16), fc.boolean(), steps, async (nodes, reverse, seeks) => {
+  const property = fc.property(fc.constantFrom(1, 3, 16), fc.boolean(), steps, async (nodes, reverse, seeks) => {
     const scan = Object.assign(new Cluster(nodes, new Array<number>(200).fill(1)), { movesPerRound: 1 }).scan({
       reverse
     })

@@ -1,5 +1,5 @@
 /** Cursors: marks, the three formats, and the bound on their length. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
 import {
@@ -12,9 +12,9 @@ import {
 
 const scope: WatchScope = { clusterId: 'cluster', prefix: Buffer.from('p'), partitions: [0, 1, 2, 3] }
 
-test('a mark keeps the positions that it was made at', () => {
+test('a mark keeps the positions that it was made at', async () => {
   const step = fc.record({ index: fc.nat(3), position: fc.maxSafeNat(), skip: fc.nat(3) })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 900, size: 'max' }), steps => {
       const positions = new Float64Array(4)
       const skips = new Map<number, number>()
@@ -33,12 +33,12 @@ test('a mark keeps the positions that it was made at', () => {
   )
 })
 
-test('decodes a cursor to the place that was encoded', () => {
+test('decodes a cursor to the place that was encoded', async () => {
   const list = fc.array(fc.maxSafeNat(), { minLength: 4, maxLength: 4 })
   const skips = fc.uniqueArray(fc.tuple(fc.nat(3), fc.integer({ min: 1, max: 10_000 })), {
     selector: ([index]) => index
   })
-  fc.assert(
+  await fc.assert(
     fc.property(list, skips, (list, skips) => {
       const place = { positions: Float64Array.from(list), skips: new Map(skips) }
       expect(decodeCursor(encodeCursor(scope, place), scope)).toEqual(place)

@@ -1,5 +1,5 @@
 /** The scanner accepts every valid batch in any chunks, and refuses a body that would expand at its first bytes. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { parseBatch } from '../../../../../store/http/data/batch.ts'
 import { BatchScanner } from '../../../../../store/http/data/batch-scanner.ts'
@@ -7,11 +7,11 @@ import { WIRE_LIMITS } from '../../../../../store/protocol/records/wire-limits.t
 
 const scan = (text: string): void => new BatchScanner().scan(Buffer.from(text))
 
-test('counts the operations, whatever their strings contain and wherever the chunks end', () => {
+test('counts the operations, whatever their strings contain and wherever the chunks end', async () => {
   const text = fc.string({ unit: fc.constantFrom(...'"\\,[]{}a€\n') })
   const options = { keyEncoding: 'utf8', valueEncoding: 'utf8', ifVersion: 1, ifAbsent: false, ttlMs: 1, keepTtl: true }
   const operations = fc.array(fc.record({ key: text, value: text }), { minLength: 1 })
-  fc.assert(
+  await fc.assert(
     fc.property(operations, fc.integer({ min: 1, max: 9 }), (given, size) => {
       const puts = given.map(fields => ({ type: 'put', ...fields, ...options }))
       const body = Buffer.from(JSON.stringify({ operations: puts }, null, size % 2))

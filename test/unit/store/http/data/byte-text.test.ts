@@ -1,5 +1,5 @@
 /** How the key browser shows keys and values. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { jsonKey } from '../../../../../store/http/data/key-browser.ts'
 import { bytesOfKey, displayKey, formatOf, parseKey, valueText } from '../../../../../store/http/data/byte-text.ts'
@@ -10,8 +10,8 @@ const anyKey = fc.oneof(
   fc.string({ unit: fc.constantFrom('\\', 'x', '4', '1', '\ufeff') }).map(text => Buffer.from(text))
 )
 
-test('shows every key as visible text that parses back to the same bytes', () => {
-  fc.assert(
+test('shows every key as visible text that parses back to the same bytes', async () => {
+  await fc.assert(
     fc.property(anyKey, bytes => {
       const key = jsonKey(Buffer.from(bytes))
       expect([...parseKey(displayKey(key))]).toEqual([...bytes])
@@ -22,8 +22,8 @@ test('shows every key as visible text that parses back to the same bytes', () =>
   expect(displayKey({ key: 'größe \u202e\n ' })).toBe('größe \\xe2\\x80\\xae\\x0a\\x20')
 })
 
-test('indents JSON as JSON.stringify does, and bounds the indentation', () => {
-  fc.assert(
+test('indents JSON as JSON.stringify does, and bounds the indentation', async () => {
+  await fc.assert(
     fc.property(fc.jsonValue({ maxDepth: 4 }), value => {
       expect(valueText(Buffer.from(JSON.stringify(value, null, 1)), true, 'json')).toBe(JSON.stringify(value, null, 2))
     })

@@ -59,7 +59,7 @@ const post = (path: string, body: object | string = '', headers: Record<string, 
 
 async function pages(query: string): Promise<string[][]> {
   const all: string[][] = []
-  for (let after: string | undefined = ''; after !== undefined; ) {
+  for (let after: string | undefined = ''; after !== undefined;) {
     const { entries, next }: Reply = await call(`/scan?${query}${after}`)
     all.push(entries.map(entry => entry!.key))
     after = next && `&after=${next}`

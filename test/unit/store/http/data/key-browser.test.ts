@@ -34,7 +34,7 @@ const percent = (bytes: Buffer): string => bytes.toString('hex').replace(/../g, 
 
 async function pages(prefix: string, limit: number): Promise<string[][]> {
   const all: string[][] = []
-  for (let after: string | undefined = ''; after !== undefined; ) {
+  for (let after: string | undefined = ''; after !== undefined;) {
     const page: KeyPage = await get(`/keys?prefix=${prefix}&limit=${limit}${after}`)
     all.push(page.keys.map(({ key }) => key))
     after = page.next && `&after=${page.next}`

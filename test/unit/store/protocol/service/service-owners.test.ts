@@ -1,5 +1,5 @@
 /** The owners of services in the agreed state (rule T1). */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Packr } from 'msgpackr/pack'
 import { describe, expect, test } from 'vitest'
 import {
@@ -60,8 +60,8 @@ describe.each([
     minLength: 10
   })
 
-  test('a join moves partitions only to the joiners, and a departure moves only those of the departed', () => {
-    fc.assert(
+  test('a join moves partitions only to the joiners, and a departure moves only those of the departed', async () => {
+    await fc.assert(
       fc.property(steps, steps => {
         let open = range(size)
         let nextIndex = size
@@ -98,7 +98,7 @@ describe.each([
   })
 })
 
-test('with any tags, an entry starts from the hash, names only open instances, and survives encoding', () => {
+test('with any tags, an entry starts from the hash, names only open instances, and survives encoding', async () => {
   const value = fc.oneof(
     fc.string(),
     fc
@@ -112,7 +112,7 @@ test('with any tags, an entry starts from the hash, names only open instances, a
       .map(list => list.map(([tags, weight], index) => member(index, tags, weight))),
     aside: fc.subarray(['s0', 's1'] as StoreId[])
   })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(view), views => {
       let services: ServiceOwners | undefined
       for (const { members, aside } of views) {

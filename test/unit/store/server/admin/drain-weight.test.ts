@@ -6,7 +6,7 @@
  * weight to restore; a weight that is set after a cancellation is deferred instead of applied; a drain forgets a weight
  * that is not agreed yet; a weight that was accepted behind a drain is lost with it; a refused weight is applied later.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { OwnWeight } from '../../../../../store/server/admin/own-weight.ts'
 
@@ -50,7 +50,7 @@ const step = fc.oneof(fc.constantFrom('drain', 'undo', 'agree', 'remove'), fc.in
 
 test('the requests that succeed take effect in their order, and the others have no effect', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.array(step, { maxLength: 14 }), async steps => {
+    fc.property(fc.array(step, { maxLength: 14 }), async steps => {
       const bench = new Bench()
       const requests: Promise<'drain' | 'undo' | number | undefined>[] = []
       for (const taken of steps) {

@@ -1,14 +1,14 @@
 /** The request statistics of a node: counts, percentiles, recent windows and slow partitions. */
 import { describe, expect, test } from 'vitest'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { BUCKET_BOUNDS_MS, bucketOf, percentile } from '../../../../../store/base/histogram.ts'
 import { OperationMeter, WINDOW_MS, WINDOWS_MAX } from '../../../../../store/server/admin/operation-meter.ts'
 
 const NOON = 1_800_000_000_000
 
 describe('buckets', () => {
-  test('put each duration in the first bucket whose bound it does not exceed', () => {
-    fc.assert(
+  test('put each duration in the first bucket whose bound it does not exceed', async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 0, max: 60_000_000 }), us => {
         const expected = BUCKET_BOUNDS_MS.findIndex(bound => us / 1000 <= bound)
         expect(bucketOf(us / 1000)).toBe(expected === -1 ? BUCKET_BOUNDS_MS.length : expected)
@@ -17,9 +17,9 @@ describe('buckets', () => {
     )
   })
 
-  test('give percentiles that are accurate to one bucket', () => {
+  test('give percentiles that are accurate to one bucket', async () => {
     const times = fc.array(fc.integer({ min: 1, max: 20_000 }), { minLength: 1, maxLength: 200 })
-    fc.assert(
+    await fc.assert(
       fc.property(times, fc.constantFrom(0.5, 0.9, 0.99), (times, share) => {
         const counts = new Uint32Array(BUCKET_BOUNDS_MS.length + 1)
         for (const ms of times) counts[bucketOf(ms)]!++

@@ -1,7 +1,7 @@
 /**
  * The keys of one run of a command: they are identified by their bytes, and no earlier key vouches for an invalid one.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { partitionOf } from '../../../../../ring/index.ts'
 import { CommandRun } from '../../../../../store/server/commands/run.ts'
@@ -22,7 +22,7 @@ const key = fc.oneof(
 test.each([false, true])('keys behave like their bytes (internal keys: %s)', async hasInternalKeys => {
   const steps = fc.array(fc.tuple(fc.constantFrom('get', 'put', 'del'), key), { minLength: 30, maxLength: 60 })
   await fc.assert(
-    fc.asyncProperty(steps, async script => {
+    fc.property(steps, async script => {
       const run = new CommandRun(SCOPE, hasInternalKeys, keys =>
         Promise.resolve({ ballot: NO_BALLOT, values: keys.map(() => null), versions: keys.map(() => 0) })
       )

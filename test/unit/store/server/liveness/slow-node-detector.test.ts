@@ -108,7 +108,7 @@ class Stores {
   }
 
   run(ms: number): this {
-    for (const endMs = this.nowMs + ms; this.nowMs < endMs; ) {
+    for (const endMs = this.nowMs + ms; this.nowMs < endMs;) {
       const next = [...this.#timers.values()].reduce((first, timer) => (timer.atMs < first.atMs ? timer : first))
       this.nowMs = next.atMs
       next.fire()

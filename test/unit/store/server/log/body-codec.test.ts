@@ -5,7 +5,7 @@
  * upper half of a number is dropped; a write with no changes or with TTLs is encoded as ordinary; MessagePack is
  * decoded unchecked; a keys-only entry keeps views of the received bytes.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import type { StoreId } from '../../../../../membership/model/configuration.ts'
 import { BodyBytes } from '../../../../../store/server/log/body-bytes.ts'
@@ -78,8 +78,8 @@ function inHex(value: unknown): unknown {
 const refused = expect.objectContaining({ code: 'STORE_INVALID_MESSAGE' }) as Error
 
 describe('the body of an entry', () => {
-  test('round-trips through its encoding', () => {
-    fc.assert(
+  test('round-trips through its encoding', async () => {
+    await fc.assert(
       fc.property(body, before => {
         expect(decodeBody(encodeBody(before))).toEqual(before)
       }),
@@ -91,8 +91,8 @@ describe('the body of an entry', () => {
     expect(plain.length).toBe(23 + 1 + 3 + 1 + 4 + 1)
   })
 
-  test('with changed or truncated bytes is either rejected or valid', () => {
-    fc.assert(
+  test('with changed or truncated bytes is either rejected or valid', async () => {
+    await fc.assert(
       fc.property(body, fc.nat(), fc.nat(255), fc.boolean(), (before, where, junk, cut) => {
         const bytes = Buffer.from(encodeBody(before))
         bytes[where % bytes.length] = junk
@@ -163,7 +163,7 @@ describe('an entry of the log', () => {
     const { engine } = await opened(memoryDatabase(), { logDiskBytes: 500_000 })
     let data = 0
     await fc.assert(
-      fc.asyncProperty(ballot, body, fc.integer({ min: 1, max: 2 ** 46 - 1 }), async (ballot, body, seq) => {
+      fc.property(ballot, body, fc.integer({ min: 1, max: 2 ** 46 - 1 }), async (ballot, body, seq) => {
         const entry: Entry = { seq, ballot, body }
         await commit(engine, 9, [{ kind: 'entry', dataId: ++data, entry }])
         expect((await engine.reader.entries(9, data, wanted(seq))).map(plainEntry).map(inHex)).toEqual([inHex(entry)])

@@ -1,5 +1,5 @@
 /** A log of encoded writes with lazily built indexes behaves like a log of plain, fully indexed entries. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
 import { BytePool } from '../../../../../store/server/log/byte-pool.ts'
@@ -40,7 +40,7 @@ function alike(fingerprint: (text: string) => number): [string, string] {
   throw new Error('no two texts are alike')
 }
 
-test('encoded writes that share a pool decode to the original writes', () => {
+test('encoded writes that share a pool decode to the original writes', async () => {
   const key = fc.uint8Array()
   const value = fc.nat(5000).map(length => new Uint8Array(length).fill(length))
   const change: fc.Arbitrary<OrdinaryChange> = fc.oneof(
@@ -53,7 +53,7 @@ test('encoded writes that share a pool decode to the original writes', () => {
     base: fc.maxSafeNat()
   })
   const pool = new BytePool()
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(
         fc.record({ kind: fc.constant('write'), id, operations: fc.array(change, { minLength: 1, maxLength: 3 }) })

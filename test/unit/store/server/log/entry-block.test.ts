@@ -1,5 +1,5 @@
 /** A block carries its runs unchanged, and a block from another node is either rejected or safe to log. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { StoreError } from '../../../../../store/base/errors.ts'
 import { isOrdinaryKind } from '../../../../../store/server/log/encoded-write.ts'
@@ -101,8 +101,8 @@ function accepted(block: Uint8Array): Run[] | undefined {
   }
 }
 
-test('a follower and recovery both read the runs that the leader wrote', () => {
-  fc.assert(
+test('a follower and recovery both read the runs that the leader wrote', async () => {
+  await fc.assert(
     fc.property(runs, written => {
       const block = blockOf(...written)
       expect(runsOf(block)).toEqual(written)
@@ -113,8 +113,8 @@ test('a follower and recovery both read the runs that the leader wrote', () => {
   )
 })
 
-test('a selection is the block of the selected runs', () => {
-  fc.assert(
+test('a selection is the block of the selected runs', async () => {
+  await fc.assert(
     fc.property(runs, fc.subarray([0, 1, 2, 3, 4]), (written, numbers) => {
       const selected = numbers.filter(number => number < written.length)
       expect(writerOf(written).select(selected)).toEqual(blockOf(...selected.map(number => written[number]!)))
@@ -216,8 +216,8 @@ test('the largest write that a leader puts into a block is accepted', () => {
   expect(runsOf(blockOf(runOf({ bodies: [{ kind: 'write', id, operations }] })))).toHaveLength(1)
 })
 
-test('the writer and the receiver of a block count its records and its largest body', () => {
-  fc.assert(
+test('the writer and the receiver of a block count its records and its largest body', async () => {
+  await fc.assert(
     fc.property(runs, all => {
       const bodies = all.flatMap(({ bodies }) => bodies.map(body => ({ body, bytes: encodeBody(body) })))
       const records = bodies.map(({ body, bytes }) =>

@@ -2,7 +2,7 @@
 import { setImmediate } from 'node:timers/promises'
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test, vi } from 'vitest'
 import { EncodedWrite } from '../../../../../store/server/log/encoded-write.ts'
 import { type Entry, plainEntry, timeOf, totalBytes, writerOf } from '../../../../../store/server/log/entries.ts'
@@ -25,9 +25,9 @@ function entryAt(seq: number, name: number): Entry {
 
 const decodedOnly = (body: Entry['body']): unknown => (body instanceof EncodedWrite ? undefined : body)
 
-test('adding, dropping and truncating give the same entries as in an array', () => {
+test('adding, dropping and truncating give the same entries as in an array', async () => {
   const step = fc.tuple(fc.constantFrom('add', 'add', 'drop', 'truncate'), fc.oneof(fc.nat(4), fc.nat(60)))
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 30, size: 'max' }), steps => {
       let before = 10
       let names = 0

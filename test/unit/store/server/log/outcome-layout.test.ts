@@ -2,7 +2,7 @@
  * The binary layout of an entry with an outcome or times. Its model is the same entry as MessagePack, as older stored
  * logs have it.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import type { StoreId } from '../../../../../membership/model/index.ts'
 import { ArchivedLog } from '../../../../../store/server/log/archived-log.ts'
@@ -107,8 +107,8 @@ describe('an entry with an outcome or times', () => {
     }
   )
 
-  test('has the same content, size and summary in both layouts', () => {
-    fc.assert(
+  test('has the same content, size and summary in both layouts', async () => {
+    await fc.assert(
       fc.property(command, body => {
         const [model, entry] = [entryWith(body), entryWith(retained(body))]
         expect(entry.body).toBeInstanceOf(EncodedWrite)
@@ -134,7 +134,7 @@ describe('an entry with an outcome or times', () => {
 
   test('S9: is read back from a log that mixes both layouts, and gives a transfer its outcome', async () => {
     const { engine } = await opened(memoryDatabase())
-    const bodies = fc.sample(command, { ...RUNS, numRuns: 16 })
+    const bodies = await fc.sample(command, { ...RUNS, numRuns: 16 })
     const model = bodies.map((body, index) => entryWith(body, index + 1))
     await commit(
       engine,

@@ -1,5 +1,5 @@
 /** What a sender remembers of a full transfer equals what a replica with the same items reads (rule D6). */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { NO_BALLOT } from '../../../../../store/server/log/entries.ts'
 import { type Item, packItems } from '../../../../../store/server/log/item-block.ts'
@@ -53,8 +53,8 @@ const itemsOf = (count: number, valueBytes: number): Item[] =>
     ...(index % 5 === 0 ? { expires: 1000 + index } : {})
   }))
 
-test('the pages cover all items in order, and a follower can read each at once, however the chunks were cut', () => {
-  fc.assert(
+test('the pages cover all items in order, and a follower can read each at once, however the chunks were cut', async () => {
+  await fc.assert(
     fc.property(
       fc.nat(2500),
       fc.constantFrom(0, 200, 20_000),

@@ -1,5 +1,5 @@
 /** Which replicas get a tick, and that no replica starves. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { TickSchedule } from '../../../../../store/server/partitions/tick-schedule.ts'
 
@@ -80,8 +80,8 @@ test('writes postpone no tick while the logs exceed their memory budget', () => 
   expect(ticks).toEqual(ticksOf(once, { last: MINUTE }))
 })
 
-test('a replica with work never waits more than four seconds', () => {
-  fc.assert(
+test('a replica with work never waits more than four seconds', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.nat(200), { maxLength: 80, size: 'max' }), writes => {
       const ticks = ticksOf(tick => (tick === 0 || writes.includes(tick) ? 'write' : undefined), { last: 200 })
       expect(Math.max(...gapsOf(ticks, 200))).toBeLessThanOrEqual(4 * SECOND)

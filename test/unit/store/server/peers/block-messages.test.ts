@@ -1,5 +1,5 @@
 /** The encoding of blocks and their acks. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { StoreError } from '../../../../../store/base/errors.ts'
 import { BytePool } from '../../../../../store/server/log/byte-pool.ts'
@@ -41,7 +41,7 @@ const large = upTo(2 ** 49)
 const link = upTo(2 ** 48 - 1)
 const marks = fc.record({ run: large, start: large, mark: large })
 
-test('an ack arrives unchanged', () => {
+test('an ack arrives unchanged', async () => {
   const ack = fc.record({
     kind: fc.constant('ack' as const),
     number: large,
@@ -50,7 +50,7 @@ test('an ack arrives unchanged', () => {
     unsynced: fc.boolean(),
     declined: fc.uniqueArray(upTo(PARTITIONS - 1)).map(positions => positions.sort((a, b) => a - b))
   })
-  fc.assert(
+  await fc.assert(
     fc.property(link, marks, ack, (link, marks, message) => {
       const bytes = encodeBlockMessage(link, marks, message)
       expect([linkIn(bytes), decoded(bytes)]).toEqual([link, { ...marks, message }])
@@ -58,8 +58,8 @@ test('an ack arrives unchanged', () => {
   )
 })
 
-test('a block arrives unchanged, and does not refer to the received bytes', () => {
-  fc.assert(
+test('a block arrives unchanged, and does not refer to the received bytes', async () => {
+  await fc.assert(
     fc.property(link, marks, large, upTo(NUMBER_MAX), (link, marks, number, incarnation) => {
       const bytes = encodeBlockMessage(link, marks, { kind: 'block', number, incarnation, block: blockOf(...RUNS) })
       const { message, ...rest } = decoded(bytes)

@@ -5,7 +5,7 @@
  * without its values is accepted; the bytes of a rejected packet are retained; a large message is reordered with other
  * messages of its partition.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { CHANNELS } from '../../../../../membership/environment/environment.ts'
 import { decodeMessage, encodeMessage } from '../../../../../membership/transport/framing/message-codec.ts'
@@ -178,8 +178,8 @@ const WRITE = encodeBody({
 const RELEASE = { kind: 'release', generation: 0, releaseId: 1 }
 
 describe('packets', () => {
-  test('unpacking returns the packed messages', () => {
-    fc.assert(
+  test('unpacking returns the packed messages', async () => {
+    await fc.assert(
       fc.property(fc.array(addressed, { maxLength: 8 }), messages => {
         expect(unpacked(packed(messages))).toEqual(messages)
       }),
@@ -187,9 +187,9 @@ describe('packets', () => {
     )
   })
 
-  test('a corrupted packet is rejected, or contains valid messages', () => {
+  test('a corrupted packet is rejected, or contains valid messages', async () => {
     const anything = fc.oneof(fc.nat(255), fc.anything())
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(addressed, { minLength: 1, maxLength: 4 }), fc.nat(), anything, (messages, where, junk) => {
         const packet = packed(messages) as [Uint8Array, ...unknown[]]
         if (typeof junk === 'number') packet[0][where % packet[0].length] = junk
@@ -208,8 +208,8 @@ describe('packets', () => {
     )
   })
 
-  test('an item block arrives unchanged, and is rejected if it is truncated within an item', () => {
-    fc.assert(
+  test('an item block arrives unchanged, and is rejected if it is truncated within an item', async () => {
+    await fc.assert(
       fc.property(items, chunk, fc.nat(), (items, message, where) => {
         const block = new Uint8Array(packItems(items))
         expect(unpackItems(block)).toEqual(items)
@@ -224,8 +224,8 @@ describe('packets', () => {
     )
   })
 
-  test('corrupted or truncated retry records are rejected, or form a valid log', () => {
-    fc.assert(
+  test('corrupted or truncated retry records are rejected, or form a valid log', async () => {
+    await fc.assert(
       fc.property(retries, fc.nat(), fc.nat(255), fc.boolean(), (block, where, junk, cut) => {
         const at = where % (block.length + 1)
         try {

@@ -1,5 +1,5 @@
 /** What received entries keep alive, whichever buffers the transport has delivered them in. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { CHANNELS } from '../../../../../membership/environment/index.ts'
 import { FrameDecoder, FrameEncoder } from '../../../../../membership/transport/framing/frame-codec.ts'
@@ -64,8 +64,8 @@ test('a small entry does not keep the large frame alive in which it arrived', ()
   for (const { byteLength } of buffers) expect(byteLength).toBeLessThanOrEqual(POOL_BYTES)
 })
 
-test('blocks that arrive as views of any frames keep little more than their own bytes alive', () => {
-  fc.assert(
+test('blocks that arrive as views of any frames keep little more than their own bytes alive', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.tuple(valueBytes, otherBytes), { maxLength: 12 }), sizes => {
       const pool = new BytePool()
       const blocks = sizes.map(([value, other]) => receive(inFrame(messageOf(runWith(value)), other), pool))
@@ -80,8 +80,8 @@ test('blocks that arrive as views of any frames keep little more than their own 
   )
 })
 
-test('an entry of a packet that arrives as a view of any frame keeps little more than its own bytes alive', () => {
-  fc.assert(
+test('an entry of a packet that arrives as a view of any frame keeps little more than its own bytes alive', async () => {
+  await fc.assert(
     fc.property(valueBytes, otherBytes, (value, other) => {
       const run = runWith(value)
       const { generation, ballot, commit, settled, first } = run

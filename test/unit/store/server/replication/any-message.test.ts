@@ -6,7 +6,7 @@
  * adopted; a group that does not follow its predecessor is accepted; entries with decreasing ballots, or above their
  * leader's, are accepted.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect } from 'vitest'
 import type { StoreId } from '../../../../../membership/model/configuration.ts'
 import { BodyBytes } from '../../../../../store/server/log/body-bytes.ts'
@@ -262,8 +262,8 @@ const byKey = (block: Uint8Array): Map<string, unknown> =>
   new Map(unpackItems(Buffer.from(block)).map(({ key, ...rest }) => [Buffer.from(key).toString('hex'), rest]))
 
 describe('a message', () => {
-  test('that is well-formed never stops a store', () => {
-    fc.assert(
+  test('that is well-formed never stops a store', async () => {
+    await fc.assert(
       fc.property(fc.array(step, { minLength: 1, maxLength: 12 }), steps => {
         const net = cluster()
         for (const step of steps) {
@@ -322,7 +322,7 @@ describe('a message', () => {
     )
     const outcomes = { refused: 0, faults: 0, stored: 0 }
     await fc.assert(
-      fc.asyncProperty(blocks, async ({ start, items, retries }) => {
+      fc.property(blocks, async ({ start, items, retries }) => {
         const net = createNet('A')
         net.view(1, 'AD', 'A')
         net.settle()

@@ -629,7 +629,7 @@ export class ReplicaNet {
 
   /** Advances time in steps of 50 ms, and settles after each step. */
   pass(ms: number, pin?: Matching): void {
-    for (const end = this.now + ms; this.now < end; ) {
+    for (const end = this.now + ms; this.now < end;) {
       this.now += 50
       for (const name of this.stores.keys()) this.input(name, { kind: 'tick' })
       this.settle(pin)

@@ -62,7 +62,7 @@ function passSlowly(
   holds: () => boolean
 ): boolean {
   let late: { readonly dueMs: number; readonly envelope: Envelope }[] = []
-  for (const endMs = net.now + ms; net.now < endMs && !holds(); ) {
+  for (const endMs = net.now + ms; net.now < endMs && !holds();) {
     step()
     net.pass(50, of(kinds))
     late.push(...net.take(of(kinds)).map(envelope => ({ dueMs: net.now + latencyMs, envelope })))

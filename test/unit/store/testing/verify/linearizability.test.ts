@@ -6,7 +6,7 @@
  * get; treating observed writes as unobserved; sorting ends before starts at equal times; reporting a get without the
  * write that it observed; and trying only the first kind of write with an unknown outcome.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
 import { checkHistory } from '../../../../../store/testing/verify/checker.ts'
@@ -278,8 +278,8 @@ const uniqueHistory = fc.array(withTtl, { maxLength: 7 }).map(all =>
 )
 
 describe('compared with a brute-force checker', () => {
-  test('agrees when values repeat', () => {
-    fc.assert(
+  test('agrees when values repeat', async () => {
+    await fc.assert(
       fc.property(fc.array(randomOperation, { maxLength: 7 }), operations => {
         expect(checkHistory(operations).ok).toBe(bruteForce(operations))
       }),
@@ -287,9 +287,9 @@ describe('compared with a brute-force checker', () => {
     )
   })
 
-  test('agrees when every put writes a unique value', () => {
+  test('agrees when every put writes a unique value', async () => {
     let rejected = 0
-    fc.assert(
+    await fc.assert(
       fc.property(uniqueHistory, operations => {
         const expected = bruteForce(operations)
         if (!expected) rejected++
@@ -302,8 +302,8 @@ describe('compared with a brute-force checker', () => {
     expect(rejected).toBeLessThan(3600)
   })
 
-  test('reports a minimal, contradictory subset of the history', () => {
-    fc.assert(
+  test('reports a minimal, contradictory subset of the history', async () => {
+    await fc.assert(
       fc.property(fc.oneof(uniqueHistory, fc.array(randomOperation, { maxLength: 7 })), operations => {
         const result = checkHistory(operations)
         if (result.ok) return

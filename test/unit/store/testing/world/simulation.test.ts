@@ -8,7 +8,7 @@
  * that delay other streams or channels.
  */
 import { describe, expect, test } from 'vitest'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { CHANNELS, type LinkEvent } from '../../../../../membership/environment/environment.ts'
 import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
 import { SortedMap } from '../../../../../store/testing/world/sorted-map.ts'
@@ -400,12 +400,12 @@ describe('asynchronous code', () => {
   })
 })
 
-test('the sorted map matches a sorted model, and its old versions never change', () => {
+test('the sorted map matches a sorted model, and its old versions never change', async () => {
   const change = fc.record({
     key: fc.uint8Array({ maxLength: 2, max: 4 }),
     value: fc.option(fc.uint8Array({ maxLength: 2 }))
   })
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(change, { maxLength: 100 }),
       fc.uint8Array({ maxLength: 2, max: 4 }),

@@ -13,7 +13,7 @@ const STORES = ['self', 'leader', 'other']
 const error = (code: string, ...hints: string[]): ReplicaResponse =>
   ({ kind: 'error', code, hints: hints.map(storeId => ({ storeId, address: storeId })) }) as unknown as ReplicaResponse
 
-const settled = (): Promise<void> => new Promise(setImmediate)
+const settled = (): Promise<void> => new Promise(resolve => setImmediate(resolve))
 
 /** A node whose `replica`, if it has one, gives `response` to every call. A store's address is its name. */
 function node(level: number, replica?: object, response?: ReplicaResponse) {

@@ -114,7 +114,7 @@ class Watch {
       for (let at = 0, start = 0; at < segments.length; at += 4) {
         const [partition, after, upTo, length] = segments.slice(at, at + 4) as [number, number, number, number]
         const words = [`${partition === 0 ? '' : `p${partition} `}${after}..${upTo}`]
-        for (const reader = new ChangeReader(Buffer.from(entries), start, (start += length)); !reader.done; ) {
+        for (const reader = new ChangeReader(Buffer.from(entries), start, (start += length)); !reader.done;) {
           const { key, value } = reader.next()
           words.push(value === null ? key.toString() : `${key.toString()}=${value.toString('utf8', 0, 8)}`)
         }

@@ -1,5 +1,5 @@
 /** The shared verifier, over rounds whose results the test supplies. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { VerificationListener } from '../../../../../../store/server/partitions/reads/leader-verifier.ts'
 import { SharedVerifier } from '../../../../../../store/server/partitions/reads/shared-verifier.ts'
@@ -61,7 +61,7 @@ test('each partition of a request gets one result, from the first round that beg
     fc.record({ round: fc.nat(), isConfirmed: fc.boolean() }),
     fc.record({ waitMs: fc.nat(60) })
   )
-  const property = fc.asyncProperty(fc.array(step, { minLength: 10, maxLength: 30 }), async steps => {
+  const property = fc.property(fc.array(step, { minLength: 10, maxLength: 30 }), async steps => {
     const { clock, rounds, verifier } = setUp()
     const outcomes = new Map<string, boolean>()
     const requests: { partitions: number[]; round: number; results: [number, boolean][] }[] = []

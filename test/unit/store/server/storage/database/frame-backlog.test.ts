@@ -1,18 +1,18 @@
 /** Frames wait to be indexed together, but none is lost, changed or reordered. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { FrameBacklog } from '../../../../../../store/server/storage/database/frame-backlog.ts'
 import type { AppliedEntries } from '../../../../../../store/server/storage/wal/logged-entries.ts'
 
 const noops = (count: number): AppliedEntries => Array.from({ length: count }, () => ({ kind: 'noop' }))
 
-test('frames are indexed once, in order and as they were added, and only a bounded amount waits', () => {
+test('frames are indexed once, in order and as they were added, and only a bounded amount waits', async () => {
   const step = fc.record({
     bytes: fc.oneof(fc.integer({ min: 1, max: 2000 }), fc.integer({ min: 1, max: 100_000 })),
     entries: fc.nat(300),
     drains: fc.nat(9).map(number => number === 0)
   })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 40, size: 'max' }), steps => {
       const indexed: unknown[] = []
       const backlog = new FrameBacklog((frame, { offset }, applied) => {

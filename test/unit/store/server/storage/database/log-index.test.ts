@@ -1,5 +1,5 @@
 /** The index remembers each partition's open block, and must not use it after any other change. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { summaryOf } from '../../../../../../store/server/log/entry-summary.ts'
 import { LogIndex } from '../../../../../../store/server/storage/database/log-index.ts'
@@ -26,8 +26,8 @@ const steps = fc.record({
   back: fc.nat(2)
 })
 
-test('an index behaves like one that looks up the log for every entry', () => {
-  fc.assert(
+test('an index behaves like one that looks up the log for every entry', async () => {
+  await fc.assert(
     fc.property(fc.array(steps, { maxLength: 40, size: 'max' }), script => {
       const [index, twin] = [new LogIndex(), new LogIndex()]
       const bounds = new Map(REPLICAS.map(replica => [replica, { dropped: 0, last: 0 }]))

@@ -1,5 +1,5 @@
 /** A memtable with packed items behaves like a map of finished records. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { keyText } from '../../../../../../store/protocol/records/key-range.ts'
 import type { DatabaseChange } from '../../../../../../store/server/storage/base/batches.ts'
@@ -58,8 +58,8 @@ const items: fc.Arbitrary<Item> = fc
 
 const actions = fc.constantFrom('setItem', 'setItem', 'setItem', 'setItem', 'set', 'other', 'get', 'visit', 'copyTo')
 
-test('a memtable has the latest change to each key, and later writes do not alter what it has returned', () => {
-  fc.assert(
+test('a memtable has the latest change to each key, and later writes do not alter what it has returned', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.tuple(actions, items), { maxLength: 60, size: 'max' }), steps => {
       const [memtable, twin] = [new Memtable(), new Twin()]
       const returned = new Map<DatabaseChange, string>()

@@ -67,7 +67,7 @@ export async function readRange(
 ): Promise<Buffer[][]> {
   const first = { ...DEFAULTS, ...request }
   const items: Buffer[][] = []
-  for (let scan = first; ; ) {
+  for (let scan = first; ;) {
     const page = await readPage(engine, replicas, scan, unapplied)
     items.push(...unpackPage(page, scan.returns))
     if (page.next === null) return items

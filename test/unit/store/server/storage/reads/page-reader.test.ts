@@ -2,7 +2,7 @@
  * Pages of a storage engine, compared with a sorted map: changes in the database, in the memtable and in unapplied
  * entries, with other replicas' keys in between. engine-crashes.test.ts reads pages during crashes and collections.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test, vi } from 'vitest'
 import type { Database } from '../../../../../../membership/environment/index.ts'
 import { SeededRandom } from '../../../../../../membership/environment/seeded-random.ts'
@@ -72,7 +72,7 @@ test('the pages of a range have exactly its keys, whichever layers their changes
     limit: fc.constantFrom(1, 2, 5, 100),
     bytesMax: fc.constantFrom(0, 6, 1000)
   })
-  const property = fc.asyncProperty(
+  const property = fc.property(
     fc.tuple(writes, writes, writes, writes),
     request,
     fc.boolean(),

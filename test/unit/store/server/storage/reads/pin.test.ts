@@ -1,5 +1,5 @@
 /** Pins of a storage engine, compared with a sorted map while the data changes. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { BodyBytes } from '../../../../../../store/server/log/body-bytes.ts'
 import { isEmpty, isWithin, rest } from '../../../../../../store/protocol/records/key-range.ts'
@@ -45,7 +45,7 @@ test('a pin keeps its state while the data changes', async () => {
     limit: fc.constantFrom(1, 2, 5, 100)
   })
   const layers = fc.tuple(writes, writes, writes, writes, writes)
-  const property = fc.asyncProperty(layers, request, fc.boolean(), async (given, range, isSingle) => {
+  const property = fc.property(layers, request, fc.boolean(), async (given, range, isSingle) => {
     fc.pre(!isEmpty(range))
     const [stored, buffered, unapplied, later, meanwhile] = given
     const engine = await open()
@@ -78,7 +78,7 @@ test('a pin keeps its state while the data changes', async () => {
     expect(found).toEqual(range.reverse ? inRange.reverse() : inRange)
 
     const items: string[][] = []
-    for (let from: Uint8Array | null = bytes(''); from !== null; ) {
+    for (let from: Uint8Array | null = bytes(''); from !== null;) {
       const run = await pin.items(1, from, range.limit, 1000)
       items.push(...run.items.map(item => [text(item.key), text(item.value)]))
       from = run.next

@@ -1,5 +1,5 @@
 /** Very large values, whose one checksum must protect their frame, their entry and their pointer. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { BodyBytes } from '../../../../../../store/server/log/body-bytes.ts'
 import { BytePool } from '../../../../../../store/server/log/byte-pool.ts'
@@ -127,7 +127,7 @@ describe.each([
     test('is reported as damaged after arbitrary overwrites', async () => {
       const offset = fc.oneof(fc.constantFrom(...outsideValues), fc.nat(intact.length - 1))
       const damage = fc.array(fc.tuple(offset, fc.uint8Array({ maxLength: 64 })), { maxLength: 4 })
-      await fc.assert(fc.asyncProperty(damage, check), { numRuns: 1000 })
+      await fc.assert(fc.property(damage, check), { numRuns: 1000 })
     })
   })
 })

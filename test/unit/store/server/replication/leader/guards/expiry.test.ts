@@ -6,7 +6,7 @@
  * its own clock; truncated entries advance the time; only puts carry the time; compaction, a restart or a full transfer
  * forgets the time; a delta omits expiry times.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect } from 'vitest'
 import { expiryOf } from '../../../../../../../store/server/replication/leader/guards/expiry.ts'
 import { bytes, id, of, type ReplicaNet } from '../../replica-harness.ts'
@@ -309,8 +309,8 @@ test('without TTLs, the index is not read and nothing is logged', () => {
   expect(net.replica('A').data!.log.last).toBe(2)
 })
 
-test('expiry times are rounded up by at most 1/32', () => {
-  fc.assert(
+test('expiry times are rounded up by at most 1/32', async () => {
+  await fc.assert(
     fc.property(fc.integer({ min: 1, max: 2 ** 45 }), fc.integer({ min: 1, max: 3e11 }), (time, ttlMs) => {
       const late = expiryOf(time, ttlMs) - time - ttlMs
       expect(late).toBeGreaterThanOrEqual(0)

@@ -1,5 +1,5 @@
 /** Rule X8 against a model that compares every read with every later change. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { ReplicaData } from '../../../../../../../store/server/log/replica-data.ts'
 import { changedSinceRead } from '../../../../../../../store/server/replication/leader/guards/stale-reads.ts'
@@ -10,8 +10,8 @@ const key = fc.array(fc.constantFrom(0, 1, 2, 255), { maxLength: 3 }).map(bytes 
 const write = fc.record({ keys: fc.array(key, { minLength: 1, maxLength: 3 }), hasTime: fc.boolean() })
 const read = fc.record({ key, to: fc.oneof(key, fc.constantFrom(null, undefined)), age: fc.nat(8) })
 
-test('a read is stale if and only if a later entry has touched it or has left memory', () => {
-  fc.assert(
+test('a read is stale if and only if a later entry has touched it or has left memory', async () => {
+  await fc.assert(
     fc.property(
       fc.array(write, { minLength: 8 }),
       fc.array(read, { maxLength: 3 }),

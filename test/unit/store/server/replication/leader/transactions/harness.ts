@@ -113,7 +113,7 @@ export class Partitions {
 
   /** Delivers everything that is not held back, until nothing more happens. */
   settle(): void {
-    for (let isBusy = true; isBusy; ) {
+    for (let isBusy = true; isBusy;) {
       isBusy = false
       for (const net of this.all) {
         net.settle()
