@@ -4,11 +4,18 @@
  *
  * It also checks the logs themselves: a decision names records that are prepared, no other entry touches a locked key
  * except to renew a lock, and the record of a committed transaction is removed only by a finish that has its writes.
+ * A finish deletes a key instead if the downtime since the prepare has used up its TTL (rule S40).
  *
  * Owns the states. The simulation calls `update` after every event.
  */
 import { type EntryChange, type Entry, plainEntry } from '../../../../store/server/log/entries.ts'
 import { isWrite, type TransactionStep } from '../../../../store/protocol/client-messages.ts'
+import {
+  decodeClockRecord,
+  isClockKey,
+  type Skip,
+  skippedAfter
+} from '../../../../store/protocol/records/clock-record.ts'
 import { isWithin } from '../../../../store/protocol/records/key-range.ts'
 import { isLockKey, type LockRecord } from '../../../../store/protocol/records/lock-records.ts'
 import {
@@ -34,6 +41,7 @@ interface PartitionState {
   /** By the key of the slot. */
   readonly prepared: Map<string, Prepared>
   readonly decisions: Set<string>
+  skips: readonly Skip[]
 }
 
 const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
@@ -49,6 +57,8 @@ export class TrueState {
   readonly states: State[] = [new Map()]
   /** By value, the moments at which it was written. */
   readonly #written = new Map<string, number[]>()
+  /** The puts that expired before their finish, with its log index. */
+  readonly expiredPuts: { readonly key: string; readonly value: string; readonly seq: number }[] = []
   /** The number of committed transactions that had participants. */
   decisions = 0
   /** Called when a transaction commits, with a key that a participant has yet to write. */
@@ -61,7 +71,8 @@ export class TrueState {
     this.#partitions = Array.from({ length: cluster.options.partitions }, () => ({
       seen: 0,
       prepared: new Map(),
-      decisions: new Set()
+      decisions: new Set(),
+      skips: []
     }))
   }
 
@@ -85,20 +96,21 @@ export class TrueState {
     }
   }
 
-  #replay({ prepared, decisions }: PartitionState, entry: Entry): void {
+  #replay(partition: PartitionState, entry: Entry): void {
+    const { prepared, decisions } = partition
     const { seq, body } = plainEntry(entry)
     if (body.kind !== 'write') return
     const changes = body.operations!.filter(({ key }) => !isRecordKey(key))
     const remote: EntryChange[] = []
     let isFinish = false
     for (const change of body.operations!) {
+      if (change.kind === 'put' && isClockKey(change.key)) partition.skips = decodeClockRecord(change.value).skips
       if (!isRecordKey(change.key) || Buffer.compare(change.key, SLOT_COUNT_KEY) === 0) continue
       const slot = text(change.key)
       const removed = prepared.get(slot)
       if (removed !== undefined) {
-        const expected = removed.isCommitted ? describe(removed.record.steps.filter(isWrite)) : ''
-        if (change.kind === 'put' || describe(changes) !== expected)
-          throw new Error(`X7: ${removed.record.attempt} ends with '${describe(changes)}' instead of '${expected}'`)
+        if (change.kind === 'put') throw new Error(`X7: the record of ${removed.record.attempt} is overwritten`)
+        this.#finish(removed, changes, seq, partition.skips)
         isFinish = true
       }
       prepared.delete(slot)
@@ -120,6 +132,27 @@ export class TrueState {
     }
     if (!isFinish) this.#apply([...changes, ...remote])
     if (remote[0] !== undefined) this.onDecision(text(remote[0].key))
+  }
+
+  /** Checks the changes of the entry that removes a prepared record. The decision has applied them, except for expiry. */
+  #finish(
+    { record, seq, isCommitted }: Prepared,
+    changes: readonly EntryChange[],
+    at: number,
+    skips: readonly Skip[]
+  ): void {
+    const downtimeMs = skippedAfter(skips, seq)
+    const expired: EntryChange[] = []
+    const writes = (isCommitted ? record.steps.filter(isWrite) : []).map((step, index): EntryChange => {
+      const change = changes[index]
+      if (step.kind !== 'put' || (step.ttlMs ?? Infinity) > downtimeMs || change?.kind !== 'del') return step
+      this.expiredPuts.push({ key: text(step.key), value: text(step.value), seq: at })
+      expired.push(change)
+      return { kind: 'del', key: step.key }
+    })
+    if (describe(changes) !== describe(writes))
+      throw new Error(`X7: ${record.attempt} ends with '${describe(changes)}' instead of '${describe(writes)}'`)
+    this.#apply(expired)
   }
 
   /** True for a write that leaves a lock with its holder. It may pass a prepared check (rule F2). */

@@ -35,6 +35,8 @@ export interface TransactionScenarioResult {
   /** The number of transactions that committed in several partitions. */
   readonly transactions: number
   readonly snapshotReads: number
+  /** The number of puts that expired before their finish. */
+  readonly expiredPuts: number
 }
 
 const WORKERS_PER_CLIENT = 2
@@ -165,7 +167,8 @@ class TransactionScenario {
       failedDefinite: this.#workload.count('failed'),
       failedIndefinite: this.#workload.count('unknown'),
       transactions: this.#truth.decisions,
-      snapshotReads: this.#workload.snapshotReads
+      snapshotReads: this.#workload.snapshotReads,
+      expiredPuts: this.#truth.expiredPuts.length
     }
   }
 

@@ -286,11 +286,10 @@ export class TransactionWorkload {
       if (problem !== undefined) return `${call.action} from moment ${call.start} to ${call.end}: ${problem}`
     }
     const { oracle, options } = this.#cluster
-    const wrong = this.#versions.find(
-      ({ key, value, version }) =>
-        oracle.keyHistory(partitionOf(key, options.partitions), key).find(write => write.value === value)?.seq !==
-        version
-    )
+    const versionOf = (key: string, value: string): number | undefined =>
+      this.#truth.expiredPuts.find(put => put.key === key && put.value === value)?.seq ??
+      oracle.keyHistory(partitionOf(key, options.partitions), key).find(write => write.value === value)?.seq
+    const wrong = this.#versions.find(({ key, value, version }) => versionOf(key, value) !== version)
     return wrong === undefined ? undefined : `a call returned a wrong version: ${JSON.stringify(wrong)}`
   }
 
