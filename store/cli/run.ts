@@ -5,6 +5,7 @@
  */
 import { RELEASE_VERSION } from '../../membership/base/index.ts'
 import { hideCredentials } from '../../membership/transport/index.ts'
+import { checkRuntime } from '../base/runtime.ts'
 import { type CommandError, hasUserCause } from '../protocol/command-outcome.ts'
 import {
   type Arguments,
@@ -222,6 +223,7 @@ async function afterOutput(exitCode: number, terminal: Terminal): Promise<number
 
 /** Runs a command. If it fails on an unavailable partition, the health of the whole cluster decides the advice. */
 async function runWithAdvice(command: CliCommand, given: Arguments, terminal: Terminal): Promise<number> {
+  checkRuntime()
   try {
     return await command.run(given, terminal)
   } catch (error) {

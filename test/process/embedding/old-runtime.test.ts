@@ -39,6 +39,11 @@ test('connect', async () => {
   expect(result).toMatchObject({ code: 0, stdout: `${REFUSAL}\n` })
 })
 
+test('coterie status', async () => {
+  const run = launchCli(['status', '--node', '127.0.0.1:1'], { nodeArgs: ['--require', preload] })
+  expect((await run.result).stderr).toContain(REFUSAL)
+})
+
 test('coterie start', async () => {
   const directory = nodes.directory()
   const run = launchCli(['start', '--dev', '--directory', directory], { nodeArgs: ['--require', preload] })
