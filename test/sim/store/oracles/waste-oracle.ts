@@ -220,7 +220,7 @@ export class WasteOracle implements ClusterObserver {
     const substitutes = members.filter(member => {
       const at = lastAsSubstitute(epoch, partition, member)
       if (at === undefined || member === store || owners.includes(member)) return false
-      if (isOverdue(member) || dismissed.has(member)) return false
+      if (isOverdue(member) || dismissed.has(member) || wasRelievedInAbsence(at, partition, member)) return false
       const mayHaveLent = (owner: StoreId): boolean =>
         !lost.includes(owner) && (!members.includes(owner) || mayHaveChangedSlots(at, partition, member, owner))
       return !slotsOf(at.ownerPlacement, partition).some(owner => isAway(at, owner) && mayHaveLent(owner))
@@ -271,6 +271,22 @@ function lastAsSubstitute(epoch: Epoch, partition: number, store: StoreId): Epoc
   // A store that returns may relieve a substitute, or restore the zones.
   const hasReturn = [...last.absent.keys(), ...last.aside].some(other => !isAway(loss, other))
   return loss.cause === undefined && !hasReturn && !loss.aside.includes(store) ? last : undefined
+}
+
+/**
+ * Whether all owners for which a member may have stood in returned while it was absent. It then keeps a slot only
+ * because no store is left to take it, and is the substitute of none.
+ */
+function wasRelievedInAbsence(epoch: Epoch, partition: number, member: StoreId): boolean {
+  const grant = since(epoch, ({ placement }) => slotsOf(placement, partition).includes(member))
+  const lenders = slotsOf(grant.ownerPlacement, partition).filter(owner => isAway(grant, owner))
+  const left = epoch.absent.get(member)?.number ?? Infinity
+  const firstReturnOf = (owner: StoreId): number => {
+    let first = -Infinity
+    for (let at = epoch; at !== grant; at = at.previous!) if (!isAway(at, owner)) first = at.number
+    return first
+  }
+  return lenders.length > 0 && lenders.every(owner => firstReturnOf(owner) >= left)
 }
 
 /**

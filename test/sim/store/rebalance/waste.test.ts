@@ -30,6 +30,10 @@ test('seed 7042: a store that was admitted in its absence, while two of five wer
   expect((await runRestartScenario(7042, 20_000)).copies).toHaveProperty(['several members absent'])
 })
 
+test('seed 910007: a substitute that was relieved in its absence does not stand in for another owner', async () => {
+  expect((await runRestartScenario(910007, 20_000)).copies).toHaveProperty(['long absence'])
+})
+
 test('a store that is set aside is a reason for copies, although it is present', async () => {
   const cluster = new StoreCluster({ seed: 1, size: 4, partitions: 4 })
   const waste = new WasteOracle(cluster)
