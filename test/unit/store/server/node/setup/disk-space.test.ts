@@ -3,10 +3,11 @@
  * test/sim/store/rebalance/space.test.ts has whole clusters.
  */
 import { randomBytes } from 'node:crypto'
-import { mkdir, mkdtemp, rm, symlink, utimes, writeFile } from 'node:fs/promises'
+import fs, { mkdir, mkdtemp, rm, symlink, utimes, writeFile } from 'node:fs/promises'
+import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { describe, expect, onTestFinished, test } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { silentLog } from '../../../../../../membership/environment/system.ts'
 import type { StoreId } from '../../../../../../membership/model/configuration.ts'
 import { openDiskGauge, openPluginDiskGauge } from '../../../../../../store/server/node/setup/disk-gauge.ts'
@@ -40,6 +41,18 @@ describe('the gauge of a directory', () => {
     const { freeBytes, totalBytes } = await gauge.capacity()
     expect(freeBytes).toBeGreaterThan(0)
     expect(totalBytes).toBeGreaterThan(freeBytes)
+  })
+
+  test('counts in blocks, not in the much larger transfer size of virtiofs', async () => {
+    const root = await temporary()
+    const counts = { ...(await fs.statfs(root)), bsize: MIB, frsize: 4096, blocks: 1000, bavail: 300 }
+    const spy = vi.spyOn(fs, 'statfs').mockResolvedValue(counts)
+    syncBuiltinESMExports()
+    onTestFinished(() => {
+      spy.mockRestore()
+      syncBuiltinESMExports()
+    })
+    expect(await (await openDiskGauge(root))!.capacity()).toEqual({ totalBytes: 4_096_000, freeBytes: 1_228_800 })
   })
 
   test('exists for a storage plugin only if the plugin has written a file there', async () => {
