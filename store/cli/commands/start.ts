@@ -9,7 +9,7 @@
  *
  * Owns: the node.
  */
-import { createSystemClock, type Log, unlessAborted } from '../../../membership/environment/index.ts'
+import { createSystemClock, type Log, nextTurn, unlessAborted } from '../../../membership/environment/index.ts'
 import { LOG_OPTIONS, createLog, withoutViewChanges } from '../base/logs.ts'
 import { NodeLog } from '../cluster/node-log.ts'
 import { modesIn } from '../../base/file-modes.ts'
@@ -119,6 +119,15 @@ let nodeModule: ReturnType<typeof importNode> | undefined
 /** Loaded lazily so that the other commands start faster, and kept because a repair starts a second node. */
 const loadNode = () => (nodeModule ??= importNode())
 
+/**
+ * Waits until the signals that have arrived are handled. Node.js loads modules without returning to the event loop, and
+ * the current turn may already have polled.
+ */
+async function pendingSignals(): Promise<void> {
+  await nextTurn()
+  await nextTurn()
+}
+
 async function start(given: Arguments, terminal: Terminal): Promise<number> {
   const { log } = withOrigin(given, args => createLog(args, terminal))
   // Warn first: an ignored environment variable may be the cause of an error below.
@@ -187,6 +196,7 @@ async function run(
     ...(tls === undefined ? {} : { tls })
   }
   const node = (await loadNode()).createNode(options, plugins)
+  await pendingSignals()
   const names = Object.keys(commands)
   if (names.length > 0) log.info({ commands: names }, `loaded commands: ${list(names)}`)
   const reporter = new Reporter(node, terminal, given.flag('json'))

@@ -149,19 +149,21 @@ test.runIf(LINUX)('client commands exit quietly on a closed pipe, and fail on an
   child.kill('SIGTERM')
 })
 
-test.runIf(POSIX)('a node that gets SIGTERM while loading exits cleanly without creating its directory', () => {
-  const script = (text: string): string => `data:text/javascript,${encodeURIComponent(text)}`
-  const hooks = script(`export async function load (url, context, next) {
-    if (url.endsWith('/cli/run.js')) process.kill(process.pid, 'SIGTERM')
-    return await next(url, context)
-  }`)
-  const preload = script(`import { register } from 'node:module'; register(${JSON.stringify(hooks)})`)
-  const directory = join(folder, 'data')
-  const args = ['start', '--found', '--directory', directory, '--listen', '127.0.0.1:0', '--json']
-  const { status, signal, stdout } = spawnSync(process.execPath, ['--import', preload, CLI, ...args], {
-    encoding: 'utf8'
-  })
-  expect({ status, signal }).toEqual({ status: 0, signal: null })
-  expect(JSON.parse(stdout)).toMatchObject({ event: 'closed' })
-  expect(existsSync(directory)).toBe(false)
-})
+test.runIf(POSIX).each(['cli/run', 'launch/start'])(
+  'SIGTERM while %s loads ends a node before it creates its directory',
+  name => {
+    const preload = `data:text/javascript,${encodeURIComponent(`import { registerHooks } from 'node:module'
+    registerHooks({ load (url, context, next) {
+      if (url.endsWith('/${name}.js')) process.kill(process.pid, 'SIGTERM')
+      return next(url, context)
+    } })`)}`
+    const directory = join(folder, 'data')
+    const args = ['start', '--found', '--directory', directory, '--listen', '127.0.0.1:0', '--json']
+    const { status, signal, stdout } = spawnSync(process.execPath, ['--import', preload, CLI, ...args], {
+      encoding: 'utf8'
+    })
+    expect({ status, signal }).toEqual({ status: 0, signal: null })
+    expect(JSON.parse(stdout)).toMatchObject({ event: 'closed' })
+    expect(existsSync(directory)).toBe(false)
+  }
+)
