@@ -287,7 +287,7 @@ describe('updates (rule M13)', () => {
         await simulation.settle(joiner.started, 5000)
         cluster.crash(crashed!.address)
         const crashedAtMs = simulation.nowMs
-        const isGone = (): boolean => owner!.membership.configuration.members.length === size
+        const isGone = (): boolean => owner!.membership.configuration.members.every(m => m.address !== crashed!.address)
         await simulation.run({ untilMs: crashedAtMs + 10_000, until: isGone })
         expect(isGone()).toBe(true)
         expect(simulation.nowMs - crashedAtMs).toBeLessThan(4000)
