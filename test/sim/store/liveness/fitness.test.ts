@@ -6,7 +6,7 @@ import type { NodeOptions } from '../../../../store/server/node/setup/options.ts
 import { WAITING_MAX } from '../../../../store/server/partitions/disk/backlog.ts'
 import { StoreWriter } from '../../../../store/server/storage/wal/writer.ts'
 import { createTestWorld } from '../../../../store/testing/test-world.ts'
-import { seedsToRun } from '../../../effort.ts'
+import { HAS_USUAL_SEEDS, seedsToRun } from '../../../effort.ts'
 import { reportedHealth } from '../oracles/health-check.ts'
 import { HUNG, ObservedCluster } from '../harness/observed-cluster.ts'
 
@@ -99,7 +99,8 @@ describe.each(seedsToRun(1))('seed %i', seed => {
     await run.runFor(70_000)
     expect([...run.everSlow]).toEqual([])
     run.cluster.simulation.network.faults.setEgress(run.node(0).address, { jitterMs: 2000 })
-    await run.until(() => run.node(0).status().slow?.cause === 'network', 45_000)
+    // With about one seed in ten, no stall is long enough to rule out the peers, and it takes a minute's stalls.
+    await run.until(() => run.node(0).status().slow?.cause === 'network', HAS_USUAL_SEEDS ? 45_000 : 90_000)
   })
 
   test('a node is slow if its messages are often late, although it misses no probe of the membership', async () => {
