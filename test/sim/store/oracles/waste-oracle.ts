@@ -291,7 +291,7 @@ function wasRelievedInAbsence(epoch: Epoch, partition: number, member: StoreId):
 
 /**
  * Whether a member may hold the slot of an owner that is away but still a member. It may if, during that absence, a
- * planned change gave it a slot, or a returning store got a lent slot, which may have been the member's.
+ * planned change gave it a slot, or a returning store got a lent slot, which may be the owner's or the member's.
  */
 function mayHaveChangedSlots(epoch: Epoch, partition: number, member: StoreId, owner: StoreId): boolean {
   const { placement, ownerPlacement, cause, previous } = epoch
@@ -299,7 +299,7 @@ function mayHaveChangedSlots(epoch: Epoch, partition: number, member: StoreId, o
   const others = [...slotsOf(previous.placement, partition), ...slotsOf(ownerPlacement, partition)]
   const appointed = slotsOf(placement, partition).filter(store => !others.includes(store))
   return (
-    appointed.some(store => (store === member ? cause !== undefined : isAway(previous, store))) ||
+    appointed.some(store => isAway(previous, store) || (store === member && cause !== undefined)) ||
     mayHaveChangedSlots(previous, partition, member, owner)
   )
 }

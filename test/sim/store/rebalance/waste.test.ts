@@ -34,6 +34,10 @@ test('seed 910007: a substitute that was relieved in its absence does not stand 
   expect((await runRestartScenario(910007, 20_000)).copies).toHaveProperty(['long absence'])
 })
 
+test('seed 920017: a store that returns may stand in for either of two absent owners', async () => {
+  expect((await runRestartScenario(920017, 20_000, 'os')).copies).toHaveProperty(['long absence'])
+})
+
 test('a store that is set aside is a reason for copies, although it is present', async () => {
   const cluster = new StoreCluster({ seed: 1, size: 4, partitions: 4 })
   const waste = new WasteOracle(cluster)
