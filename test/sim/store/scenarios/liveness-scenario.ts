@@ -330,15 +330,22 @@ class LivenessScenario {
 
   /**
    * Undefined once a node is a member, and has the data of every partition that its join gave it. A slot that it takes
-   * over from a node that is removed later waits for the grace period.
+   * over from a node that is removed later waits for the grace period. If another member of the group is removed, the
+   * node gets the data at once, but joins the group only together with that member's substitute.
    */
   #joinProblem(index: number): string | undefined {
     const node = this.#cluster.nodes.get(index)!
     if (this.#faults.victims.busy.has(index) || !node.followsCluster) return 'was not a member'
     const slots = [...node.replicas].filter(([, { view }]) => view?.slots.includes(node.storeId) === true)
     const given = (this.#joinerSlots ??= new Set(slots.map(([partition]) => partition)))
+    const awaitsMember = (partition: number): boolean =>
+      [...this.#cluster.nodes.values()].some(({ replicas }) => {
+        const replica = replicas.get(partition)
+        return replica?.leader?.handover.waitsFor(replica.state.now)?.state === 'grace'
+      })
     const lacking = slots
-      .filter(([partition, { isMember, data }]) => given.has(partition) && !(isMember && data?.readable === true))
+      .filter(([partition]) => given.has(partition))
+      .filter(([partition, { isMember, data }]) => data?.readable !== true || !(isMember || awaitsMember(partition)))
       .map(([partition]) => `p${partition}`)
     return lacking.length > 0 ? `lacked ${lacking.join(', ')}` : undefined
   }
