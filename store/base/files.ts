@@ -50,6 +50,15 @@ export const usingDirectory = <Database>(storage: (directory: string) => Databas
 /** The `code` of a thrown value, such as 'ENOENT'. */
 export const codeOf = (error: unknown): string | undefined => (error as NodeJS.ErrnoException | undefined)?.code
 
+/** For reading `/proc`, where descriptors and processes come and go, and those of other users are hidden. */
+export function ifReadable<Result>(read: () => Result): Result | undefined {
+  try {
+    return read()
+  } catch {
+    return undefined
+  }
+}
+
 /**
  * Replaces `handle.sync()`, which throws under Yarn's Plug'n'Play. `handle.close()` does not wait for it, so the caller
  * must.

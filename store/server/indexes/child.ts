@@ -4,6 +4,7 @@ import { importUserModule } from '../../base/import-module.ts'
 import { exportsOf } from '../../base/module-exports.ts'
 import { describeThrown } from '../../protocol/command-outcome.ts'
 import { checkDefinition } from './definition.ts'
+import { closeInheritedFiles } from './inherited-files.ts'
 import { OpenedIndex } from './opened-index.ts'
 import { type ChildCall, type ChildResult, LIFELINE } from './runtime.ts'
 
@@ -17,6 +18,7 @@ new Worker(WATCHDOG, { eval: true, execArgv: [] })
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => {})
 
 const [module, root] = process.argv.slice(2) as [string, string]
+closeInheritedFiles(root)
 let index: OpenedIndex | undefined
 
 async function perform([method, ...parameters]: ChildCall): Promise<ChildResult> {

@@ -1,5 +1,6 @@
 /** Looks up in Linux's `/proc` how processes have a file open. On other systems, it finds nothing. */
 import { type BigIntStats, readdirSync, readFileSync, statSync } from 'node:fs'
+import { ifReadable } from '../../../base/files.ts'
 
 const ANCESTORS_MAX = 32
 
@@ -27,13 +28,4 @@ function hasDescriptor(pid: string, file: BigIntStats, info: RegExp): boolean {
     return dev === file.dev && ino === file.ino && info.test(readFileSync(`/proc/${pid}/fdinfo/${name}`, 'latin1'))
   }
   return (ifReadable(() => readdirSync(`/proc/${pid}/fd`)) ?? []).some(name => ifReadable(() => matches(name)))
-}
-
-/** Descriptors and processes come and go, and those of other users are hidden. */
-function ifReadable<Result>(read: () => Result): Result | undefined {
-  try {
-    return read()
-  } catch {
-    return undefined
-  }
 }
