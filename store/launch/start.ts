@@ -96,6 +96,11 @@ export async function startNode(options: NodeOptions, plugins: StartPlugins = {}
  * @throws {TransportError} TRANSPORT_ADDRESS_INVALID if `listen` is a wildcard that needs `advertise`
  */
 export function createNode(options: NodeOptions, plugins: NodePlugins = {}): CoterieNode {
+  return createNodeWithHooks(options, plugins, {})
+}
+
+/** Like `createNode`, but `hooks` replace some of the ways in which the node uses the file system. */
+export function createNodeWithHooks(options: NodeOptions, plugins: NodePlugins, hooks: StorageHooks): CoterieNode {
   checkRuntime()
   const given = checkPlugins(plugins)
   const { directory, connectionsMax, allowedOrigins, standIn, http, ...resolved } = resolveNodeOptions(options)
@@ -171,7 +176,8 @@ export function createNode(options: NodeOptions, plugins: NodePlugins = {}): Cot
       fold,
       ...(commands === undefined ? {} : { commands }),
       indexes: given.indexes,
-      ...systemStorageHooks(usesLevel, hasTransportPlugin, watchLogWrites(log))
+      ...systemStorageHooks(usesLevel, hasTransportPlugin, watchLogWrites(log)),
+      ...hooks
     },
     withMemoryDefaults({
       ...options,

@@ -251,7 +251,7 @@ export class TestWorld {
     this.#warnUnused([...unused, ...(tls === undefined ? [] : ['tls'])], log)
     const { directory = DIRECTORY } = options
     const writeScratch = storage === undefined ? host.writeScratch.bind(host) : undefined
-    const indexDirectory = (path: string): string => this.#indexFiles.pathOf(name, path)
+    const indexDirectory = (path: string): string => this.#indexFiles.pathOf(path, name)
     const { clock, random, log: trace } = simulated
     const ownTransport = host.clientTransports()
     const connect = async <K, V, C>(given: ConnectOptions<K, V> = {}): Promise<Client<K, V, C>> => {
