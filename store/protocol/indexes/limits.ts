@@ -24,6 +24,8 @@ export const INDEX_LIMITS = Object.freeze({
   partBytesMax: 1024 * 1024,
   /** Maximum number of groups of an aggregation. */
   groupsMax: 10_000,
+  /** Maximum bytes of the values that they are formed by. */
+  groupsBytesMax: 10 * 1024 * 1024,
   /** The number of distinct words of a search that count. */
   searchWordsMax: 32,
   /** The number of invalid keys that a status names. */
