@@ -8,7 +8,7 @@ import type { StoreId } from '../../membership/model/index.ts'
 import { NOT_COVERED, PARTITIONS_MAX, partitionSet } from './scan-messages.ts'
 import { WIRE_LIMITS } from './records/wire-limits.ts'
 
-const { bytes, integer, list, natural, object, oneOf, optional, refine } = wire
+const { bytes, flag, integer, list, natural, object, oneOf, optional, refine } = wire
 
 const text = wire.text(WIRE_LIMITS.textMax)
 
@@ -19,10 +19,16 @@ export const INDEX_NAME_RULE = "a letter, followed by up to 63 letters, digits, 
 
 export const indexName = refine(text, isIndexName, 'the name of an index is invalid')
 
+const fingerprint = wire.text(64)
+
+/**
+ * Nodes of 0.8.0 ignore the fields from `tag` on, and leave out those that have been added to the reply. They never meet
+ * a declared index, which needs level 7.
+ */
 export const IndexQuery = refine(
   object({
     index: indexName,
-    /** Encoded by user-values.ts. */
+    /** For a module, it is encoded by user-values.ts. */
     input: bytes(WIRE_LIMITS.queryInputBytesMax),
     /** They include the request's `partition`, the anchor. */
     partitions: partitionSet,
@@ -30,7 +36,19 @@ export const IndexQuery = refine(
      * For each partition, the log index that an answer must include. Any replica may then answer. Without floors, the
      * node must lead the anchor, and takes the commit indexes of the partitions that it leads.
      */
-    floors: optional(list(natural(), PARTITIONS_MAX))
+    floors: optional(list(natural(), PARTITIONS_MAX)),
+    tag: optional(wire.text(WIRE_LIMITS.keyBytesMax)),
+    allTags: flag,
+    /** Names a version of a declared index instead of a module. The permission is judged by the prefix. */
+    declared: optional(object({ fingerprint, prefix: wire.text(WIRE_LIMITS.keyBytesMax) })),
+    /** A module with another fingerprint does not answer. */
+    fingerprint: optional(fingerprint),
+    /** Any built copy may answer, whatever the floors are. */
+    stale: flag,
+    /** How long the node may wait for its index to catch up, before the client tries another replica. */
+    waitMs: optional(natural()),
+    /** The time until the caller's deadline. */
+    remainingMs: optional(natural())
   }),
   ({ partitions, floors = partitions }) => floors.length === partitions.length,
   'the partitions and the floors of a query differ in number'
@@ -41,15 +59,21 @@ export type IndexQuery = wire.Infer<typeof IndexQuery>
 const QueryAnswer = object({
   partitions: partitionSet,
   version: natural(),
-  /** Encoded by user-values.ts. */
-  value: bytes(WIRE_LIMITS.queryResultBytesMax)
+  /** For a module, it is encoded by user-values.ts. */
+  value: bytes(WIRE_LIMITS.queryResultBytesMax),
+  fingerprint: optional(fingerprint),
+  /** The number of keys in these partitions that the index has left out. */
+  rejected: optional(natural())
 })
+export type QueryAnswer = wire.Infer<typeof QueryAnswer>
 
 /** Why waiting would not make this node answer for some partitions. */
 const QueryFailure = object({
   partitions: partitionSet,
   code: oneOf(['INDEX_UNKNOWN', 'INDEX_FAILED', 'QUERY_FAILED']),
-  error: object({ name: text, message: text, code: optional(text) })
+  error: object({ name: text, message: text, code: optional(text) }),
+  /** With `QUERY_FAILED`: the index was not called, because the query's options do not fit it. */
+  isRefusal: flag
 })
 export type QueryFailure = wire.Infer<typeof QueryFailure>
 

@@ -196,6 +196,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
     'store/server/partitions'
   ],
   'store/server/indexes': [
+    'store/server/replication/',
     'store/health',
     'store/server/log',
     'store/server/storage',
@@ -333,6 +334,7 @@ describe('a running node or client needs no file of the package', () => {
     'store/thread/node-thread.ts': ['import.meta'],
     'store/base/import-module.ts': ['import()'],
     // So does the process of an index, with the user's module.
+    'store/server/indexes/module-code.ts': ['node:module'],
     'store/server/indexes/runtime.ts': ['import.meta'],
     // The CLI loads what a command needs when that command begins.
     'store/cli/main.ts': ['import()'],

@@ -216,7 +216,7 @@ export const OPTIONS = optionTables({
   snapshot: { options: named('tag', 'deadlineMs'), unlisted: named('owner') },
   watch: { options: named('deadlineMs', 'initial', 'signal', 'since', 'waitMs') },
   run: { options: { ...named('tag'), ...CALL } },
-  query: { options: { tag, partial: flag, ...CALL }, advice: TIMEOUT },
+  query: { options: { tag, allTags: flag, anyVersion: flag, partial: flag, ...CALL }, advice: TIMEOUT },
   lock: { options: named('ttlMs', 'waitMs', 'signal', 'value') },
   oncePer: { options: named('signal') },
   add: { options: { ...JOB, ...CALL } },

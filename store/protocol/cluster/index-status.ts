@@ -16,23 +16,39 @@ export interface IndexCounters {
   readonly drops: number
   /** Changes that `apply` has accepted, including those of builds. */
   readonly changes: number
-  /** How often a key was left out, because `parse` threw or the key is not UTF-8. The node's log names such keys. */
-  readonly rejected: number
+  /** The sum of the increases of `rejected`. */
+  readonly rejections: number
   /** Calls of `query`. */
   readonly queries: number
+  /** The time that these calls have taken. */
+  readonly queryMs: number
   /** How often the index was opened again after a crash or a failure to open. */
   readonly restarts: number
 }
 
-/** One index on one node. */
+/** A query that an index is answering. */
+export interface RunningQuery {
+  /** The time since it began. */
+  readonly ms: number
+  /** The name of the caller's token. */
+  readonly token?: string
+  /** For a declared index, the fields that the query names. */
+  readonly fields?: readonly string[]
+}
+
+/** One module, or one version of a declared index, on one node. */
 export interface IndexStatus extends IndexCounters {
-  /** The index's name in the plugin `indexes`. */
+  /** The name in the plugin `indexes`, or in `createIndex`. */
   readonly name: string
-  /** The `version` of its definition. Absent until the index has been opened. */
+  /** The two kinds have separate names. A node of 0.8.0 has only modules, and does not say so. */
+  readonly kind?: 'module' | 'declared'
+  /** The `version` of a module. Absent until the index has been opened. */
   readonly version?: number
+  /** Identifies the declaration, or the module's code. Absent until a module has been opened. */
+  readonly fingerprint?: string
   /** What the index is doing. */
   readonly state: IndexState
-  /** True until the index has caught up for the first time since the node's start. The node is not ready until then. */
+  /** True while the node is not ready, because the index has yet to catch up after the node's start. */
   readonly starting: boolean
   /** The node's replicas, by the state of their part of the index. */
   readonly partitions: { readonly current: number; readonly building: number; readonly failed: number }
@@ -40,6 +56,12 @@ export interface IndexStatus extends IndexCounters {
   readonly lagEntries: number
   /** For how long the oldest of these entries has been waiting. */
   readonly lagMs: number
+  /** The keys on this node that `parse` rejects, or that do not fit the declaration. The node's log names some. */
+  readonly rejected: number
+  /** The same for each partition that has such keys. */
+  readonly rejectedByPartition?: readonly (readonly [partition: number, count: number])[]
+  /** The queries that the index is answering now. */
+  readonly running?: readonly RunningQuery[]
   /** Why the index has failed. The node's log also names the key. */
   readonly problem?: string
   /** The ID of the index's process, while it has one. */

@@ -6,12 +6,13 @@
  * has dropped the values, and it lets an overwrite cure a key that the index fails on.
  */
 import { changedKeysOf } from '../log/entries.ts'
+import type { StoredValues } from '../log/item-block.ts'
 import type { ReplicaData } from '../log/replica-data.ts'
-import { isInternalKey } from '../../protocol/records/internal-keys.ts'
-import { isWithin, type KeyRange, keyText } from '../../protocol/records/key-range.ts'
-import { entriesOf, PAGE_BYTES_MAX } from '../../protocol/scan-messages.ts'
+import type { IndexPrefix } from '../../protocol/indexes/prefix.ts'
+import { keyText } from '../../protocol/records/key-range.ts'
+import { entriesOf } from '../../protocol/scan-messages.ts'
 import type { StorageEngine } from '../storage/engine.ts'
-import type { StoredUpdate } from './opened-index.ts'
+import type { StoredUpdate } from './calls.ts'
 
 export type Change = StoredUpdate['changes'][number]
 
@@ -21,45 +22,59 @@ export interface Backlog {
   readonly seq: number
 }
 
-/** A read ends with the value that reaches this size. */
-export const READ_BYTES = 2 ** 20
-/** Maximum number of keys that one read looks up on disk. `READ_BYTES` limits only the values in segments. */
+/** What is left of a call of `apply`. A read ends with the value that uses up its bytes. */
+export interface Room {
+  readonly changes: number
+  readonly bytes: number
+}
+
+/** Maximum number of keys that one read looks up on disk. The room limits only the values in segments. */
 const LOOKUPS_MAX = 256
-/** Maximum number of entries that one read examines. */
-const ENTRIES_MAX = 4096
+/** Limits one read of the archived log. */
+const ARCHIVE = Object.freeze({ entries: 4096, bytes: 2 ** 20 })
+
+export const bytesOf = (changes: readonly Change[]): number =>
+  changes.reduce((sum, [, value]) => sum + (value?.length ?? 0), 0)
 
 export class ChangeReader {
   readonly data: ReplicaData
   readonly #reader: StorageEngine['reader']
   readonly #partition: number
-  readonly #range: KeyRange
+  readonly #prefix: IndexPrefix
 
-  constructor(reader: StorageEngine['reader'], partition: number, data: ReplicaData, range: KeyRange) {
+  constructor(reader: StorageEngine['reader'], partition: number, data: ReplicaData, prefix: IndexPrefix) {
     this.data = data
     this.#reader = reader
     this.#partition = partition
-    this.#range = range
+    this.#prefix = prefix
   }
 
   /**
-   * Reads entries after `after` until they have `keysMax` keys. Returns undefined if the log no longer knows which keys
-   * have changed.
+   * Reads the committed entries after `after`, until they have `keysMax` keys. Returns undefined if the log no longer
+   * knows which keys have changed.
    */
   async changedKeys(after: number, keysMax: number): Promise<Backlog | undefined> {
     const { log, id } = this.data
     const keys = new Map<string, Uint8Array>()
     const add = (key: Uint8Array): void => {
-      if (this.#covers(key)) keys.set(keyText(key), key)
+      if (this.#prefix.covers(key)) keys.set(keyText(key), key)
     }
-    if (log.hasCompactedChangesAfter(after)) return undefined
-    let seq = Math.max(after, log.compactedIndex)
-    const to = Math.min(this.data.commit, seq + ENTRIES_MAX)
-    if (seq < log.archivedIndex) {
-      const spec = { from: seq + 1, to: Math.min(to, log.archivedIndex), bytesMax: READ_BYTES, keysOnly: false }
+    let seq = after
+    while (seq < this.data.commit && keys.size < keysMax) {
+      if (seq >= log.archivedIndex) {
+        if (!log.forEachKey(++seq, (bytes, start, end) => add(bytes.subarray(start, end)))) return undefined
+        continue
+      }
+      if (log.hasCompactedChangesAfter(seq)) return undefined
+      if (seq < log.compactedIndex) {
+        seq = log.compactedIndex
+        continue
+      }
+      const to = Math.min(log.archivedIndex, seq + ARCHIVE.entries)
+      const spec = { from: seq + 1, to, bytesMax: ARCHIVE.bytes, keysOnly: false }
       const entries = await this.#reader.entries(this.#partition, id, spec)
       // The entries may have been compacted meanwhile, which does no harm if they changed no key.
-      if (entries[0]?.seq !== seq + 1)
-        return log.compactedIndex > seq ? await this.changedKeys(seq, keysMax) : undefined
+      if (entries[0]?.seq !== seq + 1 && log.compactedIndex <= seq) return undefined
       for (const entry of entries) {
         if (keys.size >= keysMax || entry.seq !== seq + 1) break
         const changed = changedKeysOf(entry)
@@ -67,50 +82,60 @@ export class ChangeReader {
         changed.keys.forEach(add)
         seq++
       }
-    } else {
-      while (seq < to && keys.size < keysMax)
-        if (!log.forEachKey(++seq, (bytes, start, end) => add(bytes.subarray(start, end)))) return undefined
     }
     return { keys: [...keys.values()], seq }
   }
 
-  /** Returns the latest values of the leading keys, at least one. The data must be `readable`. */
-  async values(keys: readonly Uint8Array[]): Promise<Change[]> {
-    const unapplied = keys.map(key => this.data.unappliedChange(key))
+  /**
+   * Returns the committed values of the leading keys, at least one. The data must be `readable`.
+   * @returns also a log index that none of these values is newer than
+   */
+  async values(keys: readonly Uint8Array[], bytesMax: number): Promise<{ changes: Change[]; newest: number }> {
+    const { data } = this
+    const { applied } = data
+    const unapplied = keys.map(key => data.unappliedChange(key))
     const onDisk = keys.filter((_, at) => unapplied[at] === undefined)
-    const wanted = {
-      partition: this.#partition,
-      dataId: this.data.id,
-      keys: onDisk.slice(0, LOOKUPS_MAX),
-      bytesMax: READ_BYTES
+    const release = data.retainChanges()
+    try {
+      const changes: Change[] = []
+      let stored: StoredValues = []
+      let [newest, bytes, taken, fetched] = [0, 0, 0, 0]
+      for (const [at, key] of keys.entries()) {
+        if (unapplied[at] === undefined && taken === stored.length) {
+          stored = await this.#fetch(onDisk.slice(fetched, fetched + LOOKUPS_MAX), bytesMax - bytes)
+          fetched += stored.length
+          taken = 0
+        }
+        // The disk does not say when a key was deleted. Unless a change has been retained, that was before this call.
+        const found = unapplied[at] ?? stored[taken++] ?? data.unappliedChange(key)
+        const value = found?.value ?? null
+        changes.push([key, value])
+        newest = Math.max(newest, found?.seq ?? Math.max(applied, data.installed))
+        bytes += value?.length ?? 0
+        if (bytes >= bytesMax) break
+      }
+      return { changes, newest }
+    } finally {
+      release()
     }
-    const [stored = []] = onDisk.length === 0 ? [] : await this.#reader.fetch([wanted])
-    const changes: Change[] = []
-    for (let next = 0, bytes = 0; changes.length < keys.length && bytes < READ_BYTES;) {
-      const found = unapplied[changes.length] ?? stored[next++]
-      if (found === undefined) break
-      const value = found?.value ?? null
-      changes.push([keys[changes.length]!, value])
-      bytes += value?.length ?? 0
-    }
-    return changes
   }
 
-  /** Returns up to `limit` keys with their values, and where the next page begins. The data must be `readable`. */
-  async page(from: Uint8Array, limit: number): Promise<{ changes: Change[]; next: Uint8Array | null }> {
+  async #fetch(keys: readonly Uint8Array[], bytesMax: number): Promise<StoredValues> {
+    const [stored] = await this.#reader.fetch([{ partition: this.#partition, dataId: this.data.id, keys, bytesMax }])
+    return stored!
+  }
+
+  /** Returns the next keys with their values, and where the next page begins. The data must be `readable`. */
+  async page(from: Uint8Array, room: Room): Promise<{ changes: Change[]; next: Uint8Array | null }> {
     const partition = this.#partition
-    const range = { from, to: this.#range.to }
+    const range = { from, to: this.#prefix.range.to }
     const dataIds: number[] = []
     dataIds[partition] = this.data.id
     const unapplied = [{ partition, changes: this.data.changesWithin(range) }]
     const page = await this.#reader.pages.read(
-      { ...range, reverse: false, returns: 'entries', limit, bytesMax: PAGE_BYTES_MAX },
+      { ...range, reverse: false, returns: 'entries', limit: room.changes, bytesMax: room.bytes },
       { partitions: [partition], dataIds, unapplied, remainingMs: () => 0 }
     )
-    return { changes: entriesOf(page).filter(([key]) => this.#covers(key)), next: page.next }
-  }
-
-  #covers(key: Uint8Array): boolean {
-    return isWithin(key, this.#range) && !isInternalKey(key)
+    return { changes: entriesOf(page).filter(([key]) => this.#prefix.covers(key)), next: page.next }
   }
 }

@@ -1,12 +1,9 @@
 /** The script of an index's process. Its arguments are the URL of the user's module and the index's directory. */
 import { Worker } from 'node:worker_threads'
-import { importUserModule } from '../../base/import-module.ts'
-import { exportsOf } from '../../base/module-exports.ts'
 import { describeThrown } from '../../protocol/command-outcome.ts'
-import { checkDefinition } from './definition.ts'
 import { closeInheritedFiles } from './inherited-files.ts'
 import { OpenedIndex } from './opened-index.ts'
-import { type ChildCall, type ChildResult, LIFELINE } from './runtime.ts'
+import { type ChildCall, type ChildMessage, type ChildResult, LIFELINE } from './runtime.ts'
 
 // The main thread may be stuck in the user's code when the node ends, so another thread watches for that.
 const WATCHDOG = `
@@ -19,17 +16,25 @@ for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => {
 
 const [module, root] = process.argv.slice(2) as [string, string]
 closeInheritedFiles(root)
-let index: OpenedIndex | undefined
+const index = new OpenedIndex(module, root)
+/** The running queries, by the number of their call. */
+const queries = new Map<number, AbortController>()
 
-async function perform([method, ...parameters]: ChildCall): Promise<ChildResult> {
+async function perform(id: number, call: ChildCall): Promise<ChildResult> {
   try {
-    index ??= new OpenedIndex(checkDefinition(exportsOf(await importUserModule(module)), 'its module'), root)
-    return { value: await Reflect.apply(index[method], index, parameters) }
+    if (call[0] !== 'query') return { id, value: await Reflect.apply(index[call[0]], index, call.slice(1)) }
+    const [, input, partitions, tag] = call
+    const { signal } = queries.getOrInsert(id, new AbortController())
+    return { id, value: await index.query(input, partitions, { tag, signal }) }
   } catch (error) {
-    return { error: describeThrown(error) }
+    return { id, error: describeThrown(error) }
+  } finally {
+    queries.delete(id)
   }
 }
 
-process.on('message', (call: ChildCall) => {
-  void perform(call).then(result => process.connected && process.send!({ coterie: result }))
+process.on('message', ({ id, call }: ChildMessage) => {
+  if (call === 'abort') return queries.get(id)?.abort()
+  // A send fails only if the node has ended. Without a callback, that would print an uncaught error.
+  void perform(id, call).then(result => process.send!({ coterie: result }, () => {}))
 })

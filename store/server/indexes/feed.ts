@@ -2,21 +2,21 @@
  * Keeps the store of one open index equal to the committed keys of this node's replicas. It decides which partitions
  * go into a call of `apply`, and what happens if that throws. Nothing in replication waits for it.
  *
- * A change is never skipped (rule I5). After a throw, each partition of the call is updated alone, with half as many
- * changes after each further throw. A partition fails once a single change does, and that change is retried.
+ * A call gets all that is pending, up to the index's batch size. A change is never skipped (rule I5): after a throw, the
+ * next call gets half as many, and after a success the full number again. A partition fails once a single change does.
+ * That change is retried alone, and its success is taken for the end of an outage, which all partitions then share.
  */
 import type { Environment, LogThrottle } from '../../../membership/environment/index.ts'
 import type { PartitionHost } from '../partitions/host.ts'
 import { describeThrown } from '../../protocol/command-outcome.ts'
 import type { IndexCounters } from '../../protocol/cluster/index-status.ts'
-import { prefixEnd, sameKey } from '../../protocol/records/key-range.ts'
+import { IndexPrefix } from '../../protocol/indexes/prefix.ts'
+import { sameKey } from '../../protocol/records/key-range.ts'
 import type { StorageEngine } from '../storage/engine.ts'
-import { BATCH_MS, BatchSize } from './batch-size.ts'
-import { READ_BYTES } from './change-reader.ts'
-import { describeKey, type IndexDescription } from './opened-index.ts'
+import { describeKey, type IndexDescription, type IndexRuntime, type Tally } from './calls.ts'
+import { bytesOf, type Room } from './change-reader.ts'
 import { type FeedSource, PartitionFeed, type Step } from './partition-feed.ts'
 import { decodePosition, encodePosition } from './position.ts'
-import type { IndexRuntime } from './runtime.ts'
 
 export interface FeedComponents {
   readonly name: string
@@ -32,6 +32,8 @@ export interface FeedComponents {
 
 /** Changes are collected for this long, unless a query needs them. */
 export const COLLECT_MS = 50
+/** A call of `apply` ends with the value that reaches this size. */
+const BATCH_BYTES = 2 ** 20
 /** How often a failed partition is retried. */
 const RETRY_MS = 1000
 /** How soon a replica is looked at again if it could not be read. */
@@ -49,30 +51,46 @@ interface Due {
 
 const AT_ONCE: Due = Object.freeze({ at: -Infinity })
 
-const bytesOf = ({ changes }: Step): number => changes.reduce((sum, [, value]) => sum + (value?.length ?? 0), 0)
+/** A step without changes counts as one, so that halving also isolates a position that the store fails on. */
+const sizeOf = ({ changes }: Step): number => Math.max(1, changes.length)
 
 export class Feed {
-  readonly version: number
+  readonly description: Omit<IndexDescription, 'positions' | 'tally'>
+  readonly prefix: IndexPrefix
+  /** Set while the copy is not proven, and has rejected most of its keys. It says why one of them was. */
+  suspicion: { readonly example: Tally['example'] } | undefined
   readonly #components: FeedComponents
   readonly #source: FeedSource
   readonly #partitions = new Map<number, PartitionFeed>()
   /** The partitions that may have work to do, in the order of their turns. */
   readonly #pending = new Map<PartitionFeed, Due>()
-  readonly #batch = new BatchSize()
+  /** The partitions that wait for their call of `drop`. */
+  readonly #dropping = new Set<PartitionFeed>()
+  /** The most changes in the next call. */
+  #size: number
+  /** After a crash, the size doubles from one instead, because each try of a key that kills costs a restart. */
+  #growth: 'doubling' | 'at once'
+  /** Builds and current partitions take turns to go first, so that neither starves. */
+  #first: 'current' | 'others' = 'current'
+  #lastCall: 'drop' | 'apply' = 'apply'
   #hasApplied = false
 
-  constructor(components: FeedComponents, { prefix, version, positions }: IndexDescription) {
+  /** @param hasCrashed true if the previous run has ended during `apply` */
+  constructor(components: FeedComponents, { positions, tally, ...description }: IndexDescription, hasCrashed: boolean) {
     const { host, reader } = components
-    const from = Buffer.from(prefix)
-    this.version = version
+    this.description = description
+    this.prefix = new IndexPrefix(description.prefix)
     this.#components = components
-    this.#source = { host, reader, version, range: { from, to: prefixEnd(from) } }
+    this.#source = { host, reader, fingerprint: description.fingerprint, prefix: this.prefix }
+    this.#size = hasCrashed ? 1 : description.batchSize
+    this.#growth = hasCrashed ? 'doubling' : 'at once'
     for (const [partition, position] of positions) {
       const feed = new PartitionFeed(partition, decodePosition(position), this.#source)
       this.#partitions.set(partition, feed)
       this.#pending.set(feed, AT_ONCE)
     }
     for (const partition of host.replicas.keys()) this.notice(partition)
+    this.#record(tally)
   }
 
   partition(partition: number): PartitionFeed | undefined {
@@ -81,12 +99,12 @@ export class Feed {
 
   /** True once the store has taken a change, or has nothing to take. */
   get isWorking(): boolean {
-    return this.#hasApplied || this.#pending.size === 0
+    return this.#hasApplied || this.#pending.size + this.#dropping.size === 0
   }
 
   /** True while some partition is yet to be dropped, built or resumed. */
   get isCatchingUp(): boolean {
-    return [...this.#pending.keys()].some(({ state }) => state !== 'current')
+    return this.#dropping.size > 0 || this.#pending.keys().some(({ state }) => state !== 'current')
   }
 
   /** The time from which `update` has work to do, or Infinity. */
@@ -94,6 +112,7 @@ export class Feed {
     let at = Infinity
     // Until the first view, a missing replica may only be one that the host has not created yet.
     if (!this.#components.host.hasView) return at
+    if (this.#dropping.size > 0) return -Infinity
     for (const due of this.#pending.values()) at = Math.min(at, hasQueries && due.isCollecting ? -Infinity : due.at)
     return at
   }
@@ -116,111 +135,145 @@ export class Feed {
   }
 
   /**
-   * Makes a short round of calls: one `apply` for the partitions that work, and one for a partition that has thrown.
+   * Makes one call of `drop`, or else one of `apply` for the partitions that work, and one for a partition that has failed.
+   * Drops come first, so that the builds that follow them share their calls, but current partitions get every other turn.
    * @throws if the index's process has ended
    */
   async update(): Promise<void> {
-    const now = this.#components.clock.now()
-    const [following, others]: [PartitionFeed[], PartitionFeed[]] = [[], []]
-    let suspect: PartitionFeed | undefined
-    for (const [feed, due] of this.#pending) {
-      if (due.at > now && due.isCollecting !== true) continue
-      if (feed.changesMax !== undefined) suspect ??= feed
-      else (feed.state === 'current' ? following : others).push(feed)
-    }
-    // Builds have a share of their own, so that neither they nor queries starve.
-    const { changes } = this.#batch
-    await this.#apply([...(await this.#gather(following, changes)), ...(await this.#gather(others, changes))])
-    if (suspect !== undefined) await this.#apply(await this.#gather([suspect], suspect.changesMax!))
+    const { current, others, failed } = this.#due()
+    const [dropped] = this.#dropping
+    if (dropped !== undefined && (this.#lastCall === 'apply' || current.length === 0)) return await this.#drop(dropped)
+    this.#lastCall = 'apply'
+    const feeds = this.#first === 'current' ? [...current, ...others] : [...others, ...current]
+    if (await this.#apply(await this.#gather(feeds, this.#size))) this.#afterSuccess()
+    if (failed !== undefined && (await this.#apply(await this.#gather([failed], 1)))) this.#afterOutage()
   }
 
-  /** Reads steps until they have enough changes or bytes, or reading has taken as long as a call should. */
-  async #gather(feeds: readonly PartitionFeed[], changesMax: number): Promise<Step[]> {
-    const { clock, ending } = this.#components
-    const endsAt = clock.now() + BATCH_MS
+  /** Sorts the partitions whose turn has come by what they need. */
+  #due(): { current: PartitionFeed[]; others: PartitionFeed[]; failed: PartitionFeed | undefined } {
+    const { clock, counters } = this.#components
+    const now = clock.now()
+    const [current, others]: [PartitionFeed[], PartitionFeed[]] = [[], []]
+    let failed: PartitionFeed | undefined
+    for (const [feed, due] of this.#pending) {
+      if (due.at > now && due.isCollecting !== true) continue
+      const need = feed.next()
+      if (need === 'build') counters.builds++
+      if (need === 'drop') this.#dropping.add(feed)
+      if (need === 'drop' || need === 'wait') this.#pending.delete(feed)
+      else if (feed.failure !== undefined) failed ??= feed
+      else (feed.state === 'current' ? current : others).push(feed)
+    }
+    return { current, others, failed }
+  }
+
+  async #drop(feed: PartitionFeed): Promise<void> {
+    const { counters, host, runtime } = this.#components
+    const { isStored, partition } = feed
+    this.#lastCall = 'drop'
+    feed.dropping()
+    try {
+      await runtime.calls.drop(partition)
+    } catch (error) {
+      this.#fail(feed, error)
+      return void this.#dropping.delete(feed)
+    }
+    this.#dropping.delete(feed)
+    feed.dropped()
+    if (isStored) counters.drops++
+    if (host.replica(partition)?.data !== undefined) return void this.#pending.set(feed, AT_ONCE)
+    this.#partitions.delete(partition)
+    this.#pending.delete(feed)
+  }
+
+  /** Reads steps until they have enough changes or bytes. */
+  async #gather(feeds: readonly PartitionFeed[], changes: number): Promise<Step[]> {
     const steps: Step[] = []
-    let [changes, bytes] = [0, 0]
+    let room: Room = { changes, bytes: BATCH_BYTES }
     for (const feed of feeds) {
-      if (changes >= changesMax || bytes >= READ_BYTES || clock.now() > endsAt || ending.aborted) break
-      const step = await this.#step(feed, changesMax - changes).catch((error: unknown) => this.#fail(feed, error))
+      if (room.changes <= 0 || room.bytes <= 0 || this.#components.ending.aborted) break
+      const step = await this.#step(feed, room).catch((error: unknown) => this.#fail(feed, error))
       if (step === undefined) continue
       steps.push(step)
-      changes += step.changes.length
-      bytes += bytesOf(step)
+      room = { changes: room.changes - sizeOf(step), bytes: room.bytes - bytesOf(step.changes) }
     }
     return steps
   }
 
   /** Returns a step that the store must apply, if the partition has one. */
-  async #step(feed: PartitionFeed, changesMax: number): Promise<Step | undefined> {
-    const { clock, host, counters } = this.#components
-    let need = feed.next()
-    if (need === 'drop') {
-      await this.#drop(feed)
-      if (host.replica(feed.partition)?.data === undefined) {
-        this.#partitions.delete(feed.partition)
-        return void this.#pending.delete(feed)
-      }
-      need = feed.next()
-    }
-    if (need === 'wait') return void this.#pending.delete(feed)
-    if (need === 'build') counters.builds++
-    const step = await feed.read(clock.now(), changesMax)
+  async #step(feed: PartitionFeed, room: Room): Promise<Step | undefined> {
+    const { clock, host } = this.#components
+    const step = await feed.read(clock.now(), room)
     if (step === undefined) return this.#putOff(feed, UNREADABLE_MS)
-    if (feed.isQuiet(step)) return this.#advance(step, false)
-    const bytes = bytesOf(step)
+    if (feed.isQuiet(step)) return this.#advance(step, 'quiet')
+    const bytes = bytesOf(step.changes)
     return bytes === 0 || host.space.admitsDerived(bytes) ? step : this.#fail(feed, new Error(NO_ROOM))
   }
 
-  async #drop(feed: PartitionFeed): Promise<void> {
-    const { isStored } = feed
-    feed.dropping()
-    await this.#components.runtime.calls.drop(feed.partition)
-    feed.dropped()
-    if (isStored) this.#components.counters.drops++
-  }
-
-  async #apply(steps: readonly Step[]): Promise<void> {
-    const { clock, counters, ending, lines, name, runtime } = this.#components
-    if (steps.length === 0 || ending.aborted) return
-    const count = steps.reduce((sum, { changes }) => sum + changes.length, 0)
-    const startedAt = clock.now()
+  /** Returns true if it has made a call, and that has succeeded. */
+  async #apply(steps: readonly Step[]): Promise<boolean> {
+    const { counters, ending, runtime } = this.#components
+    if (steps.length === 0 || ending.aborted) return false
+    const updates = steps.map(({ feed: { partition }, changes, position }) => ({
+      partition,
+      changes,
+      position: encodePosition(position)
+    }))
+    for (const step of steps) step.feed.applying(step)
     try {
-      const rejected = await runtime.calls.apply(
-        steps.map(({ feed: { partition }, changes, position }) => ({
-          partition,
-          changes,
-          position: encodePosition(position)
-        }))
-      )
-      if (rejected !== undefined) {
-        counters.rejected += rejected.count
-        const next = 'correct or delete the key, or change parse and raise the version of the index'
-        lines.write(
-          'warn',
-          { index: name, ...rejected, next },
-          `the index '${name}' has left out keys that it cannot parse`
-        )
-      }
+      this.#record(await runtime.calls.apply(updates))
     } catch (error) {
-      return this.#onThrow(steps, error)
+      this.#onThrow(steps, error)
+      return false
     }
-    this.#batch.record(count, clock.now() - startedAt)
-    counters.changes += count
-    this.#hasApplied ||= count > 0
-    for (const step of steps) this.#advance(step, true)
+    for (const step of steps) {
+      counters.changes += step.changes.length
+      this.#hasApplied ||= step.changes.length > 0
+      this.#advance(step, steps.length > 1 && step === steps.at(-1) ? 'last of several' : 'stored')
+    }
+    return true
   }
 
-  #advance(step: Step, isStored: boolean): undefined {
-    const { feed } = step
-    feed.advance(step, isStored)
-    if (feed.changesMax !== undefined)
-      feed.changesMax = feed.isIdle || feed.changesMax >= this.#batch.changes ? undefined : 2 * feed.changesMax
-    // An unfinished build keeps its turn, so that partitions become usable one after another.
-    if (feed.state !== 'building' || feed.changesMax !== undefined) this.#pending.delete(feed)
-    if (feed.isIdle) return
-    const hasOnlyNews = feed.state === 'current' && step.position.seq >= step.commit.seq
-    this.#pending.set(feed, hasOnlyNews ? { at: step.commit.at + COLLECT_MS, isCollecting: true } : AT_ONCE)
+  #record({ rejected, example, isSuspect = false }: Tally): void {
+    const { counters, lines, name } = this.#components
+    for (const [partition, count] of rejected) {
+      const feed = this.#partitions.get(partition)
+      if (feed === undefined) continue
+      counters.rejections += Math.max(0, count - feed.rejected)
+      feed.rejected = count
+    }
+    this.suspicion = isSuspect ? { example: example ?? this.suspicion?.example } : undefined
+    if (example === undefined) return
+    const fields = { index: name, ...example, next: 'correct or delete the key, or change the index' }
+    lines.write('warn', fields, `the index '${name}' has found keys that do not fit it`)
+  }
+
+  #advance(step: Step, outcome: 'quiet' | 'stored' | 'last of several'): undefined {
+    const { feed, position, commit } = step
+    feed.advance(step, outcome !== 'quiet')
+    const hasOnlyNews = feed.state === 'current' && position.seq >= commit.seq
+    // An unfinished build keeps its turn, so that partitions become usable one after another. So does a partition that
+    // the others have left too little room, because it may not answer until it has the rest.
+    const keepsTurn = feed.state === 'building' || (outcome === 'last of several' && !hasOnlyNews)
+    if (!keepsTurn || feed.isIdle) this.#pending.delete(feed)
+    if (!feed.isIdle)
+      this.#pending.set(feed, hasOnlyNews ? { at: commit.at + COLLECT_MS, isCollecting: true } : AT_ONCE)
+  }
+
+  #afterSuccess(): void {
+    const { batchSize } = this.description
+    if (2 * this.#size >= batchSize) this.#growth = 'at once'
+    this.#size = this.#growth === 'doubling' ? 2 * this.#size : batchSize
+    this.#first = this.#first === 'current' ? 'others' : 'current'
+  }
+
+  #afterOutage(): void {
+    this.#afterSuccess()
+    for (const feed of this.#pending.keys()) {
+      if (feed.failure === undefined) continue
+      feed.failure = undefined
+      this.#pending.set(feed, AT_ONCE)
+    }
   }
 
   #onThrow(steps: readonly Step[], error: unknown): void {
@@ -230,13 +283,12 @@ export class Feed {
       const named = keys.slice(0, NAMED_KEYS_MAX).join(', ') + (keys.length > NAMED_KEYS_MAX ? ' and others' : '')
       throw new IndexCrash(describeThrown(error).message, keys.length === 0 ? undefined : named)
     }
-    if (steps.length === 1 && keys.length <= 1) return this.#fail(steps[0]!.feed, error, steps[0])
+    const size = steps.reduce((sum, step) => sum + sizeOf(step), 0)
+    if (size === 1) return this.#fail(steps[0]!.feed, error, steps[0])
     const fields = { index: name, reason: describeThrown(error).message }
     lines.write('warn', fields, `apply of the index '${name}' has thrown; retrying with fewer changes`)
-    for (const { feed, changes } of steps) {
-      feed.changesMax = Math.max(1, steps.length === 1 ? changes.length >> 1 : changes.length)
-      this.#pending.set(feed, AT_ONCE)
-    }
+    this.#size = size >> 1
+    for (const { feed } of steps) this.#pending.set(feed, AT_ONCE)
   }
 
   /** @param step has the one change that has failed, if any */
@@ -252,7 +304,6 @@ export class Feed {
       lines.write('error', fields, `the index '${name}' cannot be updated; retrying every second`)
     }
     feed.failure = { message, key, seen: step?.commit.seq ?? 0 }
-    feed.changesMax = 1
     this.#putOff(feed, RETRY_MS)
   }
 

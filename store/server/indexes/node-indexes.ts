@@ -1,161 +1,209 @@
 /**
- * The indexes of a node, as the rest of the node sees them: it reports changes of replicas, and passes on queries.
+ * The indexes of a node, as the rest of the node sees them: it reports changes of replicas and of the catalog, and passes
+ * on queries.
  *
- * Owns a runner for each index.
+ * Owns a runner for each module, and for each version of a declared index.
  */
 import { join } from 'node:path'
 import { list } from '../../../membership/base/index.ts'
 import { StoreError } from '../../base/errors.ts'
-import type { IndexQuery, QueryOutcome, QueryReply } from '../../protocol/index-messages.ts'
 import type { IndexStatus } from '../../protocol/cluster/index-status.ts'
-import { NOT_COVERED } from '../../protocol/scan-messages.ts'
+import type { IndexQuery } from '../../protocol/index-messages.ts'
+import type { Declaration, DeclaredVersion } from '../../protocol/indexes/declaration.ts'
 import { WIRE_LIMITS } from '../../protocol/records/wire-limits.ts'
+import type { ReplicaResponse } from '../replication/protocol/effects.ts'
+import type { IndexRuntime } from './calls.ts'
 import type { CheckedIndexes } from './definition.ts'
+import { namesIn, removeRoot } from './directory.ts'
 import { IndexRunner, type IndexRunnerComponents } from './index-runner.ts'
-import { usableData } from './partition-feed.ts'
-import { type IndexRuntime, runInProcess, runInThread } from './runtime.ts'
+import { type QueryCaller, type QueryTarget, serveQuery } from './query-service.ts'
+import { statusOf } from './runner-status.ts'
+import type { QueryShape } from './running-queries.ts'
+import { runInProcess, runInThread } from './runtime.ts'
+import { StartReview, type StartReviewComponents } from './start-review.ts'
 
-export interface NodeIndexesComponents extends Pick<IndexRunnerComponents, 'environment' | 'host' | 'reader'> {
+export interface NodeIndexesComponents
+  extends Pick<IndexRunnerComponents, 'environment' | 'host' | 'reader'>,
+    Pick<StartReviewComponents, 'hasItsData'> {
   /** Where the indexes keep their files, unless the node has no file system. */
   readonly directory: string | undefined
-  /** True once the node has received its replicas, and they have caught up. */
-  readonly hasItsData: () => boolean
+  /** The store keeps its files in `directory`, which it creates. */
+  readonly launchDeclared?: (version: DeclaredVersion, directory: string | undefined) => IndexRuntime
+  /** It must not throw, whatever the input is. */
+  readonly describeQuery?: (declaration: Declaration, input: Uint8Array) => QueryShape
+  readonly catalog?: {
+    /** Reads the catalog, and passes it to `declare`. */
+    refresh(): Promise<void>
+    used(fingerprint: string): void
+  }
 }
+
+interface Entry {
+  readonly name: string
+  readonly runner: IndexRunner
+  /** Undefined for a module. */
+  readonly version: DeclaredVersion | undefined
+}
+
+/** The name of a declared version's root. That of a module's root has no dot. */
+const DECLARED_ROOT = /^[\w-]+\.[\da-f]{16}$/
+
+const rootName = (name: string, fingerprint: string | undefined): string =>
+  fingerprint === undefined ? name : `${name}.${fingerprint}`
 
 export class NodeIndexes {
   readonly #components: NodeIndexesComponents
-  readonly #runners = new Map<string, IndexRunner>()
-  /** The indexes that have yet to catch up for the first time (rule I6). */
-  readonly #starting = new Set<IndexRunner>()
-  /** What they have to reach: the commit indexes at the time when the node first had its data. */
-  #startFloors: ReadonlyMap<number, number> | undefined
+  readonly #review: StartReview
+  /** By the name of the root. */
+  readonly #entries = new Map<string, Entry>()
+  /** The versions whose runners are being stopped, and whose files are then deleted. */
+  readonly #removals = new Map<string, Promise<void>>()
+  #state: 'new' | 'started' | 'stopped' = 'new'
 
   constructor(components: NodeIndexesComponents, indexes: CheckedIndexes) {
-    const { environment, directory } = components
+    const { clock } = components.environment
     this.#components = components
-    for (const [name, index] of [...indexes].sort(([a], [b]) => (a < b ? -1 : 1))) {
-      const root = directory === undefined ? undefined : join(directory, name)
-      const launch = (): IndexRuntime =>
-        typeof index === 'string' ? runInProcess(index, root!, environment.clock) : runInThread(index, root)
-      const runner = new IndexRunner({ ...components, name, root, launch, beforeUpdate: () => this.#reviewStart() })
-      this.#runners.set(name, runner)
-      this.#starting.add(runner)
-    }
+    this.#review = new StartReview(components)
+    for (const [name, index] of [...indexes].sort(([a], [b]) => (a < b ? -1 : 1)))
+      this.#add(name, undefined, root =>
+        typeof index === 'string' ? runInProcess(index, root!, clock) : runInThread(index, root)
+      )
   }
 
   /** Must run before a replica can catch up, which removes the evidence of a power failure (rule I1). */
   start(): void {
-    const hasLostWrites = [...this.#components.host.replicas.values()].some(({ state }) => state.mayLackEntries)
-    for (const runner of this.#runners.values()) runner.start(hasLostWrites ? 'discard' : 'resume')
+    const { directory, host } = this.#components
+    const hasLostWrites = host.replicas.values().some(({ state }) => state.mayLackEntries)
+    this.#state = 'started'
+    for (const name of directory === undefined ? [] : namesIn(directory))
+      if (DECLARED_ROOT.test(name) && !this.#entries.has(name)) this.#removeFiles(name)
+    for (const { runner } of this.#entries.values()) runner.start(hasLostWrites ? 'discard' : 'resume')
+    this.#review.start()
   }
 
   async stop(): Promise<void> {
-    await Promise.all([...this.#runners.values()].map(runner => runner.stop()))
+    this.#state = 'stopped'
+    this.#review.stop()
+    await Promise.all([...this.#entries.values().map(({ runner }) => runner.stop()), ...this.#removals.values()])
+  }
+
+  /** Runs exactly these versions of declared indexes from now on, and deletes the files of all others. */
+  declare(versions: readonly DeclaredVersion[]): void {
+    if (this.#state === 'stopped') return
+    const wanted = new Map(versions.map(version => [rootName(version.name, version.fingerprint), version]))
+    for (const [name, entry] of this.#entries)
+      if (entry.version !== undefined && !wanted.has(name)) this.#remove(name, entry)
+    for (const [name, version] of wanted) {
+      if (this.#entries.has(name)) continue
+      const runner = this.#add(version.name, version, root =>
+        this.#components.launchDeclared!(version, root && join(root, version.fingerprint))
+      )
+      if (this.#state === 'started') runner.startAfter(this.#removals.get(name))
+    }
+  }
+
+  #add(name: string, version: DeclaredVersion | undefined, launch: IndexRunnerComponents['launch']): IndexRunner {
+    const { directory, environment, host, reader, describeQuery } = this.#components
+    const own = rootName(name, version?.fingerprint)
+    const runner = new IndexRunner({
+      name,
+      environment,
+      host,
+      reader,
+      launch,
+      root: directory === undefined ? undefined : join(directory, own),
+      shapeOf: version && (input => describeQuery!(version.declaration, input)),
+      hasCaughtUp: feed => this.#review.hasCaughtUp(feed)
+    })
+    this.#entries.set(own, { name, runner, version })
+    if (this.#state === 'new') this.#review.add(runner, name)
+    return runner
+  }
+
+  #remove(name: string, { runner }: Entry): void {
+    this.#entries.delete(name)
+    this.#review.delete(runner)
+    const removal = runner.stop().then(() => {
+      this.#removeFiles(name)
+      if (this.#removals.get(name) === removal) this.#removals.delete(name)
+    })
+    this.#removals.set(name, removal)
+  }
+
+  #removeFiles(name: string): void {
+    const { directory, environment } = this.#components
+    try {
+      if (directory !== undefined) removeRoot(join(directory, name))
+    } catch (error) {
+      environment.log.warn({ index: name, error }, 'the files of a dropped index stay until the next start')
+    }
   }
 
   replicaChanged(partition: number): void {
-    if (this.#runners.size > 0) for (const runner of this.#runners.values()) runner.replicaChanged(partition)
+    if (this.#entries.size > 0) for (const { runner } of this.#entries.values()) runner.replicaChanged(partition)
   }
 
+  /** Positions that were read before the first view can now be checked. */
   viewChanged(): void {
-    for (const runner of this.#runners.values()) runner.viewChanged()
+    for (const { runner } of this.#entries.values()) runner.wake()
   }
 
   isWarming(partition: number): boolean {
-    return [...this.#runners.values()].some(runner => runner.isWarming(partition))
+    return this.#entries.values().some(({ runner }) => runner.isWarming(partition))
   }
 
-  /** @throws {StoreError} INDEX_UNKNOWN */
+  /** Builds the module and the declared versions with this name again. @throws {StoreError} INDEX_UNKNOWN */
   async reindex(name: string): Promise<void> {
-    const runner = this.#runners.get(name)
-    if (runner === undefined)
-      throw new StoreError('INDEX_UNKNOWN', `there is no index '${name}': ${this.#describeNames()}`, { definite: true })
-    await runner.reindex()
+    const all = [...this.#entries.values()]
+    const named = all.filter(entry => entry.name === name)
+    if (named.length === 0)
+      throw new StoreError('INDEX_UNKNOWN', `there is no index '${name}': ${describeNames(all)}`, { definite: true })
+    await Promise.all(named.map(({ runner }) => runner.reindex()))
   }
 
-  /** @param logIndexes the floor of each of the query's partitions, or `NOT_COVERED` */
-  async query(query: IndexQuery, logIndexes: readonly number[], isCancelled: () => boolean): Promise<QueryReply> {
-    const { host } = this.#components
-    const floors = new Map<number, number>()
-    for (const [at, floor] of logIndexes.entries()) if (floor !== NOT_COVERED) floors.set(query.partitions[at]!, floor)
-    const outcome = await new Promise<QueryOutcome>(resolve => {
-      const runner = this.#runners.get(query.index)
-      if (runner !== undefined) return runner.query({ floors, input: query.input, isCancelled, resolve })
-      const error = { name: 'Error', message: this.#describeNames() }
-      resolve({ failure: { code: 'INDEX_UNKNOWN', partitions: [...floors.keys()], error } })
-    })
-    if (query.floors === undefined && (outcome.answer?.partitions.length ?? 0) < floors.size) {
-      // The followers will be asked for the rest, and may not know yet what is committed.
-      const answered = new Set(outcome.answer?.partitions)
-      for (const partition of floors.keys())
-        if (!answered.has(partition)) host.apply(partition, { kind: 'announceCommit' })
+  query(query: IndexQuery, caller: QueryCaller): Promise<ReplicaResponse> {
+    const { environment, host, reader } = this.#components
+    const components = { clock: environment.clock, host, reader, find: () => this.#find(query) }
+    return serveQuery(components, query, caller)
+  }
+
+  async #find({ index, declared }: IndexQuery): Promise<QueryTarget> {
+    const { catalog } = this.#components
+    const name = rootName(index, declared?.fingerprint)
+    if (declared === undefined) {
+      const modules = (): Entry[] => [...this.#entries.values().filter(({ version }) => version === undefined)]
+      return this.#entries.get(name)?.runner ?? { unknown: describeNames(modules()) }
     }
-    return { store: host.self, logIndexes, ...outcome }
-  }
-
-  #describeNames(): string {
-    if (this.#runners.size === 0) return 'the node was started without the plugin indexes'
-    const names = list([...this.#runners.keys()].map(name => `'${name}'`))
-    return `the node has only ${names}`.slice(0, WIRE_LIMITS.textMax)
+    if (!this.#entries.has(name)) {
+      const [refreshed] = await Promise.allSettled([catalog?.refresh()])
+      if (refreshed.status === 'rejected') return undefined
+    }
+    const entry = this.#entries.get(name)
+    // The caller's permission was judged by the prefix that it has stated.
+    if (entry?.version?.declaration.prefix !== declared.prefix) return { unknown: 'it has been dropped' }
+    catalog?.used(declared.fingerprint)
+    return entry.runner
   }
 
   status(): IndexStatus[] {
-    this.#reviewStart()
-    return [...this.#runners].map(([name, runner]) => this.#statusOf(name, runner))
-  }
-
-  #statusOf(name: string, runner: IndexRunner): IndexStatus {
     const { host, environment } = this.#components
-    const { feed: index, pid, counters } = runner
-    const now = environment.clock.now()
-    const partitions = { current: 0, building: 0, failed: 0 }
-    let { problem } = runner
-    let [lagEntries, lagMs] = [0, 0]
-    for (const partition of host.replicas.keys()) {
-      if (usableData(host, partition) === undefined) continue
-      const feed = index?.partition(partition)
-      if (runner.problem !== undefined || feed?.failure !== undefined) {
-        partitions.failed++
-        problem ??= `it cannot be updated in partition ${partition}: ${feed!.failure!.message}`
-      } else if (feed?.state === 'current') {
-        partitions.current++
-        lagEntries += feed.lag
-        lagMs = Math.max(lagMs, Math.round(now - (feed.behindSince ?? now)))
-      } else partitions.building++
-    }
-    const working = index === undefined ? 'opening' : partitions.building > 0 ? 'building' : 'current'
-    return {
-      name,
-      ...(index === undefined ? {} : { version: index.version }),
-      state: problem === undefined ? working : 'failed',
-      starting: this.#starting.has(runner),
-      partitions,
-      lagEntries,
-      lagMs,
-      ...counters,
-      ...(problem === undefined ? {} : { problem }),
-      ...(pid === undefined ? {} : { pid })
-    }
+    return Array.from(this.#entries.values(), ({ name, runner, version }) => {
+      const kind =
+        version === undefined
+          ? { kind: 'module' as const }
+          : { kind: 'declared' as const, fingerprint: version.fingerprint }
+      return statusOf(
+        { name, ...kind, starting: this.#review.isStarting(runner) },
+        runner,
+        host,
+        environment.clock.now()
+      )
+    })
   }
+}
 
-  /** It runs before every update, so that a later failure cannot count as one of the start. */
-  #reviewStart(): void {
-    const { environment, host, hasItsData } = this.#components
-    if (this.#starting.size === 0 || (this.#startFloors === undefined && !hasItsData())) return
-    this.#startFloors ??= new Map([...host.replicas].map(([partition, { data }]) => [partition, data?.commit ?? 0]))
-    const floors = [...this.#startFloors].filter(
-      ([partition]) => host.replica(partition)?.isMember === true && usableData(host, partition) !== undefined
-    )
-    for (const [name, runner] of this.#runners) {
-      const { feed, problem, counters } = runner
-      if (!this.#starting.has(runner) || feed === undefined || problem !== undefined) continue
-      // A forced recovery can take a log back.
-      const hasReached = ([partition, floor]: [number, number]): boolean =>
-        feed.partition(partition)?.reaches(Math.min(floor, usableData(host, partition)!.commit)) === true
-      if (!floors.every(hasReached)) continue
-      this.#starting.delete(runner)
-      const { builds, changes } = counters
-      environment.log.info({ index: name, builds, changes }, `the index '${name}' has caught up`)
-    }
-  }
+function describeNames(entries: readonly Entry[]): string {
+  if (entries.length === 0) return 'the node was started without the plugin indexes'
+  const names = new Set(entries.map(({ name }) => `'${name}'`))
+  return `the node has only ${list([...names])}`.slice(0, WIRE_LIMITS.textMax)
 }

@@ -1,50 +1,27 @@
 /**
- * Calls the user's code of an index. The calls take and return plain data, so they can also cross a process boundary.
+ * Calls the user's code of an index.
  *
- * Owns the user's store, from `open` to `close`.
+ * Owns the user's store, from `open` to `close`, and the copy's ledger.
  */
 import { isUtf8 } from 'node:buffer'
 import { asBuffer, describeValue } from '../../../membership/base/index.ts'
 import { optionChecks } from '../../base/validation.ts'
 import { describeThrown } from '../../protocol/command-outcome.ts'
+import { tagOf } from '../../protocol/indexes/prefix.ts'
 import { decodeUserValue, encodeUserValue } from '../../protocol/records/user-values.ts'
 import { WIRE_LIMITS } from '../../protocol/records/wire-limits.ts'
-import type { IndexChange, IndexDefinition, IndexStore } from './definition.ts'
-import { prepareVersion } from './directory.ts'
-
-/** An update as the replica has it. A null value is a deletion. */
-export interface StoredUpdate {
-  readonly partition: number
-  readonly changes: readonly (readonly [key: Uint8Array, value: Uint8Array | null])[]
-  readonly position: string
-}
-
-export interface IndexDescription {
-  readonly prefix: string
-  readonly version: number
-  readonly positions: readonly (readonly [partition: number, position: string])[]
-}
-
-/** The keys that an `apply` has left out: their number, and the first of them. */
-export interface Rejections {
-  readonly count: number
-  readonly key: string
-  readonly reason: string
-}
-
-/** Each call rejects with what the user's code has thrown. `open` comes first. */
-export interface IndexCalls {
-  open(): Promise<IndexDescription>
-  apply(updates: readonly StoredUpdate[]): Promise<Rejections | undefined>
-  drop(partition: number): Promise<void>
-  query(input: Uint8Array, partitions: readonly number[]): Promise<Uint8Array>
-  close(): Promise<void>
-}
-
-/** The longest text of a key in a message. */
-const KEY_TEXT_MAX = 200
-
-export const describeKey = (key: Uint8Array): string => JSON.stringify(asBuffer(key).toString().slice(0, KEY_TEXT_MAX))
+import {
+  describeKey,
+  type IndexCalls,
+  type IndexDescription,
+  type QueryCall,
+  type StoredUpdate,
+  type Tally
+} from './calls.ts'
+import { BATCH_SIZE, type IndexChange, type IndexDefinition, type IndexStore } from './definition.ts'
+import { discardCopies, prepareCopy } from './directory.ts'
+import { Ledger, type Verdict } from './ledger.ts'
+import { codeOfDefinition, importCode, type ModuleCode } from './module-code.ts'
 
 /** Replacing invalid bytes would alter values, and give different keys the same text. */
 function textOf(bytes: Uint8Array, what: string): string {
@@ -53,20 +30,41 @@ function textOf(bytes: Uint8Array, what: string): string {
 }
 
 export class OpenedIndex implements IndexCalls {
-  readonly #definition: IndexDefinition
+  readonly #source: IndexDefinition | string
   readonly #root: string | undefined
-  #store: IndexStore | undefined
+  #loaded: { readonly module: ModuleCode; readonly ledger: Ledger } | undefined
+  #opened: { readonly definition: IndexDefinition; readonly store: IndexStore } | undefined
 
-  /** @param root the directory of all versions of the index, unless the node has no file system */
-  constructor(definition: IndexDefinition, root: string | undefined) {
-    this.#definition = definition
+  /**
+   * @param source a definition, or the URL of its module
+   * @param root the directory of the index, unless the node has no file system
+   */
+  constructor(source: IndexDefinition | string, root: string | undefined) {
+    this.#source = source
     this.#root = root
   }
 
+  async load(): Promise<{ isProven: boolean }> {
+    const module = typeof this.#source === 'string' ? await importCode(this.#source) : codeOfDefinition(this.#source)
+    const ledger = Ledger.open(this.#root)
+    this.#loaded = { module, ledger }
+    const isSameCopy = 'error' in module || module.fingerprint === ledger.fingerprint
+    return { isProven: isSameCopy && module.code === ledger.provenCode }
+  }
+
   async open(): Promise<IndexDescription> {
-    const { prefix, version = 1 } = this.#definition
-    const directory = this.#root === undefined ? undefined : prepareVersion(this.#root, version)
-    const store = await this.#definition.open({
+    if (this.#loaded === undefined) await this.load()
+    const { module, ledger } = this.#loaded!
+    if ('error' in module) throw module.error
+    const { definition, fingerprint } = module
+    const root = this.#root
+    if (ledger.fingerprint !== fingerprint) {
+      // A copy that has lost its ledger cannot tell what it has left out.
+      if (root !== undefined) discardCopies(root)
+      ledger.begin(fingerprint)
+    }
+    const directory = root === undefined ? undefined : prepareCopy(root, fingerprint)
+    const store = await definition.open({
       get directory(): string {
         return (
           directory ?? optionChecks.fail('an index has a directory only with startNode, createNode or a test world')
@@ -74,51 +72,67 @@ export class OpenedIndex implements IndexCalls {
       }
     })
     optionChecks.object(store, 'the result of open', 'a store', ['apply', 'drop', 'query'])
-    this.#store = store
-    return { prefix, version, positions: store.positions === undefined ? [] : pairsOf(await store.positions()) }
+    this.#opened = { definition, store }
+    const positions = store.positions === undefined ? new Map<number, string>() : pairsOf(await store.positions())
+    ledger.forget(partition => !positions.has(partition))
+    const { prefix, version = 1, batchSize = BATCH_SIZE } = definition
+    const concurrent = store.concurrent ?? definition.concurrent ?? false
+    return { prefix, fingerprint, version, batchSize, concurrent, positions: [...positions], tally: ledger.tally() }
   }
 
-  async apply(updates: readonly StoredUpdate[]): Promise<Rejections | undefined> {
-    let rejections: Rejections | undefined
+  async apply(updates: readonly StoredUpdate[]): Promise<Tally> {
+    const { ledger } = this.#loaded!
+    let example: Tally['example']
     const parsed = updates.map(({ partition, changes: stored, position }) => {
       const changes: IndexChange[] = []
+      const verdicts: [Uint8Array, Verdict][] = []
       for (const [keyBytes, bytes] of stored) {
         let key: string | undefined
         let value: unknown
+        let verdict: Verdict = 'accepted'
         try {
           key = textOf(keyBytes, 'the key')
           if (bytes !== null) value = this.#parse(bytes, key)
         } catch (error) {
-          const first = rejections ?? { count: 0, key: describeKey(keyBytes), reason: describeThrown(error).message }
-          if (bytes !== null) rejections = { ...first, count: first.count + 1 }
+          verdict = 'rejected'
+          if (bytes !== null) example ??= { key: describeKey(keyBytes), reason: describeThrown(error).message }
         }
         if (value instanceof Promise) refusePromise(value)
+        verdicts.push([keyBytes, bytes === null ? 'deleted' : verdict])
         // A rejected value still replaces the key's earlier one.
-        if (key !== undefined) changes.push({ key, value })
+        if (key !== undefined) changes.push({ key, tag: tagOf(key), value })
       }
-      return { partition, changes, position }
+      return { update: { partition, changes, position }, partition, verdicts }
     })
-    await this.#store!.apply(parsed)
-    return rejections
+    ledger.record(parsed)
+    await this.#opened!.store.apply(parsed.map(({ update }) => update))
+    return { ...ledger.tally(updates.map(({ partition }) => partition)), example }
   }
 
   #parse(bytes: Uint8Array, key: string): unknown {
-    const definition = this.#definition
+    const { definition } = this.#opened!
     // A copy, because the bytes may be those of the replica's log, and the store may keep or change its value.
     return definition.parse === undefined ? textOf(bytes, 'the value') : definition.parse(Buffer.from(bytes), key)
   }
 
   async drop(partition: number): Promise<void> {
-    await this.#store!.drop(partition)
+    await this.#opened!.store.drop(partition)
+    this.#loaded!.ledger.forget(other => other === partition)
   }
 
-  async query(input: Uint8Array, partitions: readonly number[]): Promise<Uint8Array> {
-    const result = await this.#store!.query(decodeUserValue(input) as never, [...partitions])
+  async query(input: Uint8Array, partitions: readonly number[], { tag, signal }: QueryCall): Promise<Uint8Array> {
+    const result = await this.#opened!.store.query(decodeUserValue(input) as never, [...partitions], { tag, signal })
     return encodeUserValue(result ?? null, 'the result of the query', WIRE_LIMITS.queryResultBytesMax)
   }
 
+  async prove(): Promise<void> {
+    const { module, ledger } = this.#loaded!
+    ledger.prove(module.code)
+  }
+
   async close(): Promise<void> {
-    await this.#store?.close?.()
+    this.#loaded?.ledger.close()
+    await this.#opened?.store.close?.()
   }
 }
 
@@ -129,7 +143,7 @@ function refusePromise(promise: Promise<unknown>): never {
 }
 
 /** Database drivers may return a partition as a bigint or as text. */
-function pairsOf(positions: unknown): IndexDescription['positions'] {
+function pairsOf(positions: unknown): Map<number, string> {
   const refuse = (actual: string): never =>
     optionChecks.fail(
       `positions must return pairs of a partition and its position, as in [[0, position]], not ${actual}`
@@ -143,5 +157,5 @@ function pairsOf(positions: unknown): IndexDescription['positions'] {
       optionChecks.fail(`positions has returned partition ${Number(partition)} twice: apply must replace its position`)
     pairs.set(Number(partition), position)
   }
-  return [...pairs]
+  return pairs
 }

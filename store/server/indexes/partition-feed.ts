@@ -13,17 +13,17 @@ import { conditionOf } from '../admin/own-status.ts'
 import { isComplete } from '../../health/replica-summary.ts'
 import type { ReplicaData } from '../log/replica-data.ts'
 import type { PartitionHost } from '../partitions/host.ts'
-import { type KeyRange, keyText } from '../../protocol/records/key-range.ts'
+import type { IndexPrefix } from '../../protocol/indexes/prefix.ts'
+import { keyText } from '../../protocol/records/key-range.ts'
 import type { StorageEngine } from '../storage/engine.ts'
-import { type Backlog, type Change, ChangeReader } from './change-reader.ts'
+import { type Backlog, bytesOf, type Change, ChangeReader, type Room } from './change-reader.ts'
 import { ballotAt, INVALID, judge, type Position } from './position.ts'
 
 export interface FeedSource {
   readonly host: Pick<PartitionHost, 'replica' | 'self'>
   readonly reader: StorageEngine['reader']
-  /** The keys of the index. */
-  readonly range: KeyRange
-  readonly version: number
+  readonly prefix: IndexPrefix
+  readonly fingerprint: string
 }
 
 /** An update, and the state of the partition once the store has it. */
@@ -47,6 +47,11 @@ export interface PartitionFailure {
 /** A position without changes is stored after this many entries or bytes, so that a restart finds it in the log. */
 const QUIET = Object.freeze({ entries: 256, bytes: 256 * 1024 })
 
+const NO_VALUES: { readonly changes: readonly Change[]; readonly newest: number } = Object.freeze({
+  changes: [],
+  newest: 0
+})
+
 const hex = (key: Uint8Array): string => asBuffer(key).toString('hex')
 
 /** Returns the data of a replica, unless a forced recovery or damage has made it worthless. */
@@ -58,8 +63,8 @@ export function usableData(host: FeedSource['host'], partition: number): Replica
 export class PartitionFeed {
   readonly partition: number
   failure: PartitionFailure | undefined
-  /** Set after `apply` has thrown: the partition is then updated alone, with at most this many changes. */
-  changesMax: number | undefined
+  /** The number of its keys that the store has left out. */
+  rejected = 0
   /** No change that the partition has yet to read is older than this. */
   behindSince: number | undefined
   /** True from a gap in the log until the partition is current again. The next build may end the same way. */
@@ -70,6 +75,11 @@ export class PartitionFeed {
   /** `unknown` if the store has no position, but may have rows. */
   #rows: 'stored' | 'unknown' | 'none'
   #storedSeq: number
+  /**
+   * No row is from after this log index. It is ahead of the position during a call of `apply`, and after one that has
+   * thrown. It is unknown after a restart, because rows can become durable without their position.
+   */
+  #seen = Infinity
   /** Defined once the position is known to belong to this reader's data. */
   #checked: { readonly reader: ChangeReader; readonly forced: number } | undefined
   /** The rest of a backlog that did not fit one step. */
@@ -117,10 +127,29 @@ export class PartitionFeed {
     return data === undefined || (this.state === 'unchecked' && this.#judge(data) === 'undecided')
   }
 
-  /** Rule I3: true if the store has every key of the partition, at this log index or later. */
+  /** True if the store has every key of the partition, although perhaps with an old value. */
+  get isBuilt(): boolean {
+    return this.#position.next === null && this.#reader !== undefined
+  }
+
+  /** True if the store has every key of the partition, at this log index or later. */
   reaches(floor: number): boolean {
-    const { seq, next } = this.#position
-    return seq >= floor && next === null && this.failure === undefined && this.#reader !== undefined
+    return this.#position.seq >= floor && this.failure === undefined && this.isBuilt
+  }
+
+  /** Rule I3: true if the rows are the state of the partition at one log index, which is this one or a later one. */
+  answers(floor: number): boolean {
+    return this.reaches(floor) && this.#newestRow() <= this.#position.seq
+  }
+
+  /** The partition must be checked. A replica that has caught up knows of every entry that an earlier run has read. */
+  #newestRow(): number {
+    if (this.#seen === Infinity && this.#isReplicaComplete) this.#seen = this.#checked!.reader.data.commit
+    return this.#seen
+  }
+
+  get #isReplicaComplete(): boolean {
+    return isComplete(conditionOf(this.#source.host.replica(this.partition)!))
   }
 
   get #reader(): ChangeReader | undefined {
@@ -134,13 +163,12 @@ export class PartitionFeed {
   }
 
   #sourceOf(data: ReplicaData): string {
-    const { version, range, host } = this.#source
-    return `${version} ${hex(range.from)} ${host.self} ${data.id} ${this.#forced}`
+    const { fingerprint, host } = this.#source
+    return `${fingerprint} ${host.self} ${data.id} ${this.#forced}`
   }
 
   #judge(data: ReplicaData): ReturnType<typeof judge> {
-    const replica = this.#source.host.replica(this.partition)!
-    return judge(this.#position, this.#sourceOf(data), data, isComplete(conditionOf(replica)))
+    return judge(this.#position, this.#sourceOf(data), data, this.#isReplicaComplete)
   }
 
   /**
@@ -150,7 +178,7 @@ export class PartitionFeed {
    * - `build`: a build has just begun.
    */
   next(): 'wait' | 'drop' | 'build' | 'update' {
-    const { host, reader, range } = this.#source
+    const { host, reader, prefix } = this.#source
     if (this.#reader !== undefined) return 'update'
     if (host.replica(this.partition)?.data === undefined) return 'drop'
     const data = usableData(host, this.partition)
@@ -163,13 +191,14 @@ export class PartitionFeed {
         seq,
         seen: seq,
         ballot: ballotAt(data, seq),
-        next: hex(range.from)
+        next: hex(prefix.range.from)
       }
       this.#rows = 'stored'
+      this.#seen = seq
     }
     const verdict = this.#judge(data)
     if (verdict !== 'valid') return verdict === 'invalid' ? 'drop' : 'wait'
-    this.#checked = { reader: new ChangeReader(reader, this.partition, data, range), forced: this.#forced }
+    this.#checked = { reader: new ChangeReader(reader, this.partition, data, prefix), forced: this.#forced }
     this.#backlog = this.#mark = undefined
     this.#hasCaughtUp = false
     return isNew ? 'build' : 'update'
@@ -184,17 +213,19 @@ export class PartitionFeed {
   dropped(): void {
     this.#rows = 'none'
     this.failure = undefined
+    this.rejected = 0
   }
 
   /**
    * Reads the next changes of the log, or else of the build. Returns undefined if the replica cannot be read now, or if
    * the partition must be built again.
    */
-  async read(now: number, changesMax: number): Promise<Step | undefined> {
-    const reader = this.#reader!
+  async read(now: number, room: Room): Promise<Step | undefined> {
+    const reader = this.#reader
+    if (reader === undefined) return undefined
     const isReadable = (): boolean => this.#reader === reader && reader.data.readable
     try {
-      return await this.#read(reader, isReadable, now, changesMax)
+      return await this.#read(reader, isReadable, now, room)
     } catch (error) {
       // The data was deleted during the read.
       if (this.#reader !== reader) return undefined
@@ -202,24 +233,27 @@ export class PartitionFeed {
     }
   }
 
-  async #read(reader: ChangeReader, isReadable: () => boolean, now: number, room: number): Promise<Step | undefined> {
+  async #read(reader: ChangeReader, isReadable: () => boolean, now: number, room: Room): Promise<Step | undefined> {
     const { data } = reader
     const { commit } = data
     if (!isReadable()) return undefined
-    const backlog = this.#backlog ?? (await reader.changedKeys(this.#position.seq, room))
+    const backlog = this.#backlog ?? (await reader.changedKeys(this.#position.seq, room.changes))
     if (!isReadable()) return undefined
     if (backlog === undefined) {
       this.isOutrun = true
       return void this.dropping()
     }
 
-    let changes = backlog.keys.length === 0 ? [] : await reader.values(backlog.keys.slice(0, room))
+    const keys = backlog.keys.slice(0, room.changes)
+    let { changes, newest } = keys.length === 0 ? NO_VALUES : await reader.values(keys, room.bytes)
     const rest =
       changes.length < backlog.keys.length ? { ...backlog, keys: backlog.keys.slice(changes.length) } : undefined
     let { next } = this.#position
-    if (next !== null && rest === undefined && changes.length < room) {
+    const left = { changes: room.changes - changes.length, bytes: room.bytes - bytesOf(changes) }
+    if (next !== null && rest === undefined && left.changes > 0 && left.bytes > 0) {
       if (!isReadable()) return undefined
-      const page = await reader.page(Buffer.from(next, 'hex'), room - changes.length)
+      const page = await reader.page(Buffer.from(next, 'hex'), left)
+      newest = data.commit
       const paged = new Set(changes.length === 0 ? [] : page.changes.map(([key]) => keyText(key)))
       changes = [...changes.filter(([key]) => !paged.has(keyText(key))), ...page.changes]
       next = page.next && hex(page.next)
@@ -227,7 +261,8 @@ export class PartitionFeed {
     // A delta that is being installed may be on disk in part.
     if (!isReadable()) return undefined
     const seq = rest === undefined ? backlog.seq : this.#position.seq
-    const position = { ...this.#position, seq, seen: data.commit, ballot: ballotAt(data, data.commit), next }
+    const seen = Math.min(Math.max(seq, newest, this.#newestRow()), data.commit)
+    const position = { ...this.#position, seq, seen, ballot: ballotAt(data, seen), next }
     return { feed: this, changes, position, backlog: rest, commit: { seq: commit, at: now } }
   }
 
@@ -236,6 +271,11 @@ export class PartitionFeed {
     if (changes.length > 0 || this.#position.next !== null || this.failure !== undefined) return false
     const { log } = this.#checked!.reader.data
     return seq - this.#storedSeq < QUIET.entries && log.bytesBetween(this.#storedSeq, seq) < QUIET.bytes
+  }
+
+  /** From now on the store may have some of the step's rows, even if the call fails. */
+  applying({ changes, position }: Step): void {
+    if (changes.length > 0) this.#seen = Math.max(this.#seen, position.seen)
   }
 
   /** Records that the store has applied a step, or that the step is quiet. */

@@ -10,7 +10,7 @@ import type { ReplicaData } from '../log/replica-data.ts'
 const { natural, nullable, object, text } = wire
 
 const Position = object({
-  /** What the rows were made from: the definition's version and prefix, the store, its data, and its latest `force`. */
+  /** What the rows were made from: the index's fingerprint, the store, its data, and its latest `force`. */
   source: text(65_536),
   /** Every key has its value at this log index, or a later one. */
   seq: natural(),

@@ -4,14 +4,25 @@
  * Pure: time is an argument.
  */
 import type { QueryFailure, QueryOutcome } from '../../protocol/index-messages.ts'
-import { describeKey } from './opened-index.ts'
 import type { PartitionFeed } from './partition-feed.ts'
 
 export interface Query {
   /** By partition in ascending order, the log index that an answer must include. */
   readonly floors: ReadonlyMap<number, number>
   readonly input: Uint8Array
-  readonly isCancelled: () => boolean
+  readonly tag: string | undefined
+  /** True if any built partition may answer. */
+  readonly isStale: boolean
+  /**
+   * How long it waits for current partitions to reach their floors, and how long a call of the store may have run for it
+   * to wait for that call. Then the other replicas get their turn.
+   */
+  readonly waitMs: number
+  /** The name of the caller's token. */
+  readonly token: string | undefined
+  /** Aborted when the caller has given up. */
+  readonly signal: AbortSignal
+  /** Only its first call counts. */
   readonly resolve: (outcome: QueryOutcome) => void
 }
 
@@ -19,53 +30,73 @@ export interface Query {
 export interface DueQuery {
   readonly query: Query
   /** The partitions that the index can answer for. */
-  readonly partitions: readonly number[]
-  readonly failure: QueryFailure | undefined
+  readonly ready: readonly PartitionFeed[]
+  readonly failed: readonly PartitionFeed[]
 }
 
-type Partitions = (partition: number) => PartitionFeed | undefined
+export type Partitions = (partition: number) => PartitionFeed | undefined
 
-/** How long a query waits for current partitions to reach their floors. Then the other replicas get their turn. */
-const CATCH_UP_MS = 100
+const isReady = (feed: PartitionFeed, floor: number, { isStale }: Query): boolean =>
+  isStale ? feed.isBuilt : feed.answers(floor)
+
+/** False if waiting for the store would be of no use, because the query's partitions are all absent or being built. */
+export const mayBeServed = (query: Query, feedOf: Partitions): boolean =>
+  query.floors.keys().some(partition => feedOf(partition)?.isBuilt === true || feedOf(partition)?.failure !== undefined)
 
 export class QueryQueue {
-  /** The queries in the order of their arrival, with the end of their wait. */
-  readonly #waiting = new Map<Query, number>()
-  /** False if `take` has found that all of them must wait. */
-  #mayBeDue = false
+  /**
+   * The queries in the order of their arrival, with the end of their wait. The wait begins with a query's first turn,
+   * so that one call of `apply` follows it, however slow the store is.
+   */
+  readonly #waiting = new Map<Query, number | undefined>()
 
   get size(): number {
     return this.#waiting.size
   }
 
-  /** The time at which `take` must be called again, even if the index makes no progress. */
+  /** The queries that wait now. Later ones are not added, so that a stream of them cannot keep updates away. */
+  list(): Query[] {
+    return [...this.#waiting.keys()]
+  }
+
+  /** The time at which the queries need another turn, even if the index makes no progress. */
   get dueAt(): number {
-    return this.#mayBeDue ? -Infinity : (this.#waiting.values().next().value ?? Infinity)
+    return this.#waiting.values().reduce<number>((min, until = -Infinity) => Math.min(min, until), Infinity)
   }
 
-  add(now: number, query: Query): void {
-    this.#waiting.set(query, now + CATCH_UP_MS)
-    this.#mayBeDue = true
+  /** The age of a call of the store at which `releaseImpatient` has work to do. */
+  get patienceMs(): number {
+    return this.#waiting.keys().reduce((min, { waitMs }) => Math.min(min, waitMs), Infinity)
   }
 
-  /** Removes the oldest query that has nothing more to wait for. */
-  take(now: number, feedOf: Partitions): DueQuery | undefined {
-    for (const [query, until] of this.#waiting) {
-      const partitions: number[] = []
-      const failed: PartitionFeed[] = []
-      let isBehind = false
-      for (const [partition, floor] of query.floors) {
-        const feed = feedOf(partition)
-        if (feed?.reaches(floor) === true) partitions.push(partition)
-        else if (feed?.failure !== undefined) failed.push(feed)
-        else isBehind ||= feed?.state === 'current'
-      }
-      if (isBehind && now < until) continue
-      this.#waiting.delete(query)
-      return { query, partitions, failure: failureOf(failed) }
+  add(query: Query): void {
+    this.#waiting.set(query, undefined)
+  }
+
+  delete(query: Query): void {
+    this.#waiting.delete(query)
+  }
+
+  /** Removes a query if it has nothing more to wait for. */
+  take(now: number, query: Query, feedOf: Partitions): DueQuery | undefined {
+    if (!this.#waiting.has(query)) return undefined
+    const until = this.#waiting.get(query) ?? now + query.waitMs
+    const [ready, failed]: [PartitionFeed[], PartitionFeed[]] = [[], []]
+    for (const [partition, floor] of query.floors) {
+      const feed = feedOf(partition)
+      if (feed === undefined) continue
+      if (isReady(feed, floor, query)) ready.push(feed)
+      else if (feed.failure !== undefined) failed.push(feed)
+      else if (feed.state === 'current' && now < until) return void this.#waiting.set(query, until)
     }
-    this.#mayBeDue = false
-    return undefined
+    this.#waiting.delete(query)
+    return { query, ready, failed }
+  }
+
+  /** Ends the queries that do not wait for a call of this age, so that they can try other replicas. */
+  releaseImpatient(callMs: number): void {
+    for (const query of this.#waiting.keys())
+      if (callMs >= query.waitMs && this.#waiting.delete(query)) query.resolve({})
   }
 
   /** Ends every query without an answer. */
@@ -80,13 +111,3 @@ export const indexFailure = (partitions: readonly number[], message: string): Qu
   partitions,
   error: { name: 'Error', message }
 })
-
-function failureOf(feeds: readonly PartitionFeed[]): QueryFailure | undefined {
-  if (feeds[0] === undefined) return undefined
-  const { key, message } = feeds[0].failure!
-  const place = key === undefined ? `in partition ${feeds[0].partition}` : `at the key ${describeKey(key)}`
-  return indexFailure(
-    feeds.map(({ partition }) => partition),
-    `it cannot be updated ${place}: ${message}`
-  )
-}

@@ -8,27 +8,28 @@
 import { type ChildProcess, fork } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
-import type { Clock } from '../../../membership/environment/index.ts'
+import { whenAborted } from '../../../membership/base/index.ts'
+import type { CancelTimer, Clock } from '../../../membership/environment/index.ts'
 import { BUNDLE_ADVICE } from '../../base/import-module.ts'
 import { type CommandError, errorOf } from '../../protocol/command-outcome.ts'
+import type { IndexCalls, IndexRuntime, QueryCall } from './calls.ts'
 import type { IndexDefinition } from './definition.ts'
-import { type IndexCalls, OpenedIndex } from './opened-index.ts'
+import { OpenedIndex } from './opened-index.ts'
 
-/** One run of an index. The caller makes one call at a time. */
-export interface IndexRuntime {
-  readonly calls: IndexCalls
-  readonly pid: number | undefined
-  /** Aborted when the process has ended, before the pending call is rejected. The reason is an error. */
-  readonly ended: AbortSignal
-  /** Ends the process at once, and resolves when it has released its files. */
-  end(): Promise<void>
+export type ChildCall =
+  | readonly [method: Exclude<keyof IndexCalls, 'query'>, ...parameters: unknown[]]
+  | readonly [method: 'query', input: Uint8Array, partitions: readonly number[], tag: string | undefined]
+/** `abort` aborts the signal of the query with this number. */
+export interface ChildMessage {
+  readonly id: number
+  readonly call: ChildCall | 'abort'
 }
-
-export type ChildCall = readonly [method: keyof IndexCalls, ...parameters: unknown[]]
-export type ChildResult = { readonly value: unknown } | { readonly error: CommandError }
+export type ChildResult = { readonly id: number } & ({ readonly value: unknown } | { readonly error: CommandError })
 
 /** The process of a call that takes longer is killed. Opening has no limit, because it may load a large file. */
 const CALL_MS_MAX = 60_000
+/** The process is also killed if a query goes on for this long after its caller has given up (rule I11). */
+const ABANDONED_MS_MAX = 1000
 
 /** The child's descriptor of a pipe that closes when the node ends, however it does. */
 export const LIFELINE = 4
@@ -44,8 +45,10 @@ export function runInThread(definition: IndexDefinition, root: string | undefine
 export function runInProcess(module: string, root: string, clock: Clock): IndexRuntime {
   const child = spawn(module, root)
   const ending = new AbortController()
-  let settle: ((result: ChildResult) => void) | undefined
+  const pending = new Map<number, { readonly method: ChildCall[0]; readonly settle: (result: ChildResult) => void }>()
+  let nextId = 0
   let cause: string | undefined
+  const send = (message: ChildMessage): void => void (child.pid !== undefined && child.send(message))
   const kill = (why: string): void => {
     cause ??= why
     child.kill('SIGKILL')
@@ -54,7 +57,7 @@ export function runInProcess(module: string, root: string, clock: Clock): IndexR
     const onEnd = (how: string): void => {
       const error = new Error(`its process ${cause ?? how}`)
       ending.abort(error)
-      settle?.({ error })
+      for (const [id, { settle }] of pending) settle({ id, error })
       resolve()
     }
     child.on('exit', (code, signal) => onEnd(signal === null ? `exited with code ${code}` : `was ended by ${signal}`))
@@ -63,30 +66,60 @@ export function runInProcess(module: string, root: string, clock: Clock): IndexR
   })
   // Loaders and the user's module can send messages too.
   child.on('message', (message: { readonly coterie?: ChildResult } | null) => {
-    if (message?.coterie !== undefined) settle?.(message.coterie)
+    if (message?.coterie !== undefined) pending.get(message.coterie.id)?.settle(message.coterie)
   })
 
-  async function call<Result>(...message: ChildCall): Promise<Result> {
+  async function call<Result>(message: ChildCall, id = nextId++): Promise<Result> {
     ending.signal.throwIfAborted()
     const [method] = message
     const limit = (): void => kill(`was killed, because ${method} took more than ${CALL_MS_MAX / 1000} s`)
-    const cancel = method === 'open' ? undefined : clock.setTimer(CALL_MS_MAX, limit)
-    const result = await new Promise<ChildResult>(resolve => {
-      settle = resolve
-      if (child.pid !== undefined) child.send(message)
+    const cancel = method === 'load' || method === 'open' ? undefined : clock.setTimer(CALL_MS_MAX, limit)
+    const result = await new Promise<ChildResult>(settle => {
+      pending.set(id, { method, settle })
+      send({ id, call: message })
     })
+    pending.delete(id)
     cancel?.()
     if ('error' in result) throw errorOf(result.error)
     return result.value as Result
   }
 
+  async function query(
+    input: Uint8Array,
+    partitions: readonly number[],
+    { tag, signal }: QueryCall
+  ): Promise<Uint8Array> {
+    const id = nextId++
+    let cancel: CancelTimer | undefined
+    const watch = (): void => {
+      cancel = clock.setTimer(ABANDONED_MS_MAX, () => {
+        // An update may be what keeps a concurrent store from seeing the signal.
+        if (pending.values().some(({ method }) => method !== 'query')) watch()
+        else kill('was killed, because a query ignored its signal')
+      })
+    }
+    const answer = call<Uint8Array>(['query', input, partitions, tag], id)
+    const unlisten = whenAborted(signal, () => {
+      send({ id, call: 'abort' })
+      watch()
+    })
+    try {
+      return await answer
+    } finally {
+      unlisten()
+      cancel?.()
+    }
+  }
+
   return {
     calls: {
-      open: () => call('open'),
-      apply: updates => call('apply', updates),
-      drop: partition => call('drop', partition),
-      query: (input, partitions) => call('query', input, partitions),
-      close: () => call('close')
+      load: () => call(['load']),
+      open: () => call(['open']),
+      apply: updates => call(['apply', updates]),
+      drop: partition => call(['drop', partition]),
+      query,
+      prove: () => call(['prove']),
+      close: () => call(['close'])
     },
     pid: child.pid,
     ended: ending.signal,

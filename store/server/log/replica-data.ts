@@ -45,6 +45,7 @@ export class ReplicaData {
   #retentions = NO_RETENTIONS
   /** Number of batches in flight with committed values that are not in memory (see `beginInstall`). */
   #installing = 0
+  #installed = 0
   /** Values that expire up to this partition time have been removed, but the expiry index may still list them. */
   #swept: number
   #timeReceivedAt: number | undefined
@@ -103,6 +104,10 @@ export class ReplicaData {
   /** The entries up to this index are applied, or are in a batch that is in flight. */
   get applying(): number {
     return this.#applying
+  }
+  /** The latest index whose changes have come with a transfer. `retainChanges` does not keep those. */
+  get installed(): number {
+    return this.#installed
   }
 
   #setCommit(seq: number): void {
@@ -246,7 +251,7 @@ export class ReplicaData {
         `invariant: entries ${this.#applying + 1} to ${this.#commit} of data ${this.id} would never be applied`
       )
     this.#setCommit(seq)
-    this.#applying = seq
+    this.#applying = this.#installed = seq
     this.#setApplied(seq)
     this.#unapplied.drop(Infinity)
   }

@@ -5,7 +5,8 @@
  */
 import { cpSync } from 'node:fs'
 import type { IndexDefinition, IndexStore } from '../../server/indexes/definition.ts'
-import { OpenedIndex, type Rejections } from '../../server/indexes/opened-index.ts'
+import type { Tally } from '../../server/indexes/calls.ts'
+import { OpenedIndex } from '../../server/indexes/opened-index.ts'
 import { decodeUserValue, encodeUserValue } from '../../protocol/records/user-values.ts'
 
 /** A key in its partition. A null value is a deletion. */
@@ -76,17 +77,17 @@ export class IndexTrial {
   }
 
   /** Makes one call of `apply`, with an update for each partition of the rows and for each of `empty`. */
-  async apply(rows: readonly Row[], empty: readonly number[] = []): Promise<Rejections | undefined> {
+  async apply(rows: readonly Row[], empty: readonly number[] = []): Promise<Tally['example']> {
     const updates = [...new Set([...rows.map(([partition]) => partition), ...empty])].map(partition => ({
       partition,
       changes: rows.filter(row => row[0] === partition).map(([, key, value]) => [Buffer.from(key), value] as const),
       // As long as a real position, and with its quotes.
       position: JSON.stringify({ update: ++this.#updates, source: "'".padEnd(200, '0') })
     }))
-    const rejections = await this.#index!.apply(updates)
+    const { example } = await this.#index!.apply(updates)
     for (const { partition, position } of updates) this.written.set(partition, position)
     this.#setting.progressed()
-    return rejections
+    return example
   }
 
   async drop(partition: number): Promise<void> {
@@ -99,7 +100,10 @@ export class IndexTrial {
     const { inputs, comparable, progressed } = this.#setting
     const results: unknown[] = []
     for (const input of inputs) {
-      const result = await this.#index!.query(encodeUserValue(input ?? null, 'an input'), partitions)
+      const result = await this.#index!.query(encodeUserValue(input ?? null, 'an input'), partitions, {
+        tag: undefined,
+        signal: new AbortController().signal
+      })
       results.push(comparable(decodeUserValue(result) as never))
       progressed()
     }

@@ -9,6 +9,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { inspect, isDeepStrictEqual, types } from 'node:util'
 import { optionChecks, refuseUnknownNames } from '../../base/validation.ts'
+import { tagOf } from '../../protocol/indexes/prefix.ts'
 import { checkDefinition, type IndexChange, type IndexDefinition } from '../../server/indexes/definition.ts'
 import { type Check, runChecks } from './check.ts'
 import { expect } from './expect.ts'
@@ -312,6 +313,7 @@ const CHECKS: readonly Check<IndexSetting>[] = [
       const trial = await storeWith(setting, supervisor, setting.rows)
       const failing: IndexChange = {
         key: setting.rows[0]![1],
+        tag: tagOf(setting.rows[0]![1]),
         get value(): never {
           throw new Error('a failure that checkIndex has injected')
         }

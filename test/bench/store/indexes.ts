@@ -46,7 +46,7 @@ async function insertLocally(store: IndexStore<string>, documents: readonly Docu
   for (let from = 0; from < documents.length; from += LOCAL_BATCH) {
     const changes = ALL.map((): IndexChange<string>[] => [])
     for (const [key, value] of documents.slice(from, from + LOCAL_BATCH))
-      changes[partitionOf(key, PARTITIONS)]!.push({ key, value: search.parse(Buffer.from(value)) })
+      changes[partitionOf(key, PARTITIONS)]!.push({ key, tag: key, value: search.parse(Buffer.from(value)) })
     await store.apply(changes.map((own, partition) => ({ partition, changes: own, position: '' })))
   }
   const { user, system } = process.cpuUsage(before)
@@ -90,7 +90,9 @@ async function timeQueries(
   let matches = 0
   for (let turn = 0; turn < 2 * QUERIES; turn++) {
     const startedAt = performance.now()
-    matches = (store.query(words as never, partitions) as search.Match[])[0]?.total ?? 0
+    matches =
+      (store.query(words as never, partitions, { tag, signal: new AbortController().signal }) as search.Match[])[0]
+        ?.total ?? 0
     const between = performance.now()
     await db.query('search', words, tag === undefined ? {} : { tag })
     local.push(between - startedAt)

@@ -114,7 +114,7 @@ test('another prefix is built again, although the version and the files are the 
 test.each([
   ['hangs', () => NEVER],
   ['throws', () => Promise.reject(new Error('broken'))]
-])('while apply %s on one node, others answer within a second, and nothing waits for it', async (_, fault) => {
+])('while apply %s on one node, others answer at once, and only new code is not ready', async (_, fault) => {
   let isBroken = false
   const cluster = new IndexedWorld()
   cluster.behaviour = name => ({ ...COUNTING, duringApply: () => isBroken && 'ad'.includes(name) && fault() })
@@ -122,10 +122,19 @@ test.each([
     await cluster.load(200)
     isBroken = true
     const { queryMs } = await cluster.during(() => cluster.world.sleep(5000))
-    expect(queryMs).toBeLessThan(1100)
-    await cluster.nodes.get('a')!.close()
-    await cluster.start('a')
-    await cluster.world.sleep(20_000)
+    expect(queryMs).toBeLessThan(300)
+    async function restart(): Promise<void> {
+      await cluster.nodes.get('a')!.close()
+      await cluster.start('a')
+      await cluster.world.sleep(20_000)
+    }
+    await restart()
+    expect(await cluster.nodes.get('a')!.readiness()).toMatchObject({ ok: true })
+
+    // Only the failure of new code stops a deploy.
+    const { behaviour } = cluster
+    cluster.behaviour = name => ({ ...behaviour(name), version: 2 })
+    await restart()
     expect(await cluster.nodes.get('a')!.readiness()).toMatchObject({
       ok: false,
       reason: expect.stringContaining("The index 'search'") as string
@@ -169,7 +178,7 @@ test('a drain does not wait for a build that the writes outrun', async () => {
 })
 
 test('with one replica, a handover waits for the index, so that no query waits for a build', async () => {
-  const cluster = new IndexedWorld({ ...COUNTING, changeMs: 5 })
+  const cluster = new IndexedWorld({ ...COUNTING, changeMs: 5, batchSize: 10 })
   await cluster.run({ replicas: 1 }, async () => {
     await cluster.load(4000)
     const { queryMs } = await cluster.during(() => cluster.nodes.get('a')!.drain())
@@ -269,7 +278,15 @@ test('errors of a query say at once what is wrong', async () => {
     await expect(db.query('../x')).rejects.toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
     expect(world.now - startedAt).toBeLessThan(1000)
     expect(await db.query('search', 'nothing', { tag: 'ada' })).toEqual({
-      parts: [{ value: null, partitions: [partitionOf(Buffer.from('x{ada}y'), 16)], version: 1 }],
+      parts: [
+        {
+          value: null,
+          partitions: [partitionOf(Buffer.from('x{ada}y'), 16)],
+          version: 1,
+          fingerprint: cluster.status('a').fingerprint,
+          rejected: 0
+        }
+      ],
       missing: []
     })
   })

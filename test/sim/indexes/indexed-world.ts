@@ -62,10 +62,12 @@ export class IndexedWorld {
         prefix: 'docs/',
         ...behaviour
       })
-    const { prefix = 'docs/', version, parse } = behaviour ?? {}
+    const { prefix = 'docs/', version, parse, batchSize, fingerprint } = behaviour ?? {}
     const search = {
       prefix,
       version,
+      batchSize,
+      fingerprint,
       ...(parse && { parse }),
       open: (context: { directory: string }) => definition().open(context)
     }

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { type Clock, delay, silentLog } from '../../../membership/environment/index.ts'
 import { IndexRunner, type IndexRunnerComponents } from '../../../store/server/indexes/index-runner.ts'
 import { OpenedIndex } from '../../../store/server/indexes/opened-index.ts'
-import type { IndexRuntime } from '../../../store/server/indexes/runtime.ts'
+import type { IndexRuntime } from '../../../store/server/indexes/calls.ts'
 import { createTestWorld } from '../../../store/testing/index.ts'
 
 /** A process that crashes after 15 s. With a position, that happens while it drops the partition. */
@@ -28,10 +28,10 @@ test.each([
       const runner = new IndexRunner({
         name: 'search',
         environment: { clock, log: silentLog },
-        host: { hasView: true, replicas: new Map(), replica: () => undefined },
+        host: { hasView: true, replicas: new Map(), replica: () => undefined, space: { admitsDerived: () => true } },
         root: undefined,
         launch: () => crashingProcess(clock, positions),
-        beforeUpdate() {}
+        hasCaughtUp: () => false
       } as unknown as IndexRunnerComponents)
       runner.start('resume')
       await world.sleep(30_500)

@@ -37,7 +37,8 @@ export class IndexFiles {
   }
 }
 
-export interface SimulatedIndexOptions extends Partial<Pick<IndexDefinition<string>, 'prefix' | 'version' | 'parse'>> {
+export interface SimulatedIndexOptions
+  extends Partial<Pick<IndexDefinition<string>, 'prefix' | 'version' | 'parse' | 'batchSize' | 'fingerprint'>> {
   readonly clock: Clock
   /** Returns the files when the index is opened. Without them, the store is in memory. */
   readonly files?: () => IndexFiles
@@ -53,7 +54,17 @@ const CALL_MS = 0.2
 const QUERY_MS = 2
 
 export function simulatedIndex(options: SimulatedIndexOptions): IndexDefinition<string> {
-  const { clock, changeMs = 0.05, prefix = INDEXED_PREFIX, version, parse, duringApply, violated } = options
+  const {
+    clock,
+    changeMs = 0.05,
+    prefix = INDEXED_PREFIX,
+    version,
+    parse,
+    batchSize,
+    fingerprint,
+    duringApply,
+    violated
+  } = options
   const { query = (_input, rows) => rows } = options
 
   function open(): IndexStore<string> {
@@ -97,5 +108,5 @@ export function simulatedIndex(options: SimulatedIndexOptions): IndexDefinition<
         })
     }
   }
-  return { prefix, version, open, ...(parse && { parse }) }
+  return { prefix, version, batchSize, fingerprint, open, ...(parse && { parse }) }
 }

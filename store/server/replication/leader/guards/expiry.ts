@@ -84,6 +84,16 @@ type Search =
 /** `paused` means that the leader accepts no writes. An error means a doubt, or that a key stayed locked for too long. */
 export type RemovalOutcome = 'removed' | 'paused' | ReplicaErrorResponse
 
+export interface ExpiryBacklog {
+  /** The partition time by which the values have expired. */
+  readonly time: number
+  readonly after: ExpiryRecord | null
+  /** The keys whose removal waits for a lock. */
+  readonly deferred: readonly Uint8Array[]
+  /** True if removals of earlier records may have yet to commit. */
+  readonly isRemoving: boolean
+}
+
 interface CommitWaiter {
   readonly seq: number
   readonly since: number
@@ -194,6 +204,18 @@ export class Expiry implements LeaderModule {
     const isRemoving =
       this.#search !== undefined || this.#locked.size > 0 || this.#term.data.commit < this.#unlockedUpTo
     return isRemoving || Math.min(this.#earliest, this.#extendedUntil) <= time ? time : undefined
+  }
+
+  /**
+   * Says where to find all values that are overdue now, without waiting for the search: among `deferred`, the unapplied
+   * changes, and the records after `after`. Undefined if there are none.
+   */
+  backlog(now: number): ExpiryBacklog | undefined {
+    const time = this.overdueTime(now)
+    if (time === undefined) return undefined
+    const deferred = [...this.#locked.keys()].map(({ key }) => key)
+    const isRemoving = this.#search?.kind === 'removing' || this.#term.data.commit < this.#unlockedUpTo
+    return { time, after: this.#after, deferred, isRemoving }
   }
 
   /**

@@ -2,7 +2,6 @@
 import { expect, test } from 'vitest'
 import { indexFindings, summarizeIndexes } from '../../../../../store/health/index-health.ts'
 import type { IndexStatus } from '../../../../../store/index.ts'
-import { BatchSize } from '../../../../../store/server/indexes/batch-size.ts'
 import { checkIndexes } from '../../../../../store/server/indexes/definition.ts'
 import { OpenedIndex } from '../../../../../store/server/indexes/opened-index.ts'
 import { decodePosition, INVALID } from '../../../../../store/server/indexes/position.ts'
@@ -20,6 +19,11 @@ test.each([
   [{ search: { open } }, 'the prefix'],
   [{ search: { prefix: '', open, version: '2' } }, 'the version'],
   [{ search: { prefix: '', open, verison: 2 } }, 'misspelled'],
+  [{ search: { prefix: 'a{b}/{*}', open } }, 'first braces'],
+  [{ search: { prefix: '{*}/{*}', open } }, 'first braces'],
+  [{ search: { prefix: '', open, batchSize: 0 } }, 'batchSize'],
+  [{ search: { prefix: '', open, concurrent: 'yes' } }, 'concurrent'],
+  [{ search: { prefix: '', open, fingerprint: 2 } }, 'the fingerprint'],
   [{ search: { prefix: '' } }, 'open of']
 ])('refuses the plugin %j', (indexes, message) => {
   expect(() => checkIndexes(indexes as never)).toThrow(message)
@@ -55,18 +59,6 @@ test('an asynchronous parse fails the update, instead of leaving keys out', asyn
   ).rejects.toThrow('parse returned a promise')
 })
 
-test.each([
-  [0, 0.05, 25],
-  [0, 5, 25],
-  [40, 0.05, 161]
-])('with %d ms per call and %d ms per change, calls settle at about %d ms', (callMs, changeMs, targetMs) => {
-  const size = new BatchSize()
-  const tookMs = (): number => callMs + changeMs * size.changes
-  for (let call = 0; call < 30; call++) size.record(size.changes, tookMs())
-  expect(tookMs()).toBeGreaterThan(0.8 * targetMs)
-  expect(tookMs()).toBeLessThanOrEqual(targetMs)
-})
-
 test("an index's process inherits loaders, but neither the debugger nor the main program", () => {
   const flags = [
     '--import',
@@ -86,6 +78,11 @@ test('health has the worst state of an index, and a note for each thing to do', 
   const counters = { builds: 0, drops: 0, changes: 0, rejected: 1, queries: 0, restarts: 0, lagEntries: 0, lagMs: 0 }
   const current: IndexStatus = {
     name: 'search',
+    kind: 'module',
+    queryMs: 0,
+    rejections: 0,
+    rejectedByPartition: [],
+    running: [],
     version: 2,
     state: 'current',
     starting: false,

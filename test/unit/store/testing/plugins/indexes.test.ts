@@ -109,7 +109,7 @@ const reshaped = (index: IndexDefinition<string>, reshape: (matches: Matches) =>
   ...index,
   async open(context) {
     const store = await index.open(context)
-    return { ...store, query: (input: never, partitions) => reshape(store.query(input, partitions) as Matches) }
+    return { ...store, query: (...parameters) => reshape(store.query(...parameters) as Matches) }
   }
 })
 
