@@ -16,6 +16,8 @@ import { inParallel, repeatIfExpired, type BackupWorkOptions } from './work.ts'
 const MEMBER_TIMEOUT_MS = 3000
 /** The number of partitions that are flushed at once. */
 const FLUSH_WORKERS = 256
+/** Differs from the digest of every catalog. */
+const UNKNOWN_DIGEST = 'restored'
 
 export class RestoreControl {
   readonly #client: ClientInternals
@@ -44,6 +46,14 @@ export class RestoreControl {
   /** @throws as `change` */
   async revoke(name: string): Promise<void> {
     await this.#configure({ kind: 'revoke', name })
+  }
+
+  /**
+   * Makes every node read the catalog of declared indexes once the restore has ended, even if this process ends first.
+   * @throws as `change`
+   */
+  async announceCatalog(): Promise<void> {
+    await this.#configure({ kind: 'catalog', digest: UNKNOWN_DIGEST })
   }
 
   async #configure(change: ClusterChange): Promise<Controls> {

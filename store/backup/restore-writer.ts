@@ -11,6 +11,7 @@ import { KEYS_ONLY, readMany } from '../client/requests/requests.ts'
 import { StoreError } from '../base/errors.ts'
 import type { BackupRecord } from '../protocol/backup-page.ts'
 import { type Operation, operationBytes, WIRE_LIMITS } from '../protocol/client-messages.ts'
+import { isCatalogKey, restoredCatalog } from '../protocol/indexes/catalog-record.ts'
 import { isInternalKey } from '../protocol/records/internal-keys.ts'
 import { isWithin, type KeyRange } from '../protocol/records/key-range.ts'
 import { ProgressMeter } from './progress.ts'
@@ -206,6 +207,7 @@ export function restoreOrder(partitions: number): number[] {
  * (../service/state-store.ts).
  */
 function restoredInternalValue(key: Uint8Array, value: Uint8Array): Uint8Array | undefined {
+  if (isCatalogKey(key)) return restoredCatalog(value)
   if (!/\}owner\/\d+$/.test(Buffer.from(key).toString('latin1'))) return value
   let record: { readonly kind?: unknown; readonly state?: unknown; readonly pieces?: unknown } | null
   try {

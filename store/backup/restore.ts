@@ -9,10 +9,12 @@ import { optionChecks } from '../base/validation.ts'
 import type { AnyClient } from '../client/client.ts'
 import type { ClientInternals } from '../client/internals.ts'
 import type { CallOptions } from '../client/base/options.ts'
+import { noticeCatalog } from '../client/indexes/catalog.ts'
 import { recordPages } from '../client/requests/records.ts'
 import { readState } from '../client/routing/router.ts'
 import type { Runner } from '../client/calls/runner.ts'
 import { StoreError } from '../base/errors.ts'
+import { isCatalogKey } from '../protocol/indexes/catalog-record.ts'
 import { isWithin, type KeyRange, prefixEnd } from '../protocol/records/key-range.ts'
 import { PATHS, shardPrefix, SHARDS } from '../protocol/queue/queue-records.ts'
 import {
@@ -127,7 +129,8 @@ const CHECKPOINT_MS = 60_000
  * Restores a backup into an empty cluster of any size, partition count and storage engine. The whole backup is verified
  * before anything is written. The cluster serves no applications until the restore has finished, even if this process
  * dies; call `restore` again to resume, or {@link abortRestore}. Versions and fencing tokens continue above those of
- * the old cluster, and the tokens that it had revoked stay revoked.
+ * the old cluster, and the tokens that it had revoked stay revoked. The declared indexes of the backup are built again,
+ * beside any that this cluster has.
  *
  * With `prefix`, it instead writes a part of the backup into a running cluster, with ordinary writes.
  * @param db a client of the cluster. If that waits for its restore, connect with `awaitRestore: false`.
@@ -232,6 +235,8 @@ export class Restore {
   readonly #source: UnverifiedSource
   readonly #options: BackupWorkOptions
   readonly #control: RestoreControl
+  /** True once the verification has found a catalog of declared indexes in the backup. */
+  #hasCatalog = false
 
   constructor(db: AnyClient, client: ClientInternals, source: UnverifiedSource, options: BackupWorkOptions) {
     this.#db = db
@@ -289,7 +294,11 @@ export class Restore {
       recordedAt = clock.now()
       await control.change({ kind: 'restoreProgress', epoch, done })
     })
+    if (this.#hasCatalog) await control.announceCatalog()
     await control.change({ kind: 'restoreFinish', epoch })
+    // The nodes now merge the indexes that were declared before the restore.
+    if (this.#hasCatalog || controls.catalogDigest !== undefined)
+      await noticeCatalog(this.#client.runner, this.#options)
     return this.#result(writer, damage, isRestoring(before) && !awaitsBackup(before))
   }
 
@@ -321,6 +330,7 @@ export class Restore {
   async #verify(range: KeyRange | undefined, keyBytesMax: number): Promise<BackupDamage> {
     const { reader, skipDamaged } = this.#source
     const damage = await reader.findDamage(this.#options, key => {
+      this.#hasCatalog ||= isCatalogKey(key)
       if (key.length <= keyBytesMax || (range !== undefined && !isWithin(key, range))) return
       const message = `the backup has a key of ${key.length} bytes, but the storage engine of some nodes in this cluster allows at most ${keyBytesMax}`
       throw new StoreError('STORE_INVALID_KEY', message)

@@ -7,4 +7,6 @@ export const INTERNALS = Symbol('internals')
 export interface ClientInternals {
   readonly runner: Runner
   readonly clock: Clock
+  /** Aborted when the client closes. */
+  readonly closing: AbortSignal
 }

@@ -7,6 +7,7 @@
 import { describeValue, misspelledNameProblem } from '../../membership/base/index.ts'
 import { openDespiteFakeTimers, type Seeds } from '../../membership/environment/index.ts'
 import { optionChecks } from '../base/validation.ts'
+import { checkDeclaration } from '../protocol/indexes/declaration.ts'
 import { Client } from './client.ts'
 import type { AnyCommands } from './requests/commands.ts'
 import { clientArguments, type ConnectOptions, opened } from './connect.ts'
@@ -89,7 +90,19 @@ function owningSublevel<K, V>(client: Client<K, V>, name: string, options: objec
     if (method in SUBLEVEL_METHODS) continue
     Object.assign(sublevel, { [method]: (Reflect.get(client, method) as () => unknown).bind(client) })
   }
+  confineIndexes(sublevel, (sublevel as unknown as { readonly prefix: string }).prefix)
   return Object.defineProperty(sublevel, 'view', { get: () => client.view })
+}
+
+/** An index covers stored keys. A prefix without that of the sublevel would select none of its keys, or another's. */
+function confineIndexes<K, V>(sublevel: Client<K, V>, own: string): void {
+  const createIndex = sublevel.createIndex.bind(sublevel)
+  sublevel.createIndex = async (name, declaration, options) => {
+    const { prefix } = checkDeclaration(declaration)
+    if (!prefix.startsWith(own))
+      optionChecks.fail(`the prefix of an index is that of the stored keys, so here it must begin with '${own}'`)
+    return await createIndex(name, declaration, options)
+  }
 }
 
 /** Makes closing wait for the reads and writes in flight, as LevelDB does. Libraries close without awaiting them. */
@@ -129,8 +142,8 @@ export class CoterieLevel<K = string, V = string, C = AnyCommands> extends Clien
 
   /**
    * @param location seeds, separated by commas and optionally followed by `/name`; or a list or function as for
-   * `connect`. With a name, the result is the sublevel of that name, so other keys are out of its reach. Locks and
-   * commands are not confined to it.
+   * `connect`. With a name, the result is the sublevel of that name, so other keys are out of its reach. Locks,
+   * commands and the names of indexes are not confined to it.
    * @throws {StoreError} STORE_INVALID_OPTIONS
    */
   constructor(location: string | Seeds, options?: CoterieLevelOptions<K, V> | null) {

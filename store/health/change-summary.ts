@@ -89,5 +89,6 @@ export const CHANGES: Readonly<Record<ClusterChange['kind'], string>> = Object.f
   resumeRepairs: 'resume repairs',
   forget: 'forget a store',
   setAside: 'set a store aside',
-  takeBack: 'take a store back'
+  takeBack: 'take a store back',
+  catalog: 'read the catalog of indexes'
 })

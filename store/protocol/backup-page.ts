@@ -56,8 +56,12 @@ export const DIGEST_BYTES = 16
 
 export const fingerprintOf = (key: Uint8Array): number => h32Raw(key) >>> (32 - 8 * FINGERPRINT_BYTES)
 
-/** The internal keys that belong in a backup: the last claims of `oncePer` jobs, the states of services, and queues. */
-const KEPT_INTERNAL_KEY = /^coterie\.once\/|^\{coterie\.service\.[^}]+\}(?:partitions|owner\/|state\/|session\/queue\/)/
+/**
+ * The internal keys that belong in a backup: the last claims of `oncePer` jobs, the states of services, queues, and the
+ * catalog of declared indexes.
+ */
+const KEPT_INTERNAL_KEY =
+  /^coterie\.once\/|^\{coterie\.service\.[^}]+\}(?:partitions|owner\/|state\/|session\/(?:queue\/|catalog$))/
 
 /**
  * False for ephemeral keys and for the records of locks, elections and transactions, which mean nothing to another

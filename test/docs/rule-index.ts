@@ -16,6 +16,7 @@ const SERIES: Readonly<Record<string, string>> = {
   Q: 'Queues',
   O: 'Periodic jobs',
   I: 'Indexes',
+  V: 'Versions of declared indexes',
   T: 'Services',
   A: 'Access control',
   C: 'Cluster changes',

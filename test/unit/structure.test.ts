@@ -199,6 +199,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
     'store/server/replication/',
     'store/health',
     'store/server/log',
+    'store/server/replication/protocol/',
     'store/server/storage',
     'store/server/partitions',
     'store/server/admin'

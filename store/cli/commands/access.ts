@@ -39,7 +39,8 @@ export const tokenCommand: CliCommand = {
       'prefix',
       'allow writing and reading keys with this prefix, and the locks, elections, jobs and queues whose names have it'
     ),
-    run: repeatable('name', "allow running this server-side command, or querying this index; '*' for all"),
+    run: repeatable('name', "allow running this server-side command, or querying this index module; '*' for all"),
+    index: repeatable('name', "allow creating and dropping this declared index; '*' for all"),
     monitor: { type: 'boolean', help: 'allow status reports, metrics and the dashboard' },
     backup: { type: 'boolean', help: 'allow backups, which includes reading all keys and --monitor' },
     admin: { type: 'boolean', help: 'allow everything, including drain, force, restore and revoke' },
@@ -66,6 +67,7 @@ export const tokenCommand: CliCommand = {
       read: given.texts('read'),
       write: given.texts('write'),
       run: given.texts('run'),
+      index: given.texts('index'),
       monitor: given.flag('monitor'),
       backup: given.flag('backup'),
       admin: given.flag('admin'),

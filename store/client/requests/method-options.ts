@@ -217,6 +217,11 @@ export const OPTIONS = optionTables({
   watch: { options: named('deadlineMs', 'initial', 'signal', 'since', 'waitMs') },
   run: { options: { ...named('tag'), ...CALL } },
   query: { options: { tag, allTags: flag, anyVersion: flag, partial: flag, ...CALL }, advice: TIMEOUT },
+  createIndex: {
+    options: named('signal'),
+    advice: [[/^(?:deadline|timeout)/, 'it has no deadline, so pass a signal']]
+  },
+  dropIndex: { options: { ...named('fingerprint'), ...CALL }, advice: TIMEOUT, refusesUnset: true },
   lock: { options: named('ttlMs', 'waitMs', 'signal', 'value') },
   oncePer: { options: named('signal') },
   add: { options: { ...JOB, ...CALL } },

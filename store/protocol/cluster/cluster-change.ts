@@ -18,7 +18,7 @@ import { type PlacementTable, REPLICAS_MAX } from '../../../ring/index.ts'
 import type { Ownership } from '../../../ring/internal.ts'
 import { ANNOUNCED_FIELDS, Announcement, endsAnnouncement } from './announcement.ts'
 import { RESERVED_TAGS } from './force-order.ts'
-import { featureRefusal, FIRST_LEVEL, orderLevel, OWNERSHIP_LEVEL } from './levels.ts'
+import { DECLARED_INDEX_LEVEL, featureRefusal, FIRST_LEVEL, orderLevel, OWNERSHIP_LEVEL } from './levels.ts'
 import { REPAIR_CHANGES, REPAIR_CONTROLS, repairControlsAfter, storesAside } from './repair-controls.ts'
 import { type ForcedEras, RESTORE_CHANGES, restoreAfter, RestoreState } from './restore-state.ts'
 
@@ -38,6 +38,7 @@ const transferRate = wire.optional<number | undefined>(wire.integer(TRANSFER_RAT
 const tokenName = wire.text(64, 1)
 /** The names of revoked tokens, sorted. */
 export const RevokedNames = wire.list(tokenName, REVOKED_MAX)
+const catalogDigest = wire.optional<string | undefined>(wire.text(16, 1))
 const replicaCount = wire.integer(1, REPLICAS_MAX)
 
 /** The wire form of a change. */
@@ -60,6 +61,8 @@ export const ClusterChange = wire.union({
   resumeRebalance: wire.object({}),
   /** Overrides `transferBytesPerSecondMax` on every node, or ends the override if no rate is given. */
   transferRate: wire.object({ bytesPerSecond: transferRate }),
+  /** Makes the nodes read the catalog of declared indexes, unless theirs has this digest. They propose it themselves. */
+  catalog: wire.object({ digest: catalogDigest }),
   ...REPAIR_CHANGES
 })
 /** A change to the settings of a running cluster: the argument of `node.configure()`. */
@@ -85,6 +88,8 @@ export const Controls = wire.object({
   isRebalancePaused: wire.optional<true | undefined>(wire.flag),
   /** The bytes per second that each node may send in transfers. Absent if each node uses its own option. */
   transferRate,
+  /** Identifies the versions of the declared indexes. Absent while there are none. */
+  catalogDigest,
   ...REPAIR_CONTROLS
 })
 /** The settings of a cluster that `node.configure()` changes. */
@@ -111,7 +116,8 @@ const LATER_CHANGES: Partial<Record<ClusterChange['kind'], readonly [level: numb
   resumeRepairs: [OWNERSHIP_LEVEL, 'holding repairs'],
   forget: [OWNERSHIP_LEVEL, 'forgetting a store'],
   setAside: [OWNERSHIP_LEVEL, 'setting a store aside'],
-  takeBack: [OWNERSHIP_LEVEL, 'setting a store aside']
+  takeBack: [OWNERSHIP_LEVEL, 'setting a store aside'],
+  catalog: [DECLARED_INDEX_LEVEL, 'declaring an index']
 })
 
 /** The error for a change that the cluster's level does not have. Undefined if it has the change. */
@@ -128,7 +134,7 @@ export const ownerPlacementOf = ({
   ownership?.ownerPlacement ?? placement
 
 /** Sets an optional field. An undefined value removes it, so that equal controls have the same keys. */
-function withField<Name extends 'announcement' | 'isRebalancePaused' | 'transferRate'>(
+function withField<Name extends 'announcement' | 'isRebalancePaused' | 'transferRate' | 'catalogDigest'>(
   controls: Controls,
   name: Name,
   value: Controls[Name]
@@ -194,6 +200,8 @@ export function controlsAfter(
       return withField(controls, 'isRebalancePaused', undefined)
     case 'transferRate':
       return withField(controls, 'transferRate', change.bytesPerSecond)
+    case 'catalog':
+      return withField(controls, 'catalogDigest', change.digest)
     case 'holdRepairs':
     case 'resumeRepairs':
     case 'forget':

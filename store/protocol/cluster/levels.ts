@@ -70,6 +70,9 @@ export const FLOAT16_LEVEL = 7
 /** The level from which the state of a service may be sliced, and is sent and saved in pieces (rules T8 and T9). */
 export const LARGE_STATE_LEVEL = 7
 
+/** The level from which a cluster can have declared indexes (../indexes/catalog.ts). */
+export const DECLARED_INDEX_LEVEL = 7
+
 /**
  * The levels that this release runs. It raises a stopped cluster of a lower level
  * (../../server/node/setup/level-floor.ts).

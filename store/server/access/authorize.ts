@@ -12,10 +12,12 @@ import { isMessage } from '../../../membership/transport/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import { BUILT_IN } from '../../protocol/records/built-in-inputs.ts'
 import type { ClientRequest, TransactionStep } from '../../protocol/client-messages.ts'
+import { CATALOG_COMMAND, decodeChange } from '../../protocol/indexes/catalog-record.ts'
 import { lockOfGroup } from '../../protocol/records/lock-records.ts'
 import { isNewsPrefix, QUEUE_COMMAND, queueOfKey } from '../../protocol/queue/queue-records.ts'
 import { decodeBuiltInInput } from '../../protocol/records/user-values.ts'
 import type { WatchRequest } from '../../protocol/watch-messages.ts'
+import { isCatalogRead } from './catalog-view.ts'
 import type { AccessRole, Grants, MissingPermission } from './grants.ts'
 
 /**
@@ -51,7 +53,10 @@ export type HttpAccess =
   | { readonly kind: 'httpRead' | 'httpWrite'; readonly key: Uint8Array }
   | { readonly kind: 'httpPrefix'; readonly prefix: Uint8Array }
   | { readonly kind: 'httpRun'; readonly command: string }
-  | { readonly kind: 'httpQuery'; readonly index: string }
+  | { readonly kind: 'httpQuery' | 'httpDrop'; readonly index: string }
+  /** A query of a declared index. Without a tag, it is one of all tags. */
+  | { readonly kind: 'httpFind'; readonly prefix: string; readonly tag?: string | undefined }
+  | { readonly kind: 'httpDeclare'; readonly index: string; readonly prefix: string }
 
 /** The requests whose kind alone decides their permission. */
 const ROLES = Object.freeze({
@@ -100,8 +105,11 @@ export function authorize(grants: Grants, request: GuardedRequest): MissingPermi
     case 'httpAnyKey':
       return grants.anyKey()
     case 'snapshotRead':
-    case 'read':
       return authorizeReads(grants, request.keys)
+    case 'read':
+      return isCatalogRead(request) ? undefined : authorizeReads(grants, request.keys)
+    case 'readCatalog':
+      return grants.anyIndex()
     case 'write':
       return request.restore === undefined ? authorizeSteps(grants, request.operations) : grants.role('admin')
     case 'transaction':
@@ -112,8 +120,11 @@ export function authorize(grants: Grants, request: GuardedRequest): MissingPermi
     case 'scan':
       if (request.scan.only === 'records') return grants.records(request.scan)
       return grants.range(request.scan.clears === undefined ? 'read' : 'write', request.scan)
-    case 'query':
-      return grants.query(request.query.index)
+    case 'query': {
+      // The node refuses a prefix that is not the version's.
+      const { index, declared, tag } = request.query
+      return declared === undefined ? grants.query(index) : grants.queryDeclared(declared.prefix, tag)
+    }
     case 'watchOpen':
       return authorizeWatch(grants, request.prefix)
     case 'httpPrefix':
@@ -122,6 +133,7 @@ export function authorize(grants: Grants, request: GuardedRequest): MissingPermi
       return grants.prefix(new Uint8Array(0))
     case 'run':
       if (isQueueCommand(request)) return grants.key('write', request.tag)
+      if (request.command === CATALOG_COMMAND) return authorizeCatalogChange(grants, request.input)
       return request.command.startsWith(BUILT_IN) ? authorizeBuiltIn(grants, request) : grants.command(request.command)
 
     case 'httpRoute': {
@@ -134,6 +146,12 @@ export function authorize(grants: Grants, request: GuardedRequest): MissingPermi
       return grants.key('write', request.key)
     case 'httpQuery':
       return grants.query(request.index)
+    case 'httpFind':
+      return grants.queryDeclared(request.prefix, request.tag)
+    case 'httpDeclare':
+      return grants.declare(request.index, request.prefix)
+    case 'httpDrop':
+      return grants.index(request.index)
     case 'httpRun':
       return request.command.startsWith(BUILT_IN) ? grants.role('node') : grants.command(request.command)
     default:
@@ -188,6 +206,26 @@ function authorizeBuiltIn(
   return isExpected ? grants.key('write', key) : grants.role('admin')
 }
 
+/** The input of a client's change has at most one declaration. */
+const CATALOG_INPUT_BYTES_MAX = 256 * 1024
+
+function authorizeCatalogChange(grants: Grants, input: Uint8Array): MissingPermission | undefined {
+  const change = input.length > CATALOG_INPUT_BYTES_MAX ? undefined : decodeChange(builtInInput(input))
+  switch (change?.kind) {
+    case 'declare':
+    case 'revive':
+      return grants.declare(change.version.name, change.version.declaration.prefix)
+    case 'finish':
+    case 'reject':
+    case 'drop':
+      return grants.index(change.name)
+    case 'use':
+    case 'merge':
+    case undefined:
+      return grants.role('node')
+  }
+}
+
 /** The input of a queue's command lists a few hundred jobs at most. */
 const isQueueCommand = ({ command, tag, input }: Extract<ClientRequest, { readonly kind: 'run' }>): boolean =>
   command === QUEUE_COMMAND &&
@@ -195,10 +233,15 @@ const isQueueCommand = ({ command, tag, input }: Extract<ClientRequest, { readon
   isMessage(input, 2 * input.length + 16 * BUILT_IN_HEAP_BYTES)
 
 function keyOfInput(input: Uint8Array): Buffer | undefined {
+  const { key } = (builtInInput(input) ?? {}) as { readonly key?: unknown }
+  return typeof key === 'string' || key instanceof Uint8Array ? Buffer.from(key) : undefined
+}
+
+/** Returns undefined for an input that is invalid, or too costly to decode. */
+function builtInInput(input: Uint8Array): unknown {
   if (!isMessage(input, 2 * input.length + BUILT_IN_HEAP_BYTES)) return undefined
   try {
-    const { key } = (decodeBuiltInInput(input) ?? {}) as { readonly key?: unknown }
-    return typeof key === 'string' || key instanceof Uint8Array ? Buffer.from(key) : undefined
+    return decodeBuiltInInput(input)
   } catch (error) {
     if (error instanceof StoreError) return undefined
     throw error

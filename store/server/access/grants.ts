@@ -10,6 +10,8 @@
  */
 import type { AnonymousAccess, Principal } from '../../../membership/environment/index.ts'
 import { hasNodeRights } from '../../../membership/transport/index.ts'
+import { isCatalogKey } from '../../protocol/indexes/catalog-record.ts'
+import { IndexPrefix } from '../../protocol/indexes/prefix.ts'
 import { isInternalKey } from '../../protocol/records/internal-keys.ts'
 import { isSessionKey } from '../../protocol/records/ephemeral-records.ts'
 import { commonPrefix, compareKeys, type KeyRange, prefixEnd } from '../../protocol/records/key-range.ts'
@@ -22,7 +24,7 @@ export type AccessRole = 'monitor' | 'backup' | 'admin' | 'node'
 
 /** The permission that a caller lacks. */
 export interface MissingPermission {
-  readonly permission: KeyAccess | 'run' | AccessRole
+  readonly permission: KeyAccess | 'run' | 'index' | AccessRole
   /** Completes "may not". It quotes only what the caller sent. Never log it, because it may contain a key. */
   readonly action: string
 }
@@ -74,6 +76,7 @@ export class Grants {
   readonly isNode: boolean
   readonly #prefixes: Readonly<Record<KeyAccess, readonly Uint8Array[]>>
   readonly #commands: ReadonlySet<string>
+  readonly #indexes: ReadonlySet<string>
   readonly #roles: Readonly<Record<AccessRole, boolean>>
 
   constructor(principal: Principal | undefined) {
@@ -90,6 +93,7 @@ export class Grants {
     // A condition reveals versions, and a counter its value, so a writer can read anyway.
     this.#prefixes = { write, read: backup ? [NO_BYTES] : [...write, ...decode(given.read)] }
     this.#commands = new Set(admin ? ['*'] : textsOf(given.run))
+    this.#indexes = new Set(admin ? ['*'] : textsOf(given.index))
     this.#roles = { monitor: backup || given.monitor === true, backup, admin, node: this.isNode }
   }
 
@@ -110,6 +114,36 @@ export class Grants {
     return { permission: 'run', action: `${action} ${JSON.stringify(name)}` }
   }
 
+  /** Checks a query of a declared index with this prefix. Without a tag, it may return the keys of any tag. */
+  queryDeclared(text: string, tag?: string): MissingPermission | undefined {
+    const prefix = new IndexPrefix(text)
+    return this.prefix(Buffer.from(tag === undefined ? prefix.head : prefix.filled(tag)))
+  }
+
+  /** True if some query of a declared index with this prefix is allowed. */
+  seesIndex(text: string): boolean {
+    const tagAt = Buffer.byteLength(new IndexPrefix(text).head) + 1
+    // If a granted prefix allows any tag, it allows the one that it spells out after the opening brace.
+    const tagIn = (granted: Uint8Array): string => Buffer.from(granted.subarray(tagAt)).toString().split('}')[0]!
+    return this.#prefixes.read.some(granted => this.queryDeclared(text, tagIn(granted)) === undefined)
+  }
+
+  /** Checks a change of the versions of a declared index. */
+  index(name: string): MissingPermission | undefined {
+    if (this.#indexes.has('*') || this.#indexes.has(name)) return undefined
+    return { permission: 'index', action: `create or drop the index ${JSON.stringify(name)}` }
+  }
+
+  /** Requires that the versions of some declared index may be changed. */
+  anyIndex(): MissingPermission | undefined {
+    return this.#indexes.size > 0 ? undefined : { permission: 'index', action: 'create or drop any index' }
+  }
+
+  /** The build of a new version names an invalid key, and its size shows in the time that it takes. */
+  declare(name: string, prefix: string): MissingPermission | undefined {
+    return this.index(name) ?? this.queryDeclared(prefix)
+  }
+
   /** Requires that some key may be read. */
   anyKey(): MissingPermission | undefined {
     return this.#prefixes.read.length > 0 ? undefined : { permission: 'read', action: 'read any key' }
@@ -117,6 +151,7 @@ export class Grants {
 
   key(access: KeyAccess, key: Uint8Array): MissingPermission | undefined {
     const isRecord = isInternalKey(key)
+    if (isRecord && isCatalogKey(key)) return this.role('node')
     if (isRecord && isSessionKey(key))
       return this.#prefixes.write.length > 0 ? undefined : { permission: 'write', action: 'write ephemeral keys' }
     const queue = isRecord ? queueOfKey(key) : undefined

@@ -15,6 +15,7 @@ import {
   TOKEN_LENGTH_MAX
 } from '../../../membership/transport/index.ts'
 import { optionChecks, refuseUnknownNames } from '../../base/validation.ts'
+import { INDEX_NAME_RULE, isIndexName } from '../../protocol/index-messages.ts'
 import { BUILT_IN } from '../../protocol/records/built-in-inputs.ts'
 import { WIRE_LIMITS } from '../../protocol/records/wire-limits.ts'
 
@@ -35,11 +36,17 @@ export interface TokenOptions {
    */
   readonly write?: readonly (string | Uint8Array)[] | undefined
   /**
-   * The names of the commands that the holder may run and of the indexes that it may query, or `'*'` for all. A command
-   * may use any key of its partition, and an index may return anything that it has.
+   * The names of the commands that the holder may run and of the index modules that it may query, or `'*'` for all. A
+   * command may use any key of its partition, and a module may return anything that it has.
    * @default []
    */
   readonly run?: readonly string[] | undefined
+  /**
+   * The names of the declared indexes whose versions the holder may create and drop, or `'*'` for all. Creating one also
+   * needs `read` for all its keys. Queries need only `read`.
+   * @default []
+   */
+  readonly index?: readonly string[] | undefined
   /**
    * Allows status reports, metrics and the dashboard.
    * @default false
@@ -67,12 +74,13 @@ export interface EncodedPermissions {
   readonly read?: readonly string[]
   readonly write?: readonly string[]
   readonly run?: readonly string[]
+  readonly index?: readonly string[]
   readonly monitor?: true
   readonly backup?: true
   readonly admin?: true
 }
 
-const NAMES = Object.freeze(['secret', 'read', 'write', 'run', 'monitor', 'backup', 'admin', 'ttlMs'])
+const NAMES = Object.freeze(['secret', 'read', 'write', 'run', 'index', 'monitor', 'backup', 'admin', 'ttlMs'])
 /** A hundred years. */
 const TTL_MS_MAX = 36_525 * 24 * 3_600_000
 
@@ -98,21 +106,28 @@ function checkCommandName(name: unknown): string {
   return name
 }
 
+function checkIndexName(name: unknown): string {
+  if (name === '*' || isIndexName(name)) return name
+  return optionChecks.fail(`the name of an index is ${INDEX_NAME_RULE}, or '*' for all`)
+}
+
+const ITEM_CHECKS = Object.freeze({
+  read: encodePrefix,
+  write: encodePrefix,
+  run: checkCommandName,
+  index: checkIndexName
+})
+
 function encodePermissions(options: TokenOptions): EncodedPermissions {
   const permissions: Record<string, unknown> = {}
-  for (const name of ['read', 'write', 'run'] as const) {
-    const items = optionChecks.list(
-      options[name] ?? [],
-      name,
-      Infinity,
-      name === 'run' ? checkCommandName : encodePrefix
-    )
+  for (const name of ['read', 'write', 'run', 'index'] as const) {
+    const items = optionChecks.list(options[name] ?? [], name, Infinity, ITEM_CHECKS[name])
     if (items.length > 0) permissions[name] = [...new Set(items)]
   }
   for (const name of ['monitor', 'backup', 'admin'] as const)
     if (optionChecks.boolean(options[name] ?? false, name)) permissions[name] = true
   if (Object.keys(permissions).length === 0)
-    optionChecks.fail('a token needs at least one permission: read, write, run, monitor, backup or admin')
+    optionChecks.fail('a token needs at least one permission: read, write, run, index, monitor, backup or admin')
   return permissions
 }
 

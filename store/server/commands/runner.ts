@@ -29,6 +29,7 @@ import { operationName } from '../log/entries.ts'
 import { BUILT_IN } from '../../protocol/records/built-in-inputs.ts'
 import type { ClientRequest, Operation, OperationId } from '../../protocol/client-messages.ts'
 import { describeThrown } from '../../protocol/command-outcome.ts'
+import { CATALOG_COMMAND } from '../../protocol/indexes/catalog-record.ts'
 import { QUEUE_COMMAND } from '../../protocol/queue/queue-records.ts'
 import type { PageSpec } from '../../protocol/scan-messages.ts'
 import type { ExecutedCommand, Request } from '../replication/state/inputs.ts'
@@ -73,7 +74,12 @@ interface CommandRunnerOptions {
 }
 
 /** The commands that may use internal keys. */
-const INTERNAL_COMMANDS: readonly string[] = Object.freeze([`${BUILT_IN}lock`, `${BUILT_IN}claim`, QUEUE_COMMAND])
+const INTERNAL_COMMANDS: readonly string[] = Object.freeze([
+  `${BUILT_IN}lock`,
+  `${BUILT_IN}claim`,
+  QUEUE_COMMAND,
+  CATALOG_COMMAND
+])
 /** The work of a built-in command is bounded, so a busy node must not fail it with the limit for users' commands. */
 const BUILT_IN_TIMEOUT_MS = 60_000
 /** How long a conflicting command is rerun, from its first run or from the client's latest retry. */

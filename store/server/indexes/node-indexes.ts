@@ -31,7 +31,7 @@ export interface NodeIndexesComponents
   readonly launchDeclared?: (version: DeclaredVersion, directory: string | undefined) => IndexRuntime
   /** It must not throw, whatever the input is. */
   readonly describeQuery?: (declaration: Declaration, input: Uint8Array) => QueryShape
-  readonly catalog?: {
+  readonly catalog: {
     /** Reads the catalog, and passes it to `declare`. */
     refresh(): Promise<void>
     used(fingerprint: string): void
@@ -175,13 +175,13 @@ export class NodeIndexes {
       return this.#entries.get(name)?.runner ?? { unknown: describeNames(modules()) }
     }
     if (!this.#entries.has(name)) {
-      const [refreshed] = await Promise.allSettled([catalog?.refresh()])
+      const [refreshed] = await Promise.allSettled([catalog.refresh()])
       if (refreshed.status === 'rejected') return undefined
     }
     const entry = this.#entries.get(name)
     // The caller's permission was judged by the prefix that it has stated.
     if (entry?.version?.declaration.prefix !== declared.prefix) return { unknown: 'it has been dropped' }
-    catalog?.used(declared.fingerprint)
+    catalog.used(declared.fingerprint)
     return entry.runner
   }
 

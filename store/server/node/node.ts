@@ -121,7 +121,7 @@ export class StoreNode extends ContextEmitter<NodeEvents> {
       fold: fold ?? createAgreedStateFold(),
       detector: startable(detector),
       broadcaster,
-      commands: withBuiltIn(commands),
+      commands: withBuiltIn(commands, { isDev: this.#options.dev }),
       indexes: checkIndexes(indexes),
       levels
     }
@@ -488,7 +488,7 @@ export class StoreNode extends ContextEmitter<NodeEvents> {
   async #open(throwIfCancelled: () => void): Promise<void> {
     const environment = this.#environment
     const notices = this.#notices
-    const { levels, detector, indexes } = this.#plugins
+    const { levels, detector } = this.#plugins
     const owner: NodeOwner = {
       status: since => this.recentStatus(since),
       queueCount: () => (this.#state === 'ready' ? this.queueCount?.() : undefined),
@@ -508,7 +508,7 @@ export class StoreNode extends ContextEmitter<NodeEvents> {
     throwIfCancelled()
     await notices.during('the transport to listen', environment.transport.start())
     await notices.during('the failure detector to start', detector.start())
-    const indexDirectory = indexes.size === 0 ? undefined : this.#storageHooks.indexDirectory?.(this.#options.directory)
+    const indexDirectory = this.#storageHooks.indexDirectory?.(this.#options.directory)
     const running = (this.#running = await notices.during(
       `the free space of ${this.#options.directory} to be measured`,
       RunningNode.start(

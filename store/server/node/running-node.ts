@@ -39,6 +39,7 @@ import { SickStores } from '../admin/sick-stores.ts'
 import type { NodeStatus } from '../../health/status.ts'
 import type { Commands } from '../commands/command.ts'
 import { StoreError } from '../../base/errors.ts'
+import { CatalogFollower } from '../indexes/catalog/follower.ts'
 import type { CheckedIndexes } from '../indexes/definition.ts'
 import { NodeIndexes } from '../indexes/node-indexes.ts'
 import { PartitionHost } from '../partitions/host.ts'
@@ -114,6 +115,7 @@ export class RunningNode {
   readonly host: PartitionHost
   readonly clients: ClientHandler
   readonly indexes: NodeIndexes
+  readonly catalog: CatalogFollower
   readonly membership: Membership<AgreedState>
   readonly placement: PlacementTracker
   readonly drain: Drain
@@ -172,6 +174,7 @@ export class RunningNode {
           clients?.reaper.replicaChanged(partition)
           clients?.delayUpgrade.replicaChanged(partition)
           node?.indexes.replicaChanged(partition)
+          node?.catalog.replicaChanged(partition)
         },
         isWarming: partition => node!.indexes.isWarming(partition),
         needsEpoch: after => {
@@ -193,6 +196,7 @@ export class RunningNode {
       clients = node.clients
       host.start()
       node.progress.start()
+      node.catalog.start()
       node.indexes.start()
       const { clusterId } = directory.identity.identity
       const { clusterName } = options
@@ -226,11 +230,21 @@ export class RunningNode {
         host,
         reader: directory.engine.reader,
         directory: components.indexDirectory,
+        catalog: { refresh: () => this.catalog.refresh(), used: fingerprint => this.catalog.used(fingerprint) },
         hasItsData: () => this.#hasItsData()
       },
       components.plugins.indexes
     )
     this.clients = this.#createClientHandler()
+    this.catalog = new CatalogFollower({
+      environment,
+      address: components.address,
+      host,
+      paths: this.clients.paths,
+      directory: components.indexDirectory,
+      declare: versions => this.indexes.declare(versions),
+      configure: change => this.configure(change)
+    })
     const { membership } = this
     components.services.usePaths(pathsOf(host, this.clients.data.calls.detours, membership, clock))
     // A node that waits for its quorum accepts `force`, so it must refuse revoked tokens before it has a view.
@@ -318,6 +332,7 @@ export class RunningNode {
     const rebalance = this.placement.changeView(change)
     this.#weight.changeView()
     this.indexes.viewChanged()
+    this.catalog.changeView(state)
     if (state.placement === undefined) {
       this.#formation.waits(configuration, state.expect)
     } else {
@@ -414,6 +429,7 @@ export class RunningNode {
     this.stopReporting()
     this.#layout.stop()
     void this.scrubber.stop()
+    this.catalog.stop()
     void this.indexes.stop()
     void this.host.stop()
     void this.membership.close()
@@ -421,6 +437,7 @@ export class RunningNode {
 
   async stop(): Promise<void> {
     this.clients.stop()
+    this.catalog.stop()
     const finished = Promise.all([this.scrubber.stop(), this.indexes.stop()])
     await this.membership.close()
     this.#layout.stop()
@@ -486,6 +503,7 @@ export class RunningNode {
       force: order => this.forcing.force(order),
       configure: change => this.configure(change),
       reindex: name => this.indexes.reindex(name),
+      readCatalog: () => this.catalog.refresh(),
       leave: mode => {
         this.leaving.request(mode)
       }

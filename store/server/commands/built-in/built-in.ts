@@ -1,6 +1,6 @@
 /**
- * The commands that every node has: `increment`, `touch`, `lock`, `claim` and `queue`. Clients call them through
- * dedicated methods.
+ * The commands that every node has: `increment`, `touch`, `lock`, `claim`, `queue` and `catalog`. Clients call them
+ * through dedicated methods.
  */
 import { captureContext } from '../../../../membership/environment/index.ts'
 import {
@@ -11,8 +11,10 @@ import {
 } from '../../../protocol/records/built-in-inputs.ts'
 import { cannotAdd, type Count, countOf, sumOf } from '../../../protocol/records/counter.ts'
 import { QUEUE_COMMAND } from '../../../protocol/queue/queue-records.ts'
+import { CATALOG_COMMAND } from '../../../protocol/indexes/catalog-record.ts'
+import { changeCatalog } from './catalog.ts'
 import { claim } from './claim.ts'
-import type { BuiltInStore, Commands, CommandStore } from '../command.ts'
+import type { BuiltInStore, Command, Commands, CommandStore } from '../command.ts'
 import type { RegisteredCommand } from '../execution.ts'
 import { lock } from './lock.ts'
 import { queue } from '../queue/queue.ts'
@@ -51,11 +53,12 @@ const COMMANDS: Commands = Object.freeze({
 })
 
 /** Adds the built-in commands to the user's commands, which will run in the current async context. */
-export function withBuiltIn(commands: Commands): Commands {
+export function withBuiltIn(commands: Commands, { isDev = false } = {}): Commands {
   const inContext = captureContext()
   const registered = Object.entries(commands).map(([name, command]): [string, RegisteredCommand] => [
     name,
     Object.assign(command.bind(undefined), { inContext })
   ])
-  return { ...Object.fromEntries(registered), ...COMMANDS }
+  const catalog: Command = (store, input) => changeCatalog(store as BuiltInStore, input, isDev)
+  return { ...Object.fromEntries(registered), ...COMMANDS, [CATALOG_COMMAND]: catalog }
 }

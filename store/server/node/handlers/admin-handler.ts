@@ -35,6 +35,7 @@ export interface AdminActions {
   configure(change: ClusterChange): Promise<void>
   /** Resolves when the index's files are discarded. The status shows the progress of the build. */
   reindex(name: string): Promise<void>
+  readCatalog(): Promise<void>
   /** Starts to leave. The status shows the progress. */
   leave(mode: LeaveMode): void
 }
@@ -107,6 +108,13 @@ export class AdminHandler {
 
   reindex({ request, reindex }: RequestOf<'reindex'>, remote: Remote): void {
     void this.#change(request, remote, { reindex }, () => this.#actions.reindex(reindex))
+  }
+
+  readCatalog({ request }: RequestOf<'readCatalog'>, remote: Remote): void {
+    this.#actions.readCatalog().then(
+      () => this.#responder.send(remote, request, { kind: 'status', status: null }),
+      (error: unknown) => this.#responder.send(remote, request, this.#toResponse(error))
+    )
   }
 
   leave({ request, leave }: RequestOf<'leave'>, remote: Remote): void {

@@ -77,6 +77,8 @@ export interface StoreClusterOptions extends SimulationOptions {
   readonly commands?: Commands
   /** Returns the indexes for each start of a node. @default none */
   readonly indexes?: (index: number, environment: Environment) => Indexes
+  /** Returns the real directory in which a node's indexes keep their files. @default they are in memory */
+  readonly indexDirectory?: (index: number) => string
 }
 
 /** Hears of every node's view changes, and of every replica message before it is sent. */
@@ -212,7 +214,7 @@ export class StoreCluster {
       if (this.nodes.has(index)) this.oracle.runs(this.nodes.get(index)!)
     })
     const seeds = [...this.nodes.keys()].map(other => this.addressOf(other))
-    const { zones = 1000, durability, clusterName, gauge, logLengths } = this.options
+    const { zones = 1000, durability, clusterName, gauge, logLengths, indexDirectory } = this.options
     const replication =
       logLengths === undefined
         ? this.options.replication
@@ -237,6 +239,7 @@ export class StoreCluster {
       indexes: this.options.indexes?.(index, environment),
       levels: this.levels.get(index) ?? this.options.levels ?? LEVELS,
       diskGauge,
+      ...(indexDirectory && { indexDirectory: () => indexDirectory(index) }),
       ...(this.options.fold && { fold: this.options.fold })
     }
     const node: StoreNode = new StoreNode(

@@ -6,11 +6,14 @@ import { Restore, type RestoreOptions } from '../../../../store/backup/restore.t
 import { checkOptions } from '../../../../store/backup/work.ts'
 import type { Client } from '../../../../store/client/client.ts'
 import { INTERNALS } from '../../../../store/client/internals.ts'
-import type { BackupRecord } from '../../../../store/protocol/backup-page.ts'
+import { takeClusterSnapshot } from '../../../../store/client/snapshot/backup-snapshot.ts'
+import { type BackupRecord, decodeRecords } from '../../../../store/protocol/backup-page.ts'
+
+type BackupShape = Partial<ManifestContents> & { readonly partitionCount?: number }
 
 export function memoryBackup(
   entries: readonly (readonly [key: string, value: string])[],
-  { partitionCount = 32, ...contents }: Partial<ManifestContents> & { readonly partitionCount?: number } = {}
+  options: BackupShape = {}
 ): BackupReader {
   const records = entries.map(([key, value]): BackupRecord => {
     return {
@@ -21,6 +24,29 @@ export function memoryBackup(
       encoded: Buffer.from(key + value)
     }
   })
+  return readerOf(records, options)
+}
+
+/** Reads the records that a backup of the cluster would have. They lose their TTLs. */
+export async function backUpToMemory(client: Client): Promise<BackupReader> {
+  const { runner } = client[INTERNALS]()
+  const snapshot = await takeClusterSnapshot(runner, { deadlineMs: 60_000 })
+  const records: BackupRecord[] = []
+  try {
+    for (let partition = 0; partition < snapshot.partitions; partition++) {
+      for (let from: Uint8Array | null = new Uint8Array(0); from !== null;) {
+        const { page, next } = await snapshot.readPage(partition, from, { since: 0, fingerprints: false })
+        records.push(...decodeRecords(page.records)!.map(record => ({ ...record, expires: 0 })))
+        from = next
+      }
+    }
+  } finally {
+    await snapshot.close()
+  }
+  return readerOf(records, { highestVersion: snapshot.highestVersion, level: runner.router.level })
+}
+
+function readerOf(records: readonly BackupRecord[], { partitionCount = 32, ...contents }: BackupShape): BackupReader {
   const byPartition = Map.groupBy(records, ({ key }): number => partitionOf(key, partitionCount))
   const partitions = Array.from({ length: partitionCount }, (_, partition) => {
     const own = byPartition.get(partition) ?? []
@@ -30,7 +56,10 @@ export function memoryBackup(
   const origin = { release: '0.0.0', clusterId: 'old', clusterName: 'old', takenAt: Date.UTC(2026, 0) }
   return {
     manifest: encodeManifest({ ...origin, highestVersion: 1, tokenEpoch: 1, partitions, ...contents }).manifest,
-    findDamage: () => Promise.resolve({ damagedFiles: [], missingPartitions: [] }),
+    findDamage(_options, inspect) {
+      for (const { key } of records) inspect(key)
+      return Promise.resolve({ damagedFiles: [], missingPartitions: [] })
+    },
     async *records(partition) {
       yield byPartition.get(partition) ?? []
     }

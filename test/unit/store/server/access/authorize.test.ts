@@ -6,6 +6,9 @@ import { authorize, type GuardedRequest } from '../../../../../store/server/acce
 import { Grants } from '../../../../../store/server/access/grants.ts'
 import { ClientRequest } from '../../../../../store/protocol/client-messages.ts'
 import { encodeInput } from '../../../../../store/protocol/command-outcome.ts'
+import { type CatalogChange, EMPTY_CATALOG } from '../../../../../store/protocol/indexes/catalog.ts'
+import { CATALOG_COMMAND, CATALOG_KEY, encodeChange } from '../../../../../store/protocol/indexes/catalog-record.ts'
+import { checkDeclaration, fingerprintOf } from '../../../../../store/protocol/indexes/declaration.ts'
 import { WatchRequest } from '../../../../../store/protocol/watch-messages.ts'
 import { seedsToRun } from '../../../../effort.ts'
 
@@ -22,6 +25,9 @@ const CALLERS = {
   write: token({ write: ['a/'] }),
   run: token({ run: ['transfer'] }),
   runAll: token({ run: ['*', 'coterie.increment'] }),
+  index: token({ index: ['issues'] }),
+  indexAndRead: token({ index: ['issues'], read: ['t/'] }),
+  tenant: token({ index: ['other'], read: ['t/{acme}/'] }),
   monitor: token({ monitor: true }),
   backup: token({ backup: true }),
   admin: token({ admin: true }),
@@ -51,8 +57,24 @@ const put = { kind: 'put', key }
 const check = { kind: 'check', key }
 const builtIn = (name: string, key: unknown): object => ({ command: `coterie.${name}`, input: encodeInput({ key }) })
 
+const declaration = checkDeclaration({ prefix: 't/{*}/' })
+const version = { name: 'issues', fingerprint: fingerprintOf('issues', declaration), declaration }
+const catalog = (change: CatalogChange): object => ({
+  command: CATALOG_COMMAND,
+  input: encodeInput(encodeChange(change))
+})
+const DECLARERS: Allowed = [...ADMINS, 'indexAndRead']
+const DROPPERS: Allowed = [...DECLARERS, 'index']
+const FINDS: readonly Case[] = [
+  [{ prefix: 't/{*}/', tag: 'acme' }, [...READERS_OF_ALL, 'indexAndRead', 'tenant']],
+  [{ prefix: 't/{*}/', tag: 'acme2' }, [...READERS_OF_ALL, 'indexAndRead']],
+  [{ prefix: 't/{*}/' }, [...READERS_OF_ALL, 'indexAndRead']],
+  [{ prefix: 't/', tag: 'acme' }, [...READERS_OF_ALL, 'indexAndRead']]
+]
+
 const READS: readonly Case[] = [
   [{ keys: [key] }, READERS],
+  [{ keys: [CATALOG_KEY], keysOnly: true }, NODES],
   [{ keys: [key, bytes('z')] }, READERS_OF_ALL],
   [{ keys: [bytes('coterie.elect/{a/leader}')] }, READERS],
   [{ keys: [bytes('coterie.elect/{z}')] }, READERS_OF_ALL]
@@ -76,7 +98,8 @@ const TABLE: Record<GuardedRequest['kind'], readonly Case[]> = {
   view: [[{}, EVERY_CALLER]],
   check: [[{}, EVERY_CALLER]],
   cancel: [[{}, EVERY_CALLER]],
-  read: [...READS, [{ keys: [] }, EVERY_CALLER]],
+  read: [...READS, [{ keys: [] }, EVERY_CALLER], [{ keys: [CATALOG_KEY] }, EVERY_CALLER]],
+  readCatalog: [[{}, [...DROPPERS, 'tenant']]],
   write: [
     [{ operations: [put] }, WRITERS],
     [{ operations: [put], restore: 5 }, ADMINS],
@@ -99,6 +122,15 @@ const TABLE: Record<GuardedRequest['kind'], readonly Case[]> = {
     [builtIn('lock', 'a/1'), ADMINS],
     [builtIn('increment', ['a/1']), ADMINS],
     [builtIn('unknown', key), ADMINS],
+    [builtIn('touch', CATALOG_KEY), NODES],
+    [catalog({ kind: 'declare', version }), DECLARERS],
+    [catalog({ kind: 'revive', version }), DECLARERS],
+    [catalog({ kind: 'finish', ...version }), DROPPERS],
+    [catalog({ kind: 'reject', ...version }), DROPPERS],
+    [catalog({ kind: 'drop', name: 'issues' }), DROPPERS],
+    [catalog({ kind: 'use', fingerprints: [] }), NODES],
+    [catalog({ kind: 'merge', copy: EMPTY_CATALOG }), NODES],
+    [builtIn('catalog', key), NODES],
     [{ command: 'coterie.lock', input: encodeInput({ key: 'coterie.elect/{a/1}', value: 'v'.repeat(1e6) }) }, WRITERS],
     [{ command: 'coterie.touch', input: encodeInput({ key, padding: new Array(10_000).fill({}) }) }, ADMINS],
     [{ command: 'coterie.increment', input: Uint8Array.of(0xc1) }, ADMINS]
@@ -113,7 +145,7 @@ const TABLE: Record<GuardedRequest['kind'], readonly Case[]> = {
   ],
   watchUpdate: [[{}, EVERY_CALLER]],
   watchClose: [[{}, EVERY_CALLER]],
-  snapshot: [[{}, [...READERS, 'elsewhere']]],
+  snapshot: [[{}, [...READERS, 'elsewhere', 'indexAndRead', 'tenant']]],
   snapshotRead: READS,
   snapshotScan: SCANS,
   backupRead: [[{}, BACKUPS]],
@@ -129,12 +161,16 @@ const TABLE: Record<GuardedRequest['kind'], readonly Case[]> = {
   configure: [[{}, ADMINS]],
   reindex: [[{}, ADMINS]],
   query: [
+    ...FINDS.map(([fields, allowed]): Case => [{ query: { index: 'transfer', declared: fields, ...fields } }, allowed]),
     [{ query: { index: 'transfer' } }, [...ADMINS, 'run', 'runAll', 'anonymousWrite']],
     [{ query: { index: 'search' } }, [...ADMINS, 'runAll', 'anonymousWrite']]
   ],
   httpRoute: [[{ route: '/status' }, MONITORS]],
   httpQuery: [[{ index: 'search' }, [...ADMINS, 'runAll', 'anonymousWrite']]],
-  httpAnyKey: [[{}, [...READERS, 'elsewhere']]],
+  httpFind: FINDS,
+  httpDeclare: [[{ index: 'issues', prefix: 't/{*}/' }, DECLARERS]],
+  httpDrop: [[{ index: 'issues' }, DROPPERS]],
+  httpAnyKey: [[{}, [...READERS, 'elsewhere', 'indexAndRead', 'tenant']]],
   httpRead: [[{ key }, READERS]],
   httpWrite: [[{ key }, WRITERS]],
   httpPrefix: [
