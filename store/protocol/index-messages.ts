@@ -5,6 +5,7 @@
  */
 import { wire } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
+import { INDEX_LIMITS } from './indexes/limits.ts'
 import { NOT_COVERED, PARTITIONS_MAX, partitionSet } from './scan-messages.ts'
 import { WIRE_LIMITS } from './records/wire-limits.ts'
 
@@ -61,11 +62,21 @@ const QueryAnswer = object({
   version: natural(),
   /** For a module, it is encoded by user-values.ts. */
   value: bytes(WIRE_LIMITS.queryResultBytesMax),
+  /** The rest of a longer value. Only a declared index has one, so no client of 0.8.0 meets it. */
+  overflow: optional(bytes(INDEX_LIMITS.answerBytesMax)),
   fingerprint: optional(fingerprint),
   /** The number of keys in these partitions that the index has left out. */
   rejected: optional(natural())
 })
 export type QueryAnswer = wire.Infer<typeof QueryAnswer>
+
+export function splitValue(whole: Uint8Array): Pick<QueryAnswer, 'value' | 'overflow'> {
+  const end = WIRE_LIMITS.queryResultBytesMax
+  return whole.length <= end ? { value: whole } : { value: whole.subarray(0, end), overflow: whole.subarray(end) }
+}
+
+export const wholeValue = ({ value, overflow }: QueryAnswer): Uint8Array =>
+  overflow === undefined ? value : Buffer.concat([value, overflow])
 
 /** Why waiting would not make this node answer for some partitions. */
 const QueryFailure = object({

@@ -22,6 +22,7 @@ import { Client } from '../client/client.ts'
 import type { AnyCommands } from '../client/requests/commands.ts'
 import type { ConnectOptions } from '../client/connect.ts'
 import { waitOnNode } from '../launch/node-wait.ts'
+import { hostInOwnThread } from '../server/indexes/declared/host.ts'
 import { StoreNode } from '../server/node/node.ts'
 import type { NodeOptions } from '../server/node/setup/options.ts'
 import { checkPlugins, type NodeComponents, type StartPlugins } from '../server/node/setup/plugins.ts'
@@ -280,6 +281,7 @@ export class TestWorld {
           bootId: host.bootId,
           writeScratch,
           indexDirectory,
+          indexHost: hostInOwnThread,
           fold: agreedState,
           ...components
         } as NodeComponents,

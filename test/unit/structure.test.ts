@@ -337,6 +337,8 @@ describe('a running node or client needs no file of the package', () => {
     // So does the process of an index, with the user's module.
     'store/server/indexes/module-code.ts': ['node:module'],
     'store/server/indexes/runtime.ts': ['import.meta'],
+    // And the thread of declared indexes, which a node without one never loads.
+    'store/server/indexes/declared/thread.ts': ['import.meta'],
     // The CLI loads what a command needs when that command begins.
     'store/cli/main.ts': ['import()'],
     'store/cli/program.ts': ['import()'],

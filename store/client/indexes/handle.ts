@@ -18,15 +18,16 @@ import { type Declaration, type DeclaredVersion, typeOf } from '../../protocol/i
 import { Groups } from '../../protocol/indexes/groups.ts'
 import { INDEX_LIMITS } from '../../protocol/indexes/limits.ts'
 import { type Bytes, type Cell, type Scalar, textOf } from '../../protocol/indexes/order.ts'
+import { IndexPrefix } from '../../protocol/indexes/prefix.ts'
 import {
   checkQuery,
+  checkTag,
   encodeQuery,
   type FindQuery,
   PART_ENTRIES_MAX,
   type QueryInput
 } from '../../protocol/indexes/query.ts'
 import { searchWords } from '../../protocol/indexes/words.ts'
-import { WIRE_LIMITS } from '../../protocol/records/wire-limits.ts'
 import type { CallOptions } from '../base/options.ts'
 import type {
   AggregateOptions,
@@ -78,12 +79,14 @@ export class IndexHandle<T = unknown> implements Index<T> {
   readonly name: string
   readonly fingerprint: string
   readonly #declaration: Declaration
+  readonly #isPerTag: boolean
   readonly #connection: IndexConnection
 
   constructor({ name, fingerprint, declaration }: DeclaredVersion, connection: IndexConnection) {
     this.name = name
     this.fingerprint = fingerprint
     this.#declaration = declaration
+    this.#isPerTag = new IndexPrefix(declaration.prefix).isPerTag
     this.#connection = connection
   }
 
@@ -216,7 +219,7 @@ export class IndexHandle<T = unknown> implements Index<T> {
       fail(`the consistency of a query must be 'linearizable' or 'stale', not ${describeValue(consistency)}`)
     const scope = { stale: consistency === 'stale', signal: callSignal(options) }
     optionChecks.boolean(allTags, 'allTags')
-    if (!this.#declaration.prefix.includes('{*}')) {
+    if (!this.#isPerTag) {
       if (tag === undefined && !allTags) return scope
       return fail(`the prefix of the index '${this.name}' has no {*}, so a query takes neither tag nor allTags`)
     }
@@ -229,13 +232,6 @@ export class IndexHandle<T = unknown> implements Index<T> {
     if (typeof cell === 'string') return textOf(cell)
     return cell !== null && typeOf(this.#declaration, field) === 'boolean' ? cell === 1 : cell
   }
-}
-
-function checkTag(tag: unknown): string {
-  if (typeof tag !== 'string' || tag === '' || tag.includes('}') || !tag.isWellFormed())
-    return fail(`tag must be the text between the braces of a key, not ${describeValue(tag)}`)
-  if (Buffer.byteLength(tag) > WIRE_LIMITS.keyBytesMax - '{}'.length) fail('tag is longer than a key can be')
-  return tag
 }
 
 function filterOf({ where, search }: { where?: unknown; search?: unknown }): Pick<QueryInput, 'where' | 'words'> {

@@ -8,6 +8,7 @@ import { createHash } from 'node:crypto'
 import { compareText, describeValue, nearest } from '../../../membership/base/index.ts'
 import { optionChecks } from '../../base/validation.ts'
 import { INDEX_LIMITS } from './limits.ts'
+import { IndexPrefix, prefixProblem } from './prefix.ts'
 
 const FIELD_TYPES = Object.freeze(['string', 'number', 'boolean', 'string[]', 'number[]'] as const)
 export type FieldType = (typeof FIELD_TYPES)[number]
@@ -52,7 +53,8 @@ export function checkDeclaration(given: unknown): Declaration {
   const members = plainObject(given, 'the declaration of an index')
   names(members, ['prefix', 'fields', 'by', 'search'])
   const { prefix, fields = {}, by = [], search = [] } = members
-  if (typeof prefix !== 'string') fail(`the prefix of an index must be a string, not ${describeValue(prefix)}`)
+  const problem = prefixProblem(prefix)
+  if (problem !== undefined) fail(`the prefix of an index, ${describeValue(prefix)}, ${problem}`)
   const typed = { prefix: prefix as string, fields: checkFields(fields) }
   return { ...typed, by: checkBy(typed, by), search: checkSearch(typed, search) }
 }
@@ -75,7 +77,7 @@ export function typeOf({ prefix, fields }: Typed, field: unknown): FieldType {
   if (Object.hasOwn(fields, field)) return fields[field]!
   if (field === KEY_FIELD) return 'string'
   if (field === TAG_FIELD)
-    return prefix.includes('{*}') ? 'string' : fail(`'${TAG_FIELD}' needs {*} in the prefix of the index`)
+    return new IndexPrefix(prefix).isPerTag ? 'string' : fail(`'${TAG_FIELD}' needs {*} in the prefix of the index`)
   const known = [...Object.keys(fields), KEY_FIELD]
   const meant = nearest(field, known)
   const question = meant === undefined ? '' : ` (did you mean '${meant}'?)`

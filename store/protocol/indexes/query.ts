@@ -114,6 +114,14 @@ export function decodeQuery(declaration: Declaration, bytes: Uint8Array): Query 
   return checkQuery(declaration, input as unknown as QueryInput)
 }
 
+/** @throws {StoreError} STORE_INVALID_OPTIONS unless a key can have this tag */
+export function checkTag(tag: unknown): string {
+  if (typeof tag !== 'string' || tag === '' || tag.includes('}') || !tag.isWellFormed())
+    return fail(`tag must be the text between the braces of a key, not ${describeValue(tag)}`)
+  if (Buffer.byteLength(tag) > WIRE_LIMITS.keyBytesMax - '{}'.length) fail('tag is longer than a key can be')
+  return tag
+}
+
 /** True if a value has the type of a field, or of its elements. */
 export function isOfType(value: unknown, type: FieldType): value is Scalar {
   if (type === 'string' || type === 'string[]') return typeof value === 'string'

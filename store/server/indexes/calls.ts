@@ -56,6 +56,12 @@ export interface IndexCalls {
   close(): Promise<void>
 }
 
+/** What may be shown of a query of a declared index: no values, but its fields, and a `by` that would serve it. */
+export interface QueryShape {
+  readonly fields: readonly string[]
+  readonly by?: readonly string[] | undefined
+}
+
 /** One run of an index. */
 export interface IndexRuntime {
   readonly calls: IndexCalls

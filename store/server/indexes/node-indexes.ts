@@ -12,13 +12,12 @@ import type { IndexQuery } from '../../protocol/index-messages.ts'
 import type { Declaration, DeclaredVersion } from '../../protocol/indexes/declaration.ts'
 import { WIRE_LIMITS } from '../../protocol/records/wire-limits.ts'
 import type { ReplicaResponse } from '../replication/protocol/effects.ts'
-import type { IndexRuntime } from './calls.ts'
+import type { IndexRuntime, QueryShape } from './calls.ts'
 import type { CheckedIndexes } from './definition.ts'
 import { namesIn, removeRoot } from './directory.ts'
 import { IndexRunner, type IndexRunnerComponents } from './index-runner.ts'
 import { type QueryCaller, type QueryTarget, serveQuery } from './query-service.ts'
 import { statusOf } from './runner-status.ts'
-import type { QueryShape } from './running-queries.ts'
 import { runInProcess, runInThread } from './runtime.ts'
 import { StartReview, type StartReviewComponents } from './start-review.ts'
 
@@ -28,9 +27,9 @@ export interface NodeIndexesComponents
   /** Where the indexes keep their files, unless the node has no file system. */
   readonly directory: string | undefined
   /** The store keeps its files in `directory`, which it creates. */
-  readonly launchDeclared?: (version: DeclaredVersion, directory: string | undefined) => IndexRuntime
+  readonly launchDeclared: (version: DeclaredVersion, directory: string | undefined) => IndexRuntime
   /** It must not throw, whatever the input is. */
-  readonly describeQuery?: (declaration: Declaration, input: Uint8Array) => QueryShape
+  readonly describeQuery: (declaration: Declaration, input: Uint8Array) => QueryShape
   readonly catalog: {
     /** Reads the catalog, and passes it to `declare`. */
     refresh(): Promise<void>
@@ -96,7 +95,7 @@ export class NodeIndexes {
     for (const [name, version] of wanted) {
       if (this.#entries.has(name)) continue
       const runner = this.#add(version.name, version, root =>
-        this.#components.launchDeclared!(version, root && join(root, version.fingerprint))
+        this.#components.launchDeclared(version, root && join(root, version.fingerprint))
       )
       if (this.#state === 'started') runner.startAfter(this.#removals.get(name))
     }
@@ -112,7 +111,7 @@ export class NodeIndexes {
       reader,
       launch,
       root: directory === undefined ? undefined : join(directory, own),
-      shapeOf: version && (input => describeQuery!(version.declaration, input)),
+      shapeOf: version && (input => describeQuery(version.declaration, input)),
       hasCaughtUp: feed => this.#review.hasCaughtUp(feed)
     })
     this.#entries.set(own, { name, runner, version })

@@ -2,17 +2,11 @@
 import type { LogThrottle } from '../../../membership/environment/index.ts'
 import type { RunningQuery } from '../../protocol/cluster/index-status.ts'
 import { describeThrown } from '../../protocol/command-outcome.ts'
-import type { QueryFailure, QueryOutcome } from '../../protocol/index-messages.ts'
-import { DamagedCopy, describeKey } from './calls.ts'
+import { type QueryFailure, type QueryOutcome, splitValue } from '../../protocol/index-messages.ts'
+import { DamagedCopy, describeKey, type QueryShape } from './calls.ts'
 import type { Feed, FeedComponents } from './feed.ts'
 import type { PartitionFeed } from './partition-feed.ts'
 import { type DueQuery, indexFailure, type Query } from './query-queue.ts'
-
-/** What may be shown of a query of a declared index: no values, but its fields, and a `by` that would serve it. */
-export interface QueryShape {
-  readonly fields: readonly string[]
-  readonly by?: readonly string[] | undefined
-}
 
 export interface RunningQueriesComponents
   extends Pick<FeedComponents, 'name' | 'clock' | 'counters' | 'runtime' | 'ending'> {
@@ -73,7 +67,7 @@ export class RunningQueries {
     this.#running.set(query, startedAt)
     try {
       const value = await runtime.calls.query(query.input, partitions, query)
-      query.resolve({ ...others, answer: { partitions, version, fingerprint, rejected, value } })
+      query.resolve({ ...others, answer: { partitions, version, fingerprint, rejected, ...splitValue(value) } })
     } catch (thrown) {
       query.resolve(this.#outcomeOfThrow(thrown, partitions))
     }

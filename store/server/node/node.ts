@@ -517,6 +517,7 @@ export class StoreNode extends ContextEmitter<NodeEvents> {
           address: this.address,
           directory,
           indexDirectory,
+          indexHost: this.#storageHooks.indexHost,
           plugins: this.#plugins,
           services: this.#services,
           owner

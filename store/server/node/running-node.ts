@@ -40,6 +40,10 @@ import type { NodeStatus } from '../../health/status.ts'
 import type { Commands } from '../commands/command.ts'
 import { StoreError } from '../../base/errors.ts'
 import { CatalogFollower } from '../indexes/catalog/follower.ts'
+import { DeclaredLauncher } from '../indexes/declared/launcher.ts'
+import type { StartHost } from '../indexes/declared/messages.ts'
+import { describeQuery } from '../indexes/declared/query-shape.ts'
+import { hostInWorker } from '../indexes/declared/thread.ts'
 import type { CheckedIndexes } from '../indexes/definition.ts'
 import { NodeIndexes } from '../indexes/node-indexes.ts'
 import { PartitionHost } from '../partitions/host.ts'
@@ -106,6 +110,7 @@ export interface RunningNodeComponents {
   readonly directory: DataDirectory
   /** Where the indexes keep their files, unless the node has no file system. */
   readonly indexDirectory: string | undefined
+  readonly indexHost: StartHost | undefined
   readonly plugins: ResolvedPlugins
   readonly services: ServiceRouter
   readonly owner: NodeOwner
@@ -224,11 +229,15 @@ export class RunningNode {
       { clock, transport: environment.transport, self, host },
       options.replication.rereplicateAfterMs
     )
+    const { indexHost = hostInWorker } = components
+    const declared = new DeclaredLauncher(listener => indexHost(listener, clock))
     this.indexes = new NodeIndexes(
       {
         environment,
         host,
         reader: directory.engine.reader,
+        launchDeclared: (version, path) => declared.launch(version, path),
+        describeQuery,
         directory: components.indexDirectory,
         catalog: { refresh: () => this.catalog.refresh(), used: fingerprint => this.catalog.used(fingerprint) },
         hasItsData: () => this.#hasItsData()

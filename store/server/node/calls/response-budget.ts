@@ -54,7 +54,7 @@ export function responseBytes(response: ReplicaResponse): number {
     case 'page':
       return response.page.bytes.length + 2 * response.page.lengths.length
     case 'queried':
-      return response.reply.answer?.value.length ?? 0
+      return (response.reply.answer?.value.length ?? 0) + (response.reply.answer?.overflow?.length ?? 0)
     case 'backupPage':
       return response.page.records.length + response.page.fingerprints.length
     default:

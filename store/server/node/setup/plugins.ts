@@ -23,6 +23,7 @@ import { factoryChecks } from '../../../../membership/internal.ts'
 import type { PlacementStrategy, PlacementTable } from '../../../../ring/index.ts'
 import { optionChecks, refuseUnknownNames } from '../../../base/validation.ts'
 import type { Commands } from '../../commands/command.ts'
+import type { StartHost } from '../../indexes/declared/messages.ts'
 import type { Indexes } from '../../indexes/definition.ts'
 import type { DiskGauge } from '../../partitions/disk/disk-monitor.ts'
 import type { AgreedState } from '../../../protocol/agreed-state.ts'
@@ -184,6 +185,12 @@ export interface StorageHooks {
    * @default indexes have no directory, and cannot be modules
    */
   readonly indexDirectory?: ((directory: string) => string) | undefined
+  /**
+   * Starts what runs the declared indexes.
+   * @default a worker thread, which virtual time does not wait for
+   * @internal
+   */
+  readonly indexHost?: StartHost | undefined
 }
 
 /** The first argument of the `StoreNode` constructor: everything that the node depends on. */
@@ -223,6 +230,7 @@ const COMPONENT_NAMES: readonly (keyof NodeComponents)[] = Object.freeze([
   'writeScratch',
   'segmentFiles',
   'indexDirectory',
+  'indexHost',
   'commands',
   'indexes',
   'levels'
@@ -320,7 +328,8 @@ export function checkComponents(components: NodeComponents): NodeComponents {
     lockDirectory: components.lockDirectory,
     saveDisplacedKeys: components.saveDisplacedKeys,
     writeScratch: components.writeScratch,
-    indexDirectory: components.indexDirectory
+    indexDirectory: components.indexDirectory,
+    indexHost: components.indexHost
   }
   for (const [name, hook] of Object.entries(hooks)) if (hook !== undefined) callable(hook, name, 'gets the directory')
   return { environment, bootId, segmentFiles, levels: components.levels, ...hooks, ...plugins } as NodeComponents

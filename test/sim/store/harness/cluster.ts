@@ -9,6 +9,7 @@ import type { Environment } from '../../../../membership/environment/environment
 import { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import type { CoreOptions } from '../../../../store/client/base/options.ts'
 import { Client } from '../../../../store/client/client.ts'
+import { hostInOwnThread } from '../../../../store/server/indexes/declared/host.ts'
 import type { Indexes } from '../../../../store/server/indexes/definition.ts'
 import type { GroupMessage } from '../../../../store/server/replication/protocol/messages.ts'
 import { StoreNode } from '../../../../store/server/node/node.ts'
@@ -240,6 +241,7 @@ export class StoreCluster {
       levels: this.levels.get(index) ?? this.options.levels ?? LEVELS,
       diskGauge,
       ...(indexDirectory && { indexDirectory: () => indexDirectory(index) }),
+      indexHost: hostInOwnThread,
       ...(this.options.fold && { fold: this.options.fold })
     }
     const node: StoreNode = new StoreNode(

@@ -1,0 +1,8 @@
+/** The script of the thread that runs a node's declared indexes. */
+import { parentPort } from 'node:worker_threads'
+import { StoreHost } from './host.ts'
+import type { Request } from './messages.ts'
+
+const port = parentPort!
+const host = new StoreHost(reply => port.postMessage(reply), setImmediate)
+port.on('message', (request: Request) => host.receive(request))
