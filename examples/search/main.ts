@@ -1,6 +1,6 @@
 /**
- * Searches Coterie's own manual with an index (search.ts), while a node loses its disk and another one joins. The number
- * of matches never changes.
+ * Searches Coterie's own manual with an index module (search.ts), while a node loses its disk and another one joins. The
+ * number of matches never changes.
  *
  * Run it: npm run example -- search
  */

@@ -4,8 +4,8 @@
  * Owns: the store while it is open.
  */
 import { cpSync } from 'node:fs'
+import type { IndexDescription, Tally } from '../../server/indexes/calls.ts'
 import type { IndexDefinition, IndexStore } from '../../server/indexes/definition.ts'
-import type { Tally } from '../../server/indexes/calls.ts'
 import { OpenedIndex } from '../../server/indexes/opened-index.ts'
 import { decodeUserValue, encodeUserValue } from '../../protocol/records/user-values.ts'
 
@@ -27,6 +27,8 @@ export class IndexTrial {
   reported = new Map<number, string>()
   /** The user's own object. */
   store!: IndexStore
+  /** What it has told the node about itself. */
+  description!: IndexDescription
   readonly #setting: TrialSetting
   #root: string
   #index: OpenedIndex | undefined
@@ -45,12 +47,16 @@ export class IndexTrial {
       {
         prefix: definition.prefix,
         version: definition.version,
+        batchSize: definition.batchSize,
+        concurrent: definition.concurrent,
         ...(definition.parse && { parse: definition.parse.bind(definition) }),
-        open: async context => (this.store = await definition.open(context))
+        open: async () => (this.store = await definition.open({ directory: this.#root }))
       },
-      this.#root
+      // Without a directory of its own, it keeps its ledger in memory, which saves a sync for each of many stores.
+      undefined
     )
-    this.reported = new Map((await index.open()).positions)
+    this.description = await index.open()
+    this.reported = new Map(this.description.positions)
     this.#index = index
   }
 
@@ -76,18 +82,32 @@ export class IndexTrial {
     await index?.close()
   }
 
-  /** Makes one call of `apply`, with an update for each partition of the rows and for each of `empty`. */
+  /**
+   * Applies the rows in as few calls as the index's `batchSize` allows. The partitions in `empty` get an update even if
+   * they have no rows.
+   * @returns the first key that `parse` has rejected
+   */
   async apply(rows: readonly Row[], empty: readonly number[] = []): Promise<Tally['example']> {
+    const { batchSize } = this.description
+    let { example } = await this.#applyBatch(rows.slice(0, batchSize), empty)
+    for (let from = batchSize; from < rows.length; from += batchSize) {
+      const tally = await this.#applyBatch(rows.slice(from, from + batchSize), [])
+      example ??= tally.example
+    }
+    return example
+  }
+
+  async #applyBatch(rows: readonly Row[], empty: readonly number[]): Promise<Tally> {
     const updates = [...new Set([...rows.map(([partition]) => partition), ...empty])].map(partition => ({
       partition,
       changes: rows.filter(row => row[0] === partition).map(([, key, value]) => [Buffer.from(key), value] as const),
       // As long as a real position, and with its quotes.
       position: JSON.stringify({ update: ++this.#updates, source: "'".padEnd(200, '0') })
     }))
-    const { example } = await this.#index!.apply(updates)
+    const tally = await this.#index!.apply(updates)
     for (const { partition, position } of updates) this.written.set(partition, position)
     this.#setting.progressed()
-    return example
+    return tally
   }
 
   async drop(partition: number): Promise<void> {
@@ -96,17 +116,18 @@ export class IndexTrial {
   }
 
   /** Returns the comparable result of each input. */
-  async results(partitions: readonly number[]): Promise<unknown[]> {
-    const { inputs, comparable, progressed } = this.#setting
+  async results(partitions: readonly number[], tag?: string): Promise<unknown[]> {
     const results: unknown[] = []
-    for (const input of inputs) {
-      const result = await this.#index!.query(encodeUserValue(input ?? null, 'an input'), partitions, {
-        tag: undefined,
-        signal: new AbortController().signal
-      })
-      results.push(comparable(decodeUserValue(result) as never))
-      progressed()
-    }
+    for (const input of this.#setting.inputs) results.push(await this.result(input, partitions, tag))
     return results
+  }
+
+  /** Calls the store's `query` before it first waits. */
+  async result(input: unknown, partitions: readonly number[], tag?: string): Promise<unknown> {
+    const { comparable, progressed } = this.#setting
+    const call = { tag, signal: new AbortController().signal }
+    const result = await this.#index!.query(encodeUserValue(input ?? null, 'an input'), partitions, call)
+    progressed()
+    return comparable(decodeUserValue(result) as never)
   }
 }

@@ -9,7 +9,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { inspect, isDeepStrictEqual, types } from 'node:util'
 import { optionChecks, refuseUnknownNames } from '../../base/validation.ts'
-import { tagOf } from '../../protocol/indexes/prefix.ts'
+import { IndexPrefix, tagOf } from '../../protocol/indexes/prefix.ts'
 import { checkDefinition, type IndexChange, type IndexDefinition } from '../../server/indexes/definition.ts'
 import { type Check, runChecks } from './check.ts'
 import { expect } from './expect.ts'
@@ -30,6 +30,11 @@ export interface IndexSamples {
    * @default the result without the order of its arrays, and without its fractions, such as scores
    */
   readonly comparable?: ((result: never) => unknown) | undefined
+  /**
+   * Pass false if the index ignores the `tag` of a query, and you never query it with one.
+   * @default true
+   */
+  readonly tags?: boolean | undefined
 }
 
 interface IndexSetting extends TrialSetting {
@@ -132,6 +137,56 @@ async function foundRow(setting: IndexSetting, supervisor: Supervisor): Promise<
   return setting.rows[0]!
 }
 
+/** Returns the key with a suffix on its tag. */
+function retagged(key: string, suffix: string): string {
+  const tag = tagOf(key)
+  return tag === key ? key + suffix : key.replace(`{${tag}}`, () => `{${tag}${suffix}}`)
+}
+
+const TAG_CHECK: Check<IndexSetting> = {
+  name: 'A query with a tag uses exactly the rows of that tag, unless checkIndex is given tags: false',
+  async run(setting, supervisor) {
+    const [partition] = PARTITIONS as [number]
+    const prefix = new IndexPrefix(setting.definition.prefix)
+    const rows = setting.rows.map(([, key, value]): Row => [partition, key, value])
+    // Their tags begin with those of the rows, which catches a comparison of prefixes.
+    const crowd = Array.from({ length: CROWD }, (_, at): Row => {
+      const [, key, value] = rows[at % rows.length]!
+      return [partition, retagged(key, String(at)), value]
+    })
+    const others = crowd.filter(([, key]) => prefix.covers(Buffer.from(key)))
+    const all = [...others, ...rows]
+    const trial = await storeWith(setting, supervisor, all)
+    for (const tag of new Set(rows.map(([, key]) => tagOf(key)))) {
+      const own = all.filter(([, key]) => tagOf(key) === tag)
+      const expected = await resultsOf(setting, supervisor, own, [partition])
+      const when = `for the tag ${JSON.stringify(tag)}, beside other tags in its partition`
+      expectSame(setting, await trial.results([partition], tag), expected, when)
+    }
+  }
+}
+
+const SNAPSHOT_CHECK: Check<IndexSetting> = {
+  name: 'If the store is concurrent, a query takes its snapshot before it first waits',
+  async run(setting, supervisor) {
+    const { rows, inputs } = setting
+    const trial = await storeWith(setting, supervisor, rows)
+    if (!trial.description.concurrent) return
+    const before = await trial.results(PARTITIONS)
+    // Each row has its turn, because the inputs may find only some of them.
+    for (const row of rows) {
+      const [partition] = row
+      const changes = { apply: () => trial.apply(deletions([row])), drop: () => trial.drop(partition) }
+      for (const [method, change] of Object.entries(changes)) {
+        const queries = Promise.all(inputs.map(input => trial.result(input, PARTITIONS)))
+        const [results] = await Promise.all([queries, change()])
+        expectSame(setting, results, before, `when ${method} was called during the query`)
+        await trial.apply(rows.filter(([other]) => other === partition))
+      }
+    }
+  }
+}
+
 /** A rule that changes a store with all rows, after which it must answer like a new store with the returned rows. */
 const afterChange = (
   name: string,
@@ -146,7 +201,7 @@ const afterChange = (
   }
 })
 
-const CHECKS: readonly Check<IndexSetting>[] = [
+const BASIC_CHECKS: readonly Check<IndexSetting>[] = [
   {
     name: 'A query finds the entries as soon as apply has returned',
     isPrerequisite: true,
@@ -346,23 +401,25 @@ function withoutOrderAndFractions(value: unknown): unknown {
 }
 
 /**
- * Tests an index for the mistakes that a node cannot detect, such as a query that ignores its partitions.
+ * Tests an index for the mistakes that a node cannot detect, such as a query that ignores its partitions or its tag.
  * @param index the exports of its module, as from `import * as search`
  * @throws {ConformanceError} listing every violation
  * @throws {StoreError} STORE_INVALID_OPTIONS
  */
 export async function checkIndex(index: IndexDefinition, samples: IndexSamples): Promise<void> {
-  const { callable, fail, list, record } = optionChecks
+  const { boolean, callable, fail, list, record } = optionChecks
   if (index instanceof URL)
     fail('checkIndex takes the exports of the module: import it with import * as, and pass that')
   const definition = checkDefinition(index, 'the index')
-  refuseUnknownNames(record(samples, 'the samples'), ['entries', 'inputs', 'comparable'])
-  const { entries, inputs, comparable = withoutOrderAndFractions } = samples
+  refuseUnknownNames(record(samples, 'the samples'), ['entries', 'inputs', 'comparable', 'tags'])
+  const { entries, inputs, comparable = withoutOrderAndFractions, tags = true } = samples
+  const checks = [...BASIC_CHECKS, SNAPSHOT_CHECK, ...(boolean(tags, 'tags') ? [TAG_CHECK] : [])]
+  const prefix = new IndexPrefix(definition.prefix)
   callable(comparable, 'comparable', 'takes a result')
   if (list(inputs, 'inputs', Infinity, input => input).length === 0)
     fail('inputs is empty: list at least one input of query')
   const rows = Object.entries(record(entries, 'entries')).map(([key, value], at): Row => {
-    if (!key.startsWith(definition.prefix)) fail(`the key '${key}' of entries lacks the prefix '${definition.prefix}'`)
+    if (!prefix.covers(Buffer.from(key))) fail(`the key '${key}' of entries lacks the prefix '${definition.prefix}'`)
     const bytes =
       value instanceof Uint8Array
         ? value
@@ -376,7 +433,7 @@ export async function checkIndex(index: IndexDefinition, samples: IndexSamples):
   const directory = mkdtempSync(join(tmpdir(), 'coterie-check-index-'))
   try {
     const setting = { definition, inputs, comparable, rows, directory, progressed: () => supervisor.progressed() }
-    await runChecks('index', CHECKS, setting, supervisor)
+    await runChecks('index', checks, setting, supervisor)
   } finally {
     rmSync(directory, { recursive: true, force: true, maxRetries: 5 })
   }

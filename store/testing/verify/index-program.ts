@@ -5,6 +5,7 @@
  */
 import { appendFileSync, readFileSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
+import { tagOf } from '../../protocol/indexes/prefix.ts'
 import type { IndexStore, IndexUpdate } from '../../server/indexes/definition.ts'
 import { INDEXED_PREFIX, type IndexedRows } from './index-workload.ts'
 
@@ -39,6 +40,10 @@ export function open({ directory }: { readonly directory: string }): IndexStore<
     positions: () => [...partitions].map(([partition, { position }]) => [partition, position] as const),
     apply: record,
     drop: record,
-    query: (_input, wanted): IndexedRows => wanted.flatMap(partition => [...partitions.get(partition)!.rows])
+    query(input: unknown, wanted, { tag }): IndexedRows {
+      if (input !== null) throw new TypeError('this index takes no input')
+      const rows = wanted.flatMap(partition => [...partitions.get(partition)!.rows])
+      return tag === undefined ? rows : rows.filter(([key]) => tagOf(key) === tag)
+    }
   }
 }

@@ -79,6 +79,11 @@ async function putAll(
   return { nodeMs: used(nodes) - before[0], childMs: used(children) - before[1] }
 }
 
+function matchesOf(store: IndexStore<string>, words: string, tag: string | undefined): search.Match[] {
+  const partitions = tag === undefined ? ALL : [partitionOf(tag, PARTITIONS)]
+  return store.query(words as never, partitions, { tag, signal: new AbortController().signal }) as search.Match[]
+}
+
 async function timeQueries(
   store: IndexStore<string>,
   db: Client,
@@ -86,13 +91,10 @@ async function timeQueries(
   tag: string | undefined
 ): Promise<IndexRow> {
   const [local, remote]: [number[], number[]] = [[], []]
-  const partitions = tag === undefined ? ALL : [partitionOf(tag, PARTITIONS)]
   let matches = 0
   for (let turn = 0; turn < 2 * QUERIES; turn++) {
     const startedAt = performance.now()
-    matches =
-      (store.query(words as never, partitions, { tag, signal: new AbortController().signal }) as search.Match[])[0]
-        ?.total ?? 0
+    matches = matchesOf(store, words, tag)[0]?.total ?? 0
     const between = performance.now()
     await db.query('search', words, tag === undefined ? {} : { tag })
     local.push(between - startedAt)
@@ -136,10 +138,12 @@ export async function indexesBench(file: string | undefined, count = 63_642): Pr
       const indexMs = nodeMs - plain.nodeMs + childMs
       const cpu = { putsCpuMs: plain.nodeMs, localCpuMs: localMs, processCpuMs: childMs, indexCpuMs: indexMs }
       const figures = Object.fromEntries(Object.entries(cpu).map(([name, ms]) => [name, Math.round(ms)]))
+      const [best] = matchesOf(store, words, undefined)
       return [
         { table: 'indexing', documents: documents.length, ...figures, ratio: rounded(indexMs / localMs) },
         await timeQueries(store, db, words, undefined),
-        await timeQueries(store, db, words, 'tag')
+        // A key without braces is its own tag.
+        await timeQueries(store, db, words, best?.key ?? 'tag')
       ]
     })
   } finally {

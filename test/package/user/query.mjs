@@ -1,4 +1,5 @@
-// An index on three nodes. Each runs it in a child process, whose program must be found in the installed package.
+// Indexes on three nodes. A module runs in a child process and a declared index in a thread, whose programs must be
+// found in the installed package.
 import { connect, startNode } from 'coterie'
 import { deepEqual } from 'node:assert/strict'
 import { rmSync } from 'node:fs'
@@ -19,6 +20,10 @@ await db.put('notes/c', 'black coffee')
 deepEqual(await find('tea'), ['notes/a', 'notes/b'])
 await db.del('notes/b')
 deepEqual(await find('black'), ['notes/c'])
+
+await db.put('teas/green', '{"price":4}')
+const teas = await db.createIndex('teas', { prefix: 'teas/', fields: { price: 'number' } })
+deepEqual(await teas.count({ where: { 'price <': 5 } }), 1)
 
 await db.close()
 for (const node of [...others, first]) await node.close()

@@ -8,14 +8,17 @@ export function open() {
   return {
     apply(updates) {
       for (const { partition, changes } of updates)
-        for (const { key, value } of changes) notes.set(key, { key, partition, words: value ?? [] })
+        for (const { key, tag, value } of changes) notes.set(key, { key, partition, tag, words: value ?? [] })
     },
     drop(dropped) {
       for (const { key, partition } of notes.values()) if (partition === dropped) notes.delete(key)
     },
-    query: (word, partitions) =>
-      [...notes.values()]
-        .filter(({ partition, words }) => partitions.includes(partition) && words.includes(word))
+    query(word, partitions, { tag }) {
+      if (typeof word !== 'string') throw new TypeError('the input must be a word')
+      return [...notes.values()]
+        .filter(note => partitions.includes(note.partition) && (tag === undefined || note.tag === tag))
+        .filter(({ words }) => words.includes(word))
         .map(({ key }) => key)
+    }
   }
 }

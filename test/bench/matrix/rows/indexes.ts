@@ -54,9 +54,10 @@ export const INDEX_ROWS: Rows = {
   },
   'index-query-tag': {
     baseline: GET,
-    use: withIndex(async (_, db) => {
-      const count = await countIndexed(db, { tag: 'tag' })
-      return async () => equal(await countIndexed(db, { tag: 'tag' }), count)
+    use: withIndex(async (s, db) => {
+      const options = { tag: prefix + s.anyKey() }
+      const count = await countIndexed(db, options)
+      return async () => equal(await countIndexed(db, options), count)
     })
   },
   'index-query': {

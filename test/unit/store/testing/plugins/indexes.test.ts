@@ -18,6 +18,7 @@ const SAMPLES = {
 interface Row {
   readonly partition: number
   readonly key: string
+  readonly tag: string
   readonly value: string
 }
 
@@ -27,6 +28,9 @@ const MISTAKES = {
   'ignores the partitions': 'query uses exactly',
   'limits before it filters': 'query uses exactly',
   'looks for a partition in their text': 'query uses exactly',
+  'ignores the tag': 'A query with a tag',
+  'compares only the start of the tag': 'A query with a tag',
+  'is concurrent, and waits before it reads': 'If the store is concurrent',
   'only inserts': 'A change that is repeated',
   'keeps the first value': 'A change replaces',
   'ignores deletions': 'A change whose value is undefined',
@@ -57,11 +61,11 @@ function listIndex(mistake?: keyof typeof MISTAKES): IndexDefinition<string> {
     const apply: IndexStore<string>['apply'] = updates => {
       for (const { partition, changes, position } of updates) {
         if (mistake === 'stores the position first') state.positions[partition] = position
-        for (const { key, value } of changes) {
+        for (const { key, tag, value } of changes) {
           const others = state.rows.filter(row => fold(row.key) !== fold(key))
           if (value === undefined) state.rows = mistake === 'ignores deletions' ? state.rows : others
           else if (mistake !== 'keeps the first value' || others.length === state.rows.length)
-            state.rows = [...(mistake === 'only inserts' ? state.rows : others), { partition, key, value }]
+            state.rows = [...(mistake === 'only inserts' ? state.rows : others), { partition, key, tag, value }]
         }
         if (changes.length > 0 || mistake !== 'stores no position without changes')
           state.positions[partition] = position
@@ -82,7 +86,12 @@ function listIndex(mistake?: keyof typeof MISTAKES): IndexDefinition<string> {
           state.rows = state.rows.filter(row => row.partition !== partition && mistake !== 'drops everything')
         if (mistake === 'saves the rows after a drop, but not the positions') save({ rows: state.rows })
       },
-      query(word: string, partitions) {
+      async query(word: string, partitions, { tag }) {
+        if (mistake === 'is concurrent, and waits before it reads') await Promise.resolve()
+        const hasTag = (row: Row): boolean =>
+          mistake === 'compares only the start of the tag'
+            ? row.tag.startsWith(tag ?? '')
+            : mistake === 'ignores the tag' || row.tag === (tag ?? row.tag)
         const isOwn = ({ partition }: Row): boolean =>
           mistake === 'looks for a partition in their text'
             ? partitions.join().includes(String(partition))
@@ -90,7 +99,7 @@ function listIndex(mistake?: keyof typeof MISTAKES): IndexDefinition<string> {
         return state.rows
           .filter(({ value }) => value.includes(word))
           .slice(0, mistake === 'limits before it filters' ? 30 : Infinity)
-          .filter(isOwn)
+          .filter(row => isOwn(row) && hasTag(row))
           .map(({ key }) => ({
             key: mistake === 'returns keys up to NUL' ? key.split('\0')[0] : key,
             score: 1 / (state.rows.length + 1)
@@ -99,7 +108,7 @@ function listIndex(mistake?: keyof typeof MISTAKES): IndexDefinition<string> {
       close: () => save(state)
     }
   }
-  return { prefix: 'docs/', open }
+  return { prefix: 'docs/', concurrent: mistake === undefined || mistake.startsWith('is concurrent'), open }
 }
 
 type Matches = { key: string; score: number }[]
@@ -109,7 +118,7 @@ const reshaped = (index: IndexDefinition<string>, reshape: (matches: Matches) =>
   ...index,
   async open(context) {
     const store = await index.open(context)
-    return { ...store, query: (...parameters) => reshape(store.query(...parameters) as Matches) }
+    return { ...store, query: async (...call) => reshape((await store.query(...call)) as Matches) }
   }
 })
 
@@ -123,6 +132,38 @@ test.each(Object.entries(MISTAKES))('catches an index that %s', async (mistake, 
     (thrown: unknown) => thrown
   )) as ConformanceError
   expect(error.problems.map(problem => problem.rule)).toContainEqual(expect.stringContaining(rule))
+})
+
+test('accepts an index that ignores the tag only with tags: false', async () => {
+  await expect(checkIndex(listIndex('ignores the tag'), { ...SAMPLES, tags: false })).resolves.toBeUndefined()
+  await expect(checkIndex(listIndex(), { ...SAMPLES, tags: 'no' as never })).rejects.toThrow('tags')
+})
+
+test('with {*} in the prefix, tries other tags even if all entries have the same', async () => {
+  const perTag = (index: IndexDefinition<string>): IndexDefinition<string> => ({ ...index, prefix: 'docs/{*}/' })
+  const entries = { 'docs/{acme}/1': 'C compiler', 'docs/{acme}/2': 'editor', 'docs/{acme}/3': 'line editor' }
+  const samples = { ...SAMPLES, entries }
+  await expect(checkIndex(perTag(listIndex()), samples)).resolves.toBeUndefined()
+  await expect(checkIndex(perTag(listIndex('ignores the tag')), samples)).rejects.toThrow('for the tag "acme"')
+  await expect(checkIndex(perTag(listIndex()), SAMPLES)).rejects.toThrow("lacks the prefix 'docs/{*}/'")
+})
+
+test('gives apply at most batchSize changes', async () => {
+  const sizes = new Set<number>()
+  const index: IndexDefinition<string> = {
+    prefix: 'docs/',
+    batchSize: 2,
+    async open(context) {
+      const store = await listIndex().open(context)
+      const apply: typeof store.apply = updates => {
+        sizes.add(updates.flatMap(({ changes }) => changes).length)
+        return store.apply(updates)
+      }
+      return { ...store, apply }
+    }
+  }
+  await checkIndex(index, SAMPLES)
+  expect(Math.max(...sizes)).toBe(2)
 })
 
 test('ignores the order and the fractions of typed arrays', async () => {
