@@ -30,6 +30,8 @@ import { nodesInEnvironment } from './options/variables.ts'
 import { checkCommand } from './commands/check.ts'
 import { drainCommand } from './commands/drain.ts'
 import { explainCommand } from './commands/explain.ts'
+import { findCommand } from './commands/find.ts'
+import { indexCommand } from './commands/declared-index.ts'
 import { exportCommand } from './commands/export.ts'
 import { importCommand } from './commands/import.ts'
 import { leaveCommand } from './commands/leave.ts'
@@ -69,6 +71,8 @@ export const COMMAND_GROUPS: readonly CommandGroup[] = [
       scanCommand,
       countCommand,
       watchCommand,
+      indexCommand,
+      findCommand,
       runCommand,
       queryCommand,
       queueCommand
@@ -113,6 +117,9 @@ const OTHER_NAMES: Readonly<Record<string, string>> = Object.freeze({
   call: 'run',
   exec: 'run',
   invoke: 'run',
+  indexes: 'index',
+  search: 'find',
+  select: 'find',
   jobs: 'queue',
   enqueue: 'queue',
   serve: 'start',

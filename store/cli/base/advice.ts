@@ -121,10 +121,16 @@ const ADVICE_BY_CODE: Readonly<Partial<Record<StoreErrorCode | MembershipErrorCo
   OPERATION_EXPIRED: 'the write may have taken effect: read the key, and retry only if it did not',
   COMMAND_FAILED: 'nothing was changed: the message shows the error that the command threw',
   COMMAND_UNKNOWN: 'check the command name, and start all nodes with the same --commands module',
-  INDEX_UNKNOWN: 'check the name of the index, and start all nodes with the same --index options',
+  INDEX_UNKNOWN: ({ command }) =>
+    command === 'query'
+      ? 'check the name, and start all nodes with the same --index options; for a declared index, use coterie find'
+      : 'check the name: coterie status lists the indexes',
   INDEX_FAILED: ({ node }) =>
     `fix the problem in the message; coterie status --node ${node} shows the index on each node, and their logs have the details`,
-  QUERY_FAILED: "check the input: the message shows the error that the index's query threw",
+  QUERY_FAILED: ({ command }) =>
+    command === 'query'
+      ? "check the input: the message shows the error that the index's query threw"
+      : 'select fewer records with --where, or group them by fewer fields',
   CONDITION_FAILED:
     'read the key with coterie get --json; to change it anyway, retry with its version as the only condition',
   WATCH_TOO_OLD: 'add --initial, which prints the current keys and then the changes',

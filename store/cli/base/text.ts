@@ -55,9 +55,13 @@ export function printableLine(data: Uint8Array | string): string {
 export const printableFields = (text: string): string => text.replace(CONTROLS_IN_FIELDS, escapeCharacter)
 
 /** Serializes a value as one line of JSON that is safe to print on a terminal. */
-export function jsonLine(value: unknown): string {
-  return JSON.stringify(value).replace(CONTROLS_IN_JSON, character => `\\u${hexadecimal(character.codePointAt(0)!, 4)}`)
-}
+export const jsonLine = (value: unknown): string => escapeInJson(JSON.stringify(value))
+
+/** Like `jsonLine` for valid JSON, whose numbers keep all their digits. It has line breaks only outside its strings. */
+export const jsonTextLine = (json: string): string => escapeInJson(json.replace(/[\t\n\r][\t\n\r ]*/g, ''))
+
+const escapeInJson = (json: string): string =>
+  json.replace(CONTROLS_IN_JSON, character => `\\u${hexadecimal(character.codePointAt(0)!, 4)}`)
 
 /** Returns the only known word that starts with `word`, or else the one of which it is a misspelling. */
 export function suggestWord(word: string, known: readonly string[]): string | undefined {

@@ -1,27 +1,24 @@
-/** `coterie query` queries an index, and `coterie reindex` makes nodes build one again. */
+/** `coterie query` queries an index module, and `coterie reindex` makes nodes build an index again. */
 import { count } from '../../../membership/base/index.ts'
 import { jsonQueryResult } from '../../http/base/json-values.ts'
-import { INDEX_NAME_RULE, isIndexName } from '../../protocol/index-messages.ts'
-import { type Arguments, CLIENT_OPTIONS, type CliCommand, EXIT, UsageError } from '../base/command.ts'
+import { CLIENT_OPTIONS, type CliCommand, EXIT } from '../base/command.ts'
 import { parseTarget, requireStatuses, withClient } from '../cluster/connection.ts'
 import { jsonLine } from '../base/text.ts'
+import { indexNameOf } from '../options/indexes.ts'
 import { readInput } from './run.ts'
 
 const EXAMPLE = `coterie query search '"compiler"'`
 
-function nameOf({ positionals: [name] }: Arguments): string {
-  if (isIndexName(name)) return name
-  throw new UsageError(`the name of an index is ${INDEX_NAME_RULE}`, 'coterie status lists the indexes')
-}
-
 export const queryCommand: CliCommand = {
   name: 'query',
   usage: '<index> [input]',
-  summary: 'query an index, and print each part of the result on a line (see coterie start --index)',
+  summary: 'query an index module, and print each part of the result on a line (see coterie start --index)',
   positionals: [1, 2],
   options: {
     ...CLIENT_OPTIONS,
-    tag: { type: 'string', value: 'text', help: 'ask only the partition of the keys that contain {tag}' },
+    tag: { type: 'string', value: 'text', help: 'only keys with this tag' },
+    'all-tags': { type: 'boolean', help: 'the keys of all tags, if the prefix of the index has {*}' },
+    'any-version': { type: 'boolean', help: 'accept parts from different code of the index, as during a deploy' },
     partial: {
       type: 'boolean',
       help: `print the results that have arrived by the deadline, and exit with ${EXIT.incomplete} if some are missing`
@@ -30,9 +27,14 @@ export const queryCommand: CliCommand = {
   },
   examples: [EXAMPLE, 'coterie query sales --json --stdin < filter.json'],
   async run(given, terminal) {
-    const index = nameOf(given)
+    const index = indexNameOf(given.positionals[0])
     const tag = given.text('tag')
-    const options = { partial: given.flag('partial'), ...(tag === undefined ? {} : { tag }) }
+    const options = {
+      partial: given.flag('partial'),
+      anyVersion: given.flag('any-version'),
+      ...(tag !== undefined && { tag }),
+      ...(given.flag('all-tags') && { allTags: true as const })
+    }
     const target = parseTarget(given, terminal)
     const input = await readInput(given, terminal, 'the input of the query', EXAMPLE)
     const { parts, missing } = jsonQueryResult(await withClient(target, client => client.query(index, input, options)))
@@ -53,7 +55,7 @@ export const reindexCommand: CliCommand = {
   options: CLIENT_OPTIONS,
   examples: ['coterie reindex search --node 10.0.0.2:7000'],
   async run(given, terminal) {
-    const index = nameOf(given)
+    const index = indexNameOf(given.positionals[0])
     const statuses = await requireStatuses(parseTarget(given, terminal), { kind: 'reindex', reindex: index })
     const nodes = statuses.map(({ address, storeId }) => ({ node: address, storeId }))
     if (given.flag('json')) terminal.out(jsonLine({ ok: true, index, nodes }))

@@ -1,9 +1,15 @@
-/** The option `--index` of `coterie start`. The node imports each module in a process of its own. */
+/** The names of indexes, and the option `--index` of `coterie start`. The node imports each module in its own process. */
 import { parse, resolve } from 'node:path'
 import type { Indexes } from '../../server/indexes/definition.ts'
 import { INDEX_NAME_RULE, isIndexName } from '../../protocol/index-messages.ts'
 import { type Arguments, UsageError } from '../base/command.ts'
 import { checkFile } from '../base/user-module.ts'
+
+/** @throws {UsageError} */
+export function indexNameOf(word: string | undefined): string {
+  if (isIndexName(word)) return word
+  throw new UsageError(`the name of an index is ${INDEX_NAME_RULE}`, 'coterie status lists the indexes')
+}
 
 /** @throws {UsageError} for a missing file, or a name that is invalid or repeated */
 export function parseIndexes(given: Arguments): Indexes {

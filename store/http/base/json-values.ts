@@ -7,6 +7,7 @@ import { isUtf8 } from 'node:buffer'
 import { StringDecoder } from 'node:string_decoder'
 import { objectWith } from '../../../membership/base/index.ts'
 import type { QueryResult } from '../../client/query.ts'
+import type { PartEntry } from '../../protocol/indexes/answers.ts'
 
 /**
  * Values are encoded in slices of this size, since JSON can take six times the space. It is a multiple of 3, so that
@@ -57,6 +58,9 @@ export function jsonResult(result: unknown): unknown {
   }
   return convert(result)
 }
+
+/** A record of a declared index, with its value as it is stored, so that no number is rounded. */
+export const entryJson = ({ key, text }: PartEntry): string => `{"key":${JSON.stringify(key)},"value":${text}}`
 
 export const jsonQueryResult = ({ parts, missing }: QueryResult): QueryResult => ({
   parts: parts.map(part => ({ ...part, value: jsonResult(part.value) })),
