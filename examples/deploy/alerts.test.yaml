@@ -505,11 +505,11 @@ tests:
   - name: an index leaves out a key
     interval: 1m
     input_series:
-      - series: coterie_index_rejected_keys_total{job="coterie", instance="a:7000", index="search"}
+      - series: coterie_index_invalid_keys{job="coterie", instance="a:7000", index="search"}
         values: 0x9 1x40
     promql_expr_test:
-      - { eval_time: 9m, expr: *firing }
-      - eval_time: 10m
+      - { eval_time: 14m, expr: *firing }
+      - eval_time: 15m
         expr: *firing
         exp_samples:
-          - { value: 1, labels: '{alertname="CoterieIndexRejectsKeys", severity="warning", instance="a:7000"}' }
+          - { value: 1, labels: '{alertname="CoterieIndexRejectsKeys", severity="warning"}' }

@@ -216,13 +216,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'The index {{ $labels.index }} on {{ $labels.instance }} is behind the writes, so queries wait.'
-          description: Write more slowly, make apply or the queries faster, or add nodes.
+          description: Write more slowly, drop unused versions, or add nodes. For a module, make apply or the queries faster.
       - alert: CoterieIndexRejectsKeys
-        expr: increase(coterie_index_rejected_keys_total[30m]) > 0
+        expr: sum by (job, index, fingerprint) (coterie_index_invalid_keys) > 0
+        for: 5m
         labels: { severity: warning }
         annotations:
-          summary: 'The index {{ $labels.index }} on {{ $labels.instance }} has left out keys that it cannot parse.'
-          description: The log of that node names them. Correct or delete them, or change parse and raise the version.
+          summary: 'Some keys are invalid for the index {{ $labels.index }}.'
+          description: Correct or delete them. coterie index list NAME names those of a declared index, and the logs those of a module.
 
   - name: coterie-operations
     rules:

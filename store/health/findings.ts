@@ -116,8 +116,10 @@ export interface Finding {
     | 'certificate'
     /** An index cannot be opened or updated on some nodes. This and the other kinds for indexes are always notes. */
     | 'index-failed'
-    /** Some nodes were started without an index that others have. */
+    /** Some nodes lack an index that others have. */
     | 'index-missing'
+    /** The nodes run different code for an index module. */
+    | 'index-mixed'
     /** An index is seconds behind the writes. */
     | 'index-behind'
     /** An index is being built on some nodes. */

@@ -39,10 +39,11 @@ test.skipIf(CHROMIUM === undefined)('shows the progress of a build, rejected key
   await page.goto(`http://${node.address}/`)
   const shows = (selector: string) => expect.poll(async () => (await page.innerText(selector)).replace(/\s+/g, ' '))
 
-  await shows('#indexes tbody').toMatch(/search v1, 1 node building 0 of 16/)
+  await shows('#indexes tbody').toMatch(/search module v1, 1 node building 0 of 16/)
   finishBuild()
+  await db.put('good', '1')
   await db.put('bad', '{')
-  await shows('#indexes tbody').toMatch(/current 16 of 16 0 1$/)
+  await shows('#indexes tbody').toMatch(/current 16 of 16 0 – 1$/)
   await db.put('key', '"poison"')
   await shows('#indexes tbody').toMatch(/failed 15 of 16/)
   await shows('#health').toContain('<img src=x>')

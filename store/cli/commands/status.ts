@@ -23,7 +23,7 @@ import { accessLines } from '../cluster/access-summary.ts'
 import { CLIENT_OPTIONS, type CliCommand, EXIT, type Terminal, UsageError, withAdvice } from '../base/command.ts'
 import { statusesIn } from '../../health/member-states.ts'
 import { type ClusterTarget, fetchOwnStatuses, findWitness, parseTarget, viewAt } from '../cluster/connection.ts'
-import { indexTable } from '../cluster/index-table.ts'
+import { indexTable, runningQueryTable } from '../cluster/index-table.ts'
 import { serviceTable } from '../cluster/service-table.ts'
 import { progressText } from '../cluster/cluster-feed.ts'
 import { fitLine, ProgressBar } from '../base/progress-bar.ts'
@@ -307,6 +307,7 @@ function printText({ named, all, health }: Inspection, terminal: Terminal, listA
     terminal.out(`${count(all.length - listed.length, 'ready node')} not shown; use --all to list every node`)
   const sections = [
     indexTable(health.indexes ?? [], terminal.columns),
+    runningQueryTable(health.indexes ?? [], terminal.columns),
     serviceTable(health.services ?? [], terminal.columns),
     [levelLine(statuses), transactionsLine(statuses)].filter(line => line !== undefined)
   ]

@@ -61,9 +61,9 @@ export interface TextPage extends Omit<IndexPage, 'entries'> {
 }
 
 const CALL_NAMES = ['signal', 'deadlineMs']
-const FILTER_NAMES = ['tag', 'allTags', 'where', 'search', 'consistency', ...CALL_NAMES]
-const FIND_NAMES = [...FILTER_NAMES, 'orderBy', 'limit', 'after']
-const AGGREGATE_NAMES = [...FILTER_NAMES, 'groupBy', 'sum']
+export const FILTER_NAMES: readonly string[] = ['tag', 'allTags', 'where', 'search', 'consistency', ...CALL_NAMES]
+export const FIND_NAMES: readonly string[] = [...FILTER_NAMES, 'orderBy', 'limit', 'after']
+export const AGGREGATE_NAMES: readonly string[] = [...FILTER_NAMES, 'groupBy', 'sum']
 
 /** A checked call of `find` or `iterate`. */
 interface Listing {

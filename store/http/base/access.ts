@@ -23,10 +23,18 @@ import {
 } from '../../../membership/transport/index.ts'
 import { HTTP_ROUTES, type HttpAccess, type HttpRoute } from '../../server/access/authorize.ts'
 import { AccessGate } from '../../server/access/gate.ts'
+import { type Grants, grantsOf } from '../../server/access/grants.ts'
 import { HttpError, type HttpErrorResponse } from './responses.ts'
 
 /** @throws {HttpError} 401 or 403 unless the sender of a request may do this */
 export type RequireAccess = (access: HttpAccess) => void
+
+/** What the sender of a request may do. */
+export interface Admission {
+  readonly requireAccess: RequireAccess
+  /** For leaving out what the sender may not see, which is no refusal. */
+  readonly grants: Grants
+}
 
 export interface HttpGateComponents {
   readonly node: { readonly followsCluster: boolean }
@@ -88,9 +96,9 @@ export class HttpGate {
    * @throws {HttpError} 400 if its header is malformed; 401 if its token is invalid, or it needs a token and has
    * none; 503 if the route uses keys, and this node might not know that the token is revoked
    */
-  admit(route: HttpRoute, request: IncomingMessage, response: ServerResponse): RequireAccess {
+  admit(route: HttpRoute, request: IncomingMessage, response: ServerResponse): Admission {
     const authenticator = this.#authenticator
-    if (!authenticator.isEnabled) return () => {}
+    if (!authenticator.isEnabled) return { requireAccess: () => {}, grants: grantsOf(undefined) }
     const origin = remoteAddressOf(request.socket)
     const result = authenticator.authenticateRequest(request)
     if (isDenial(result) || !authenticator.admitsRequest(request)) {
@@ -107,12 +115,13 @@ export class HttpGate {
       response.once('close', () => this.#inProgress.delete(response))
     }
     const caller = { principal: result.principal, origin }
-    return access => {
+    const requireAccess: RequireAccess = access => {
       const refusal = this.#gate.check(caller, access)
       if (refusal === undefined) return
       const { code, message } = refusal
       throw code === 'STORE_FORBIDDEN' ? new HttpError(403, code, message, INSUFFICIENT_SCOPE) : withoutToken(message)
     }
+    return { requireAccess, grants: grantsOf(result.principal) }
   }
 
   /** Adds a challenge without an error code to a 403 that has a cause other than the token. */

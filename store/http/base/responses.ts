@@ -24,6 +24,7 @@ const STATUS_OF: Readonly<Record<StoreErrorCode, number>> = Object.freeze({
   INDEX_UNKNOWN: 404,
   // Not 503, because retries fail until an operator acts.
   STORE_UPGRADE_REQUIRED: 409,
+  STORE_CHANGE_REFUSED: 409,
   COMMAND_FAILED: 422,
   QUERY_FAILED: 422,
   // The node retries, and may succeed without an operator.
@@ -63,7 +64,6 @@ const STATUS_OF: Readonly<Record<StoreErrorCode, number>> = Object.freeze({
   STORE_INVALID_INPUT: 500,
   STORE_TOO_FEW_STORES: 500,
   STORE_FORCE_REFUSED: 500,
-  STORE_CHANGE_REFUSED: 500,
   STORE_NOT_EMPTY: 500,
   TRANSACTION_CLOSED: 500,
   LOCK_LOST: 500,

@@ -19,12 +19,15 @@ import { decodeField, type Fields, isObject, parseJson, refuseBody, refuseUnknow
 import { jsonQueryResult, jsonResult } from '../base/json-values.ts'
 import { HttpError, percentDecoded } from '../base/responses.ts'
 
-export interface HttpCall {
-  readonly access: HttpAccess
+export interface BodyShape {
   /** The fields that the body may have. */
   readonly names: readonly string[]
   /** A valid body, for error messages. */
   readonly example: string
+}
+
+export interface HttpCall extends BodyShape {
+  readonly access: HttpAccess
   /** Returns the JSON of the response. */
   perform(client: Client<Buffer, Buffer>, fields: Fields, signal: AbortSignal): Promise<object>
 }
@@ -34,7 +37,7 @@ export const CALLS = Object.freeze({ '/increment/': increment, '/run/': run, '/q
 export type CallRoute = keyof typeof CALLS
 
 /** An empty body has no fields. @throws {HttpError} 400 */
-export function parseFields(body: Uint8Array, { names, example }: HttpCall): Fields {
+export function parseFields(body: Uint8Array, { names, example }: BodyShape): Fields {
   const fields = body.length === 0 ? {} : parseJson(body, example, true)
   if (!isObject(fields)) refuseBody(`The body must be a JSON object, such as ${example}.`)
   refuseUnknownFields(fields, names, 'The body')
@@ -78,7 +81,7 @@ function query(encoded: string): HttpCall {
   const index = nameOf(encoded, 'index')
   return {
     access: { kind: 'httpQuery', index },
-    names: ['input', 'tag', 'tagEncoding', 'partial'],
+    names: ['input', 'tag', 'tagEncoding', 'allTags', 'anyVersion', 'partial'],
     example: '{"input":"compiler"}',
     async perform(client, { input, tag, tagEncoding, ...options }, signal) {
       const scope =

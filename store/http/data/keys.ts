@@ -31,10 +31,10 @@ import {
 } from '../base/responses.ts'
 import { ByteBudget, SMALL_BYTES } from '../base/byte-budget.ts'
 import { CallScanner } from './call-scanner.ts'
-import { type HttpCall, parseFields } from './calls.ts'
+import { type BodyShape, type HttpCall, parseFields } from './calls.ts'
 import { entityTag, Preconditions, requestedRange } from './conditions.ts'
 import { type JsonEntryList, listJson, sizeOfList } from './entry-lists.ts'
-import { refuseBody } from '../base/json-body.ts'
+import { type Fields, refuseBody } from '../base/json-body.ts'
 import { describeKey, type KeyQuery, listKeys } from './key-browser.ts'
 import { SharedReads } from './shared-reads.ts'
 import { type BodyOptions, CHUNK_BYTES, type BodyStream } from '../base/body-stream.ts'
@@ -212,32 +212,31 @@ export class KeyRoutes {
 
   /** Serves `GET /keys`. */
   async serveList(query: KeyQuery, bodyStream: BodyStream): Promise<void> {
-    await this.#sendJson(bodyStream, async client => ({
-      json: await listKeys(client, query, bodyStream.signal),
-      bytes: 0
+    await this.sendJson(bodyStream, async client => ({
+      body: jsonBody(await listKeys(client, query, bodyStream.signal))
     }))
   }
 
   /** Serves `GET /entry`. */
   async serveEntry(key: Buffer, bodyStream: BodyStream): Promise<void> {
-    await this.#sendJson(bodyStream, async client => {
+    await this.sendJson(bodyStream, async client => {
       const json = await describeKey(client, key, bodyStream.signal)
-      return { json, bytes: json.bytes }
+      return { body: jsonBody(json), bytes: json.bytes }
     })
   }
 
-  /** Sends JSON within the download budget. `bytes` is the size of the value that was read to produce it. */
-  async #sendJson(
+  /**
+   * Sends JSON within the download budget.
+   * @param load may be called again if there is no room. `bytes` is the size of a value that it has read.
+   */
+  async sendJson(
     bodyStream: BodyStream,
-    load: (client: ByteClient) => Promise<{ readonly json: object; readonly bytes: number }>
+    load: (client: ByteClient) => Promise<{ readonly body: Buffer; readonly bytes?: number }>
   ): Promise<void> {
     await this.#downloads.withLoaded(
       bodyStream,
-      async () => {
-        const { json, bytes } = await load(await this.#connect())
-        return { body: jsonBody(json), bytes }
-      },
-      ({ body, bytes }) => Math.max(body.length, bytes),
+      async () => await load(await this.#connect()),
+      ({ body, bytes = 0 }) => Math.max(body.length, bytes),
       async ({ body }) => {
         writeHead(bodyStream.response, 200, { 'content-type': JSON_TYPE, 'content-length': body.length })
         await bodyStream.end(body)
@@ -276,23 +275,30 @@ export class KeyRoutes {
     requireAccess(call.access)
     if (query.size > 0) refuseBody(`Send the arguments in the body, such as ${call.example}. Encode a ? as %3F.`)
     requireWriteHeader(request)
+    await this.withFields(bodyStream, call, async fields => {
+      const result = jsonBody(await call.perform(await this.#connect(), fields, signal))
+      writeHead(response, 200, { 'content-type': JSON_TYPE, 'content-length': result.length })
+      await bodyStream.end(result)
+    })
+  }
+
+  /** Reads and parses a JSON object within the budgets, which it holds until `use` has finished. */
+  async withFields<T>(bodyStream: BodyStream, shape: BodyShape, use: (fields: Fields) => Promise<T>): Promise<T> {
+    const { request } = bodyStream
     requireWholeValue(request)
     if (!new Preconditions(request.headers, 'write').isEmpty) refuseBody('This route takes no conditional headers.')
     const scanner = new CallScanner()
-    await this.#withUpload(
+    return await this.#withUpload(
       bodyStream,
       { what: 'Request bodies', inspect: chunk => scanner.scan(chunk) },
       async body => {
-        // This includes room for the result, which cannot be refused once the call has had its effect.
+        // This includes room for a call's result, which cannot be refused once the call has had its effect.
         const reservation = await this.#operations.reserve(
           Math.max(SMALL_BYTES, scanner.values * JSON_VALUE_BYTES),
           bodyStream
         )
         try {
-          const fields = parseFields(body, call)
-          const result = jsonBody(await call.perform(await this.#connect(), fields, signal))
-          writeHead(response, 200, { 'content-type': JSON_TYPE, 'content-length': result.length })
-          await bodyStream.end(result)
+          return await use(parseFields(body, shape))
         } finally {
           reservation.release()
         }
@@ -402,7 +408,8 @@ export class KeyRoutes {
   }
 }
 
-function requireWriteHeader({ headers }: IncomingMessage): void {
+/** @throws {HttpError} 403 */
+export function requireWriteHeader({ headers }: IncomingMessage): void {
   if (headers[WRITE_HEADER] === undefined) {
     throw new HttpError(
       403,

@@ -29,6 +29,8 @@ export interface Sources {
   readonly transport: Pick<WebSocketTransport, 'connections' | 'traffic'>
   readonly changes: Pick<ViewChangeLog, 'durations'>
   readonly queues: QueueReport | undefined
+  /** True if this node leads the partition. */
+  readonly leads: (partition: number) => boolean
 }
 
 interface MetricSample {
@@ -77,13 +79,18 @@ const byService = <Service extends { readonly name: string }>(
     read(service).map(({ labels, value }) => ({ labels: { service: service.name, ...labels }, value }))
   )
 
-/** The samples of each index on this node, with its name as a label. */
+/** The samples of each index on this node, with its name as a label. Each version of a declared index has its own. */
 const byIndex =
-  (read: (index: IndexStatus) => MetricSample[]): Family['read'] =>
-  ({ indexes = [] }) =>
-    indexes.flatMap(index =>
-      read(index).map(({ labels, value }) => ({ labels: { index: index.name, ...labels }, value }))
-    )
+  (read: (index: IndexStatus, sources: Sources) => MetricSample[]): Family['read'] =>
+  ({ indexes = [] }, sources) =>
+    indexes.flatMap(index => {
+      const own = { index: index.name, ...(index.kind === 'declared' && { fingerprint: index.fingerprint! }) }
+      return read(index, sources).map(({ labels, value }) => ({ labels: { ...own, ...labels }, value }))
+    })
+
+function invalidKeysLed({ rejectedByPartition = [] }: IndexStatus, { leads }: Sources): MetricSample[] {
+  return one(rejectedByPartition.reduce((sum, [partition, keys]) => (leads(partition) ? sum + keys : sum), 0))
+}
 
 function histogram(own: Readonly<Record<string, string>>, { buckets, totalMs, count }: DurationTotals): MetricSample[] {
   let below = 0
@@ -362,8 +369,14 @@ export const FAMILIES: readonly Family[] = [
   {
     name: 'coterie_index_rejected_keys_total',
     type: 'counter',
-    help: 'Times that an index has left out a key that it cannot parse.',
-    read: byIndex(({ rejected }) => one(rejected))
+    help: 'Times that an index has found a key invalid, including those of builds.',
+    read: byIndex(({ rejections }) => ifKnown(rejections))
+  },
+  {
+    name: 'coterie_index_invalid_keys',
+    type: 'gauge',
+    help: 'Keys that are invalid for an index, in the partitions that this node leads. The sum over nodes counts each once.',
+    read: byIndex(invalidKeysLed)
   },
   {
     name: 'coterie_index_builds_total',
@@ -376,6 +389,18 @@ export const FAMILIES: readonly Family[] = [
     type: 'counter',
     help: 'Queries that an index has run on this node.',
     read: byIndex(({ queries }) => one(queries))
+  },
+  {
+    name: 'coterie_index_query_seconds_total',
+    type: 'counter',
+    help: 'Time that the finished queries of an index have taken on this node, without their wait for it to catch up.',
+    read: byIndex(({ queryMs = 0 }) => one(queryMs / 1000))
+  },
+  {
+    name: 'coterie_index_running_queries',
+    type: 'gauge',
+    help: 'Queries that an index is running on this node.',
+    read: byIndex(({ running = [] }) => one(running.length))
   },
   {
     name: 'coterie_index_restarts_total',

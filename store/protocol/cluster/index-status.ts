@@ -26,6 +26,9 @@ export interface IndexCounters {
   readonly restarts: number
 }
 
+/** A node of 0.8.0 does not report these. */
+type NewCounter = 'rejections' | 'queryMs'
+
 /** A query that an index is answering. */
 export interface RunningQuery {
   /** The time since it began. */
@@ -37,7 +40,7 @@ export interface RunningQuery {
 }
 
 /** One module, or one version of a declared index, on one node. */
-export interface IndexStatus extends IndexCounters {
+export interface IndexStatus extends Omit<IndexCounters, NewCounter>, Partial<Pick<IndexCounters, NewCounter>> {
   /** The name in the plugin `indexes`, or in `createIndex`. */
   readonly name: string
   /** The two kinds have separate names. A node of 0.8.0 has only modules, and does not say so. */

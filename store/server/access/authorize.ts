@@ -42,6 +42,7 @@ export const HTTP_ROUTES = Object.freeze({
   '/increment/': 'keys',
   '/run/': 'keys',
   '/query/': 'keys',
+  '/index/': 'keys',
   '/enqueue/': 'keys'
 } as const satisfies Readonly<Record<string, 'open' | 'keys' | AccessRole>>)
 export type HttpRoute = keyof typeof HTTP_ROUTES

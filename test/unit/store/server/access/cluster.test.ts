@@ -317,6 +317,8 @@ describe('HTTP', () => {
     '/increment/': [['POST /increment/a%2Fcount', WRITERS]],
     '/run/': [['POST /run/other', ['elsewhere', 'admin'], '{"tag":"a/"}']],
     '/query/': [['POST /query/other', ['elsewhere', 'admin'], '{}']],
+    // http/indexes.test.ts has the permissions that depend on the prefix of an index.
+    '/index/': [['DELETE /index/other', ['admin']]],
     '/enqueue/': [
       ['POST /enqueue/a/jobs', WRITERS, '{"value":1}'],
       ['POST /enqueue/z', ['admin'], '{"value":1}']

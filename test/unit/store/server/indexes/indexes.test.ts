@@ -1,7 +1,5 @@
 /** The pure parts of indexes, and the checks of what a user passes in. */
 import { expect, test } from 'vitest'
-import { indexFindings, summarizeIndexes } from '../../../../../store/health/index-health.ts'
-import type { IndexStatus } from '../../../../../store/index.ts'
 import { checkIndexes } from '../../../../../store/server/indexes/definition.ts'
 import { OpenedIndex } from '../../../../../store/server/indexes/opened-index.ts'
 import { decodePosition, INVALID } from '../../../../../store/server/indexes/position.ts'
@@ -72,53 +70,4 @@ test("an index's process inherits loaders, but neither the debugger nor the main
     '--watch'
   ]
   expect(inheritedFlags(flags)).toEqual(['--import', 'tsx', '--max-old-space-size=99'])
-})
-
-test('health has the worst state of an index, and a note for each thing to do', () => {
-  const counters = { builds: 0, drops: 0, changes: 0, rejected: 1, queries: 0, restarts: 0, lagEntries: 0, lagMs: 0 }
-  const current: IndexStatus = {
-    name: 'search',
-    kind: 'module',
-    queryMs: 0,
-    rejections: 0,
-    rejectedByPartition: [],
-    running: [],
-    version: 2,
-    state: 'current',
-    starting: false,
-    partitions: { current: 4, building: 0, failed: 0 },
-    ...counters
-  }
-  const nodes = [
-    { address: 'a', indexes: [{ ...current, lagMs: 6000 }] },
-    {
-      address: 'b',
-      indexes: [{ ...current, version: 10, state: 'building', partitions: { current: 1, building: 3, failed: 0 } }]
-    },
-    {
-      address: 'c',
-      indexes: [
-        { ...current, state: 'failed', problem: 'no space', partitions: { current: 3, building: 0, failed: 1 } }
-      ]
-    },
-    { address: 'd' }
-  ] as const
-  expect(summarizeIndexes(nodes)).toEqual([
-    {
-      name: 'search',
-      state: 'failed',
-      versions: [2, 10],
-      nodes: 3,
-      partitions: { current: 8, building: 3, failed: 1 },
-      lagMs: 6000,
-      rejected: 3
-    }
-  ])
-  expect(indexFindings(nodes).map(({ message }) => message)).toEqual([
-    'Index search has failed on c: "no space"',
-    'Index search is missing on d',
-    'Index search is up to 6 s behind the writes on a',
-    'Index search is being built on b: 1 of 4 replicas are done'
-  ])
-  expect(indexFindings([{ address: 'a', indexes: [current] }])).toEqual([])
 })
