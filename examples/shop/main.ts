@@ -90,7 +90,7 @@ async function main(): Promise<void> {
   await Promise.all([start('b'), start('c')])
   const db = await connect(addresses(), { deadlineMs: 60_000 })
   try {
-    const shop = new Shop(db)
+    const shop = await Shop.open(db)
     for (const [index, id] of CUSTOMERS.entries()) await shop.register(id, `user-${index}@example.com`, BALANCE)
     await shop.register('impostor', 'user-0@example.com', BALANCE).catch((error: unknown) => {
       if (!(error instanceof Declined)) throw error
@@ -101,6 +101,12 @@ async function main(): Promise<void> {
     await Promise.allSettled(tasks.map(task => task.finally(() => (isOpen = false))))
     await Promise.all(tasks)
     const { money, orders: placed } = await shop.audit(CUSTOMERS)
+    const sales = await shop.sales()
+    const indexed = sales.reduce((sum, { orders }) => sum + orders, 0)
+    if (indexed !== placed) throw new Error(`the index has ${indexed} of ${placed} orders`)
+    const { customer, spent } = sales[0]!
+    const prices = (await shop.largestOrders(customer, 3)).map(({ price }) => price)
+    console.log(`${customer} has spent the most, ${spent}, and the largest of these orders cost ${prices.join(', ')}`)
     console.log(
       `${counts.succeeded} requests succeeded, ${counts.declined} were declined, and ${counts.unknown} have an unknown outcome`
     )

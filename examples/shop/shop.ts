@@ -1,13 +1,14 @@
 /**
  * The data model of a small shop. Each method changes keys in several partitions, atomically.
  *
- *     !customers!<id>                    { email }
- *     !emails!<email>                    the customer's id, which makes the address unique
- *     !accounts!<id>                     the balance
- *     !orders!<order>                    { customer, price }
- *     !orders-by-customer!{<id>}<order>  an index. The tag lets a transaction scan the orders of one customer.
+ *     !customers!<id>         { email }
+ *     !emails!<email>         the customer's id, which makes the address unique
+ *     !accounts!<id>          the balance
+ *     !orders!{<id>}<order>   { customer, price }. The tag keeps the orders of one customer together.
+ *
+ * An index of the orders serves lists and reports.
  */
-import { type Client, type ClientSublevel, StoreError, type Transaction } from 'coterie'
+import { type Client, type ClientSublevel, type Index, StoreError, type Transaction } from 'coterie'
 
 export interface Order {
   readonly customer: string
@@ -26,15 +27,25 @@ export class Shop {
   readonly #emails: ClientSublevel<Client>
   readonly #accounts: ClientSublevel<Client, string, number>
   readonly #orders: ClientSublevel<Client, string, Order>
-  readonly #ordersByCustomer: ClientSublevel<Client>
+  readonly #orderIndex: Index<Order>
 
-  constructor(db: Client) {
+  /** Every instance declares the index at its start. Only the first one has to wait for a build. */
+  static async open(db: Client): Promise<Shop> {
+    const orderIndex = await db.createIndex<Order>('orders', {
+      prefix: '!orders!{*}',
+      fields: { price: 'number' },
+      by: [['price']]
+    })
+    return new Shop(db, orderIndex)
+  }
+
+  private constructor(db: Client, orderIndex: Index<Order>) {
     this.#db = db
     this.#customers = db.sublevel<string, { email: string }>('customers', { valueEncoding: 'json' })
     this.#emails = db.sublevel('emails')
     this.#accounts = db.sublevel<string, number>('accounts', { valueEncoding: 'json' })
     this.#orders = db.sublevel<string, Order>('orders', { valueEncoding: 'json' })
-    this.#ordersByCustomer = db.sublevel('orders-by-customer')
+    this.#orderIndex = orderIndex
   }
 
   /** Nothing has to be read first, so a batch with conditions is enough. */
@@ -68,14 +79,27 @@ export class Shop {
     await this.#accounts.transaction(accounts => move(accounts, from, to, amount))
   }
 
-  /** Pays for an order, stores it and indexes it. Calling it again with the same order id does nothing. */
+  /** Pays for an order and stores it. Calling it again with the same order does nothing. */
   async placeOrder(id: string, order: Order): Promise<void> {
+    const key = `{${order.customer}}${id}`
     await this.#db.transaction(async tx => {
-      if (await tx.has(id, { sublevel: this.#orders })) return
+      if (await tx.has(key, { sublevel: this.#orders })) return
       await move(tx.sublevel(this.#accounts), order.customer, TILL, order.price)
-      await tx.put(id, order, { sublevel: this.#orders })
-      await tx.put(`{${order.customer}}${id}`, id, { sublevel: this.#ordersByCustomer })
+      await tx.put(key, order, { sublevel: this.#orders })
     })
+  }
+
+  async largestOrders(customer: string, limit: number): Promise<Order[]> {
+    const { entries } = await this.#orderIndex.find({ tag: customer, orderBy: '-price', limit })
+    return entries.map(({ value }) => value)
+  }
+
+  /** Returns what each customer has spent, beginning with the most. */
+  async sales(): Promise<{ customer: string; orders: number; spent: number }[]> {
+    const groups = await this.#orderIndex.aggregate({ allTags: true, groupBy: '$tag', sum: 'price' })
+    return groups
+      .map(({ group, count, sum }) => ({ customer: group.$tag!, orders: count, spent: sum.price }))
+      .sort((a, b) => b.spent - a.spent)
   }
 
   /**
@@ -84,16 +108,22 @@ export class Shop {
    */
   async audit(ids: string[]): Promise<{ money: number; orders: number }> {
     return await this.#db.transaction(async tx => {
-      const index = tx.sublevel(this.#ordersByCustomer)
-      const [customers, balances, orderIds] = await Promise.all([
+      const [customers, balances, ordersByCustomer] = await Promise.all([
         tx.sublevel(this.#customers).getMany(ids),
         tx.sublevel(this.#accounts).getMany([TILL, ...ids]),
-        Promise.all(ids.map(id => index.values({ prefix: `{${id}}` }).all()))
+        Promise.all(
+          ids.map(id =>
+            tx
+              .sublevel(this.#orders)
+              .values({ prefix: `{${id}}` })
+              .all()
+          )
+        )
       ])
       const owners = await tx.sublevel(this.#emails).getMany(customers.map(customer => customer!.email))
-      if (owners.some((owner, position) => owner !== ids[position])) throw new Error('the email index is wrong')
-      const orders = await tx.sublevel(this.#orders).getMany(orderIds.flat())
-      if (sum(orders.map(order => order?.price)) !== (balances[0] ?? 0)) throw new Error('the till is wrong')
+      if (owners.some((owner, position) => owner !== ids[position])) throw new Error('an address has the wrong owner')
+      const orders = ordersByCustomer.flat()
+      if (sum(orders.map(order => order.price)) !== (balances[0] ?? 0)) throw new Error('the till is wrong')
       return { money: sum(balances), orders: orders.length }
     })
   }
