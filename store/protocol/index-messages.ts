@@ -5,7 +5,6 @@
  */
 import { wire } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
-import { INDEX_LIMITS } from './indexes/limits.ts'
 import { NOT_COVERED, PARTITIONS_MAX, partitionSet } from './scan-messages.ts'
 import { WIRE_LIMITS } from './records/wire-limits.ts'
 
@@ -63,7 +62,7 @@ const QueryAnswer = object({
   /** For a module, it is encoded by user-values.ts. */
   value: bytes(WIRE_LIMITS.queryResultBytesMax),
   /** The rest of a longer value. Only a declared index has one, so no client of 0.8.0 meets it. */
-  overflow: optional(bytes(INDEX_LIMITS.answerBytesMax)),
+  overflow: optional(bytes(WIRE_LIMITS.declaredResultBytesMax)),
   fingerprint: optional(fingerprint),
   /** The number of keys in these partitions that the index has left out. */
   rejected: optional(natural())

@@ -22,8 +22,6 @@ export const INDEX_LIMITS = Object.freeze({
   pageEntriesMax: 1000,
   /** A node's part of a page ends once it has this many bytes, and the client requests the rest. */
   partBytesMax: 1024 * 1024,
-  /** Maximum bytes of a node's answer, which has room for the largest value. */
-  answerBytesMax: 16 * 1024 * 1024,
   /** Maximum number of groups of an aggregation. */
   groupsMax: 10_000,
   /** Maximum bytes of the values that they are formed by. */

@@ -39,6 +39,8 @@ export const WIRE_LIMITS = Object.freeze({
   queryInputBytesMax: 8 * 1024 * 1024,
   /** Maximum bytes of one node's result of a query. */
   queryResultBytesMax: 1024 * 1024,
+  /** The same for a declared index, with room for the largest value. */
+  declaredResultBytesMax: 16 * 1024 * 1024,
   /** Maximum number of writes and checks in an atomic batch or a transaction. */
   transactionStepsMax: 20_000,
   /**

@@ -13,6 +13,7 @@ import { Groups } from '../../../protocol/indexes/groups.ts'
 import { INDEX_LIMITS } from '../../../protocol/indexes/limits.ts'
 import { type Bytes, type Cell, textOf } from '../../../protocol/indexes/order.ts'
 import type { AggregateQuery, FindQuery, Query } from '../../../protocol/indexes/query.ts'
+import { WIRE_LIMITS } from '../../../protocol/records/wire-limits.ts'
 import type { Row } from './connection.ts'
 import { elementsOf, partitionOfId } from './layout.ts'
 import { plan, type Scope, SEEK_ROWS } from './planner.ts'
@@ -45,8 +46,9 @@ export function* answer(scope: Scope, query: Query): Steps<Uint8Array> {
     return encodeFindPart(withValues(scope, found))
   }
   const bytes = encodePart(yield* aggregate(scope, query, route))
-  if (bytes.length <= INDEX_LIMITS.answerBytesMax) return bytes
-  throw new StoreError('QUERY_FAILED', `the groups take more than ${INDEX_LIMITS.answerBytesMax} bytes`)
+  const { declaredResultBytesMax } = WIRE_LIMITS
+  if (bytes.length <= declaredResultBytesMax) return bytes
+  throw new StoreError('QUERY_FAILED', `the groups take more than ${declaredResultBytesMax} bytes`)
 }
 
 /**
