@@ -39,6 +39,7 @@ import { enginesBench } from './store/engines.ts'
 import { failoverBench } from './store/failover.ts'
 import { sessionsBench } from './store/sessions.ts'
 import { handoverBench } from './store/handover.ts'
+import { declaredIndexesBench } from './declared/declared-indexes.ts'
 import { indexesBench } from './store/indexes.ts'
 import { largeValuesBench } from './store/large-values.ts'
 import { SCALE_OUT_PARTS, scaleOutBench } from './store/scale-out.ts'
@@ -65,6 +66,7 @@ const OPTIONS = {
   figures: { type: 'string' },
   against: { type: 'string', multiple: true },
   etcd: { type: 'boolean', default: false },
+  postgres: { type: 'string' },
   counts: { type: 'boolean', default: false },
   cpu: { type: 'boolean', default: false },
   check: { type: 'boolean', default: false },
@@ -336,6 +338,13 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     summary:
       'an FTS5 index beside the same store in one process (--n DOCUMENTS, or --file with a document on each line)',
     run: values => indexesBench(values.file, integerOption(values, 'n', undefined))
+  },
+  'declared-indexes': {
+    partitions: PARTITIONS,
+    summary:
+      'CPU, wait and memory of a declared index, beside PostgreSQL (--n RECORDS, or --file with the output of apt-cache dumpavail, --postgres DIRECTORY_OF_PROGRAMS)',
+    run: ({ file, postgres, ...values }) =>
+      declaredIndexesBench({ file, postgres, count: integerOption(values, 'n', undefined), progress })
   },
   engines: {
     partitions: PARTITIONS,

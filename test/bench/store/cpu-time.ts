@@ -15,8 +15,12 @@ export function cpuTimeMs(pid: number, { withChildren = false } = {}): number | 
   return timeMsIn(`/proc/${pid}/stat`, withChildren ? [...OWN_FIELDS, ...CHILD_FIELDS] : OWN_FIELDS)
 }
 
+/** Returns the CPU time of one thread of a process. Linux only. */
+export const threadCpuMs = (pid: number, thread: number): number =>
+  timeMsIn(`/proc/${pid}/task/${thread}/stat`, OWN_FIELDS)
+
 /** Returns the CPU time of the thread that runs a process's event loop. Linux only. */
-export const mainThreadCpuMs = (pid: number): number => timeMsIn(`/proc/${pid}/task/${pid}/stat`, OWN_FIELDS)
+export const mainThreadCpuMs = (pid: number): number => threadCpuMs(pid, pid)
 
 /** Returns the CPU time of a process's children that have exited. Linux only. */
 export const exitedChildrenCpuMs = (pid: number): number => timeMsIn(`/proc/${pid}/stat`, CHILD_FIELDS)
