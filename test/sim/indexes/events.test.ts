@@ -73,7 +73,8 @@ test('readiness paces the rolling restart of a store in memory, so that queries 
     await cluster.load(4000)
     const { queryMs, builds } = await cluster.during(() => cluster.rollingRestart())
     expect(builds).toBe(3 * 16)
-    expect(queryMs).toBeLessThan(100)
+    // A query waits 100 ms for the node that is building, before it asks another.
+    expect(queryMs).toBeLessThan(150)
   })
 })
 

@@ -49,6 +49,16 @@ export class IndexedWorld {
     })
   }
 
+  /** Like `run`, with the node a alone. */
+  runAlone(options: Partial<NodeOptions>, work: () => Promise<void>): Promise<void> {
+    return this.world.run(async () => {
+      await this.start('a', { replicas: 1, ...options })
+      this.db = await this.world.connect()
+      await this.ready()
+      await work()
+    })
+  }
+
   async start(name: string, options: Partial<NodeOptions> = {}): Promise<CoterieNode> {
     const behaviour = this.behaviour(name)
     const id = `${name} ${behaviour?.version ?? 1}`
@@ -62,12 +72,13 @@ export class IndexedWorld {
         prefix: 'docs/',
         ...behaviour
       })
-    const { prefix = 'docs/', version, parse, batchSize, fingerprint } = behaviour ?? {}
+    const { prefix = 'docs/', version, parse, batchSize, fingerprint, concurrent } = behaviour ?? {}
     const search = {
       prefix,
       version,
       batchSize,
       fingerprint,
+      concurrent,
       ...(parse && { parse }),
       open: (context: { directory: string }) => definition().open(context)
     }

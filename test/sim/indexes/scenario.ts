@@ -2,18 +2,20 @@
  * One random run of a cluster with an index, under the faults of the store's scenario and under those of the index: its
  * `apply` throws and hangs, and a restart finds its files cut short, missing, or copied from another node.
  *
- * Every query is checked against the history of the writes. At rest, every copy of the index must equal its keys.
+ * Every query is checked against the history of the writes. At rest, every copy of the index must equal its keys. A second
+ * index has the keys of tenants (tenant-workload.ts), and a restart may bring it other code.
  */
-import { delay, SeededRandom } from '../../../membership/environment/index.ts'
+import { type Clock, delay, SeededRandom } from '../../../membership/environment/index.ts'
 import { partitionOf } from '../../../ring/index.ts'
-import type { Client } from '../../../store/client/client.ts'
+import type { Client, CoterieNode, IndexDefinition, IndexStatus } from '../../../store/index.ts'
 import type { Durability } from '../../../store/server/replication/protocol/effects.ts'
 import { INDEX_NAME, INDEXED_PREFIX, IndexWorkload } from '../../../store/testing/verify/index-workload.ts'
 import { StoreCluster } from '../store/harness/cluster.ts'
 import { StoreFaults } from '../store/scenarios/faults.ts'
 import { hasOverlaps } from '../store/oracles/overlaps.ts'
 import { clusterOptionsOf } from '../store/scenarios/scenario-options.ts'
-import { IndexFiles, simulatedIndex } from './simulated-index.ts'
+import { IndexFiles, simulatedIndex, type SimulatedIndexOptions } from './simulated-index.ts'
+import { TENANT_BATCH_SIZE, TENANT_INDEX, TENANT_PREFIX, tenantQuery, TenantWorkload } from './tenant-workload.ts'
 
 export interface IndexScenarioResult {
   readonly traceDigest: string
@@ -23,6 +25,7 @@ export interface IndexScenarioResult {
   /** Writes and queries that succeeded. */
   readonly operations: number
   readonly queries: number
+  readonly tenantQueries: number
 }
 
 const FAULT_PAUSE_MS = [200, 2000] as const
@@ -36,11 +39,12 @@ export async function runIndexScenario(
 ): Promise<IndexScenarioResult> {
   const random = new SeededRandom(seed).fork('index')
   const files = new Map<number, IndexFiles>()
+  const tenantFiles = new Map<number, IndexFiles>()
   const problems: string[] = []
   const problem = (sentence: string): void => void problems.push(sentence)
   let areFaultsOn = false
 
-  function filesAtStart(node: number): IndexFiles {
+  function filesAtStart(files: Map<number, IndexFiles>, node: number): IndexFiles {
     const own = files.get(node)
     const fate = own === undefined ? 'none' : random.pick(['cut', 'cut', 'cut', 'old', 'none', 'copied'] as const)
     const found =
@@ -53,6 +57,30 @@ export async function runIndexScenario(
     return found
   }
 
+  const troubled = (node: number, clock: Clock): SimulatedIndexOptions => ({
+    clock,
+    changeMs: [0.05, 2][seed % 2]!,
+    violated: problem,
+    async duringApply() {
+      if (areFaultsOn && random.chance(0.02)) await delay(clock, random.between(0, 1500))
+      // One node alone throws, because a query rightly fails if all replicas do.
+      if (areFaultsOn && node === 0 && random.chance(0.1)) throw new Error('a passing failure')
+    }
+  })
+
+  function tenantIndex(node: number, clock: Clock): IndexDefinition {
+    const fingerprint = areFaultsOn && random.chance(0.4) ? 'new' : 'old'
+    return simulatedIndex({
+      ...troubled(node, clock),
+      prefix: TENANT_PREFIX,
+      fingerprint,
+      batchSize: TENANT_BATCH_SIZE,
+      concurrent: Math.floor(seed / 2) % 2 === 0,
+      files: () => filesAtStart(tenantFiles, node),
+      query: tenantQuery(fingerprint, clock, problem)
+    })
+  }
+
   const options = clusterOptionsOf(seed, durability)
   const cluster: StoreCluster = new StoreCluster({
     ...options,
@@ -62,17 +90,8 @@ export async function runIndexScenario(
       replication: { ...options.replication, logBytesMax: 4000 }
     }),
     indexes: (node, { clock }) => ({
-      [INDEX_NAME]: simulatedIndex({
-        clock,
-        files: () => filesAtStart(node),
-        changeMs: [0.05, 2][seed % 2]!,
-        violated: problem,
-        async duringApply() {
-          if (areFaultsOn && random.chance(0.02)) await delay(clock, random.between(0, 1500))
-          // One node alone throws, because a query rightly fails if all replicas do.
-          if (areFaultsOn && node === 0 && random.chance(0.1)) throw new Error('a passing failure')
-        }
-      })
+      [INDEX_NAME]: simulatedIndex({ ...troubled(node, clock), files: () => filesAtStart(files, node) }),
+      [TENANT_INDEX]: tenantIndex(node, clock)
     })
   })
   const { simulation } = cluster
@@ -84,7 +103,11 @@ export async function runIndexScenario(
   const clients = [await cluster.connect(), await cluster.connect(3000)]
   const workload = new IndexWorkload({ clock: simulation.clock, random: random.fork('workload'), problem })
   let isDone = false
-  const working = Promise.all(clients.map(client => workload.run(client, () => isDone)))
+  const tenants = new TenantWorkload({ clock: simulation.clock, random: random.fork('tenants'), problem })
+  const working = Promise.all([
+    ...clients.map(client => workload.run(client, () => isDone)),
+    tenants.run(clients[0]!, () => isDone)
+  ])
 
   if (random.chance(0.5))
     simulation.network.faults.setEverywhere({
@@ -114,8 +137,19 @@ export async function runIndexScenario(
   if (problems.length > 0) throw new Error(`${problems[0]!}\n${simulation.failureReport()}`)
   const { queries, writes } = workload.report
   const { traceDigest, nowMs: virtualMs, eventCount: events } = simulation
-  return { traceDigest, virtualMs, events, faults: victims.counts, operations: queries + writes, queries }
+  return {
+    traceDigest,
+    virtualMs,
+    events,
+    faults: victims.counts,
+    operations: queries + writes,
+    queries,
+    tenantQueries: tenants.queries
+  }
 }
+
+const statusOf = (node: Pick<CoterieNode, 'status'>): IndexStatus =>
+  node.status().indexes!.find(({ name }) => name === INDEX_NAME)!
 
 async function compareCopies(
   cluster: StoreCluster,
@@ -127,12 +161,12 @@ async function compareCopies(
   const { partitions } = options
   const entries = await simulation.settle(client.iterator({ prefix: INDEXED_PREFIX }).all())
   // Leadership may still return to a partition's first choice, and a new leader appends an entry.
-  const hasNoLag = (): boolean => cluster.nodes.values().every(node => node.status().indexes![0]!.lagEntries === 0)
+  const hasNoLag = (): boolean => cluster.nodes.values().every(node => statusOf(node).lagEntries === 0)
   await simulation.run({ untilMs: simulation.nowMs + LAST_ENTRY_MS, until: hasNoLag, everyMs: 10 })
   const text = (rows: Iterable<unknown>): string => Array.from(rows, String).sort().join(' ')
   for (const [index, node] of cluster.nodes) {
     const { rows, positions } = files.get(index)!
-    const status = node.status().indexes![0]!
+    const status = statusOf(node)
     if (status.state !== 'current' || status.starting || status.lagEntries > 0)
       problem(`the index of ${node.address} is not at rest: ${JSON.stringify(status)}`)
     const held = [...node.replicas].filter(([, { data }]) => data !== undefined).map(([partition]) => partition)

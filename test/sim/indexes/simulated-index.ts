@@ -3,7 +3,7 @@
  * not atomic, and a crash loses any suffix of what it has not synced. Its `query` returns all rows.
  */
 import { type Clock, delay } from '../../../membership/environment/index.ts'
-import type { IndexDefinition, IndexStore, IndexUpdate } from '../../../store/index.ts'
+import type { IndexDefinition, IndexQueryContext, IndexStore, IndexUpdate } from '../../../store/index.ts'
 import { INDEXED_PREFIX, type IndexedRows } from '../../../store/testing/verify/index-workload.ts'
 
 type FileWrite =
@@ -38,14 +38,18 @@ export class IndexFiles {
 }
 
 export interface SimulatedIndexOptions
-  extends Partial<Pick<IndexDefinition<string>, 'prefix' | 'version' | 'parse' | 'batchSize' | 'fingerprint'>> {
+  extends Partial<
+    Pick<IndexDefinition<string>, 'prefix' | 'version' | 'parse' | 'batchSize' | 'fingerprint' | 'concurrent'>
+  > {
   readonly clock: Clock
   /** Returns the files when the index is opened. Without them, the store is in memory. */
   readonly files?: () => IndexFiles
+  /** The time of each call of `apply` and `query`, whatever its size. */
+  readonly callMs?: number
   readonly changeMs?: number
   /** Called in the middle of every `apply`, after its rows and before its positions. It may throw or take time. */
   readonly duringApply?: (updates: readonly IndexUpdate<string>[]) => unknown
-  readonly query?: (input: never, rows: IndexedRows) => unknown
+  readonly query?: (input: never, rows: IndexedRows, context: IndexQueryContext) => unknown
   /** Receives the violations of what the manual promises a store. */
   readonly violated: (sentence: string) => void
 }
@@ -65,7 +69,7 @@ export function simulatedIndex(options: SimulatedIndexOptions): IndexDefinition<
     duringApply,
     violated
   } = options
-  const { query = (_input, rows) => rows } = options
+  const { query = (_input, rows) => rows, callMs = 0, concurrent } = options
 
   function open(): IndexStore<string> {
     const files = options.files?.() ?? new IndexFiles()
@@ -83,10 +87,10 @@ export function simulatedIndex(options: SimulatedIndexOptions): IndexDefinition<
     return {
       ...(options.files && { positions: () => files.positions }),
       apply: updates =>
-        alone(CALL_MS + changeMs * updates.reduce((sum, { changes }) => sum + changes.length, 0), async () => {
+        alone(CALL_MS + callMs + changeMs * updates.reduce((sum, { changes }) => sum + changes.length, 0), async () => {
           for (const { partition, changes } of updates) {
             if (new Set(changes.map(({ key }) => key)).size < changes.length) violated('an update has a key twice')
-            for (const change of changes) files.write({ kind: 'row', partition, ...change })
+            for (const { key, value } of changes) files.write({ kind: 'row', partition, key, value })
           }
           await duringApply?.(updates)
           for (const { partition, position } of updates) files.write({ kind: 'position', partition, position })
@@ -97,16 +101,15 @@ export function simulatedIndex(options: SimulatedIndexOptions): IndexDefinition<
           for (const key of [...(files.rows.get(partition)?.keys() ?? [])])
             files.write({ kind: 'row', partition, key, value: undefined })
         }),
-      query: (input, partitions) =>
-        alone(QUERY_MS, () => {
-          if (partitions.some(partition => !files.positions.has(partition)))
-            violated('a query names an unknown partition')
-          return query(
-            input,
-            partitions.flatMap(partition => [...(files.rows.get(partition) ?? [])])
-          )
-        })
+      async query(input, partitions, context) {
+        if (partitions.some(partition => !files.positions.has(partition)))
+          violated('a query names an unknown partition')
+        const rows = partitions.flatMap(partition => [...(files.rows.get(partition) ?? [])])
+        if (concurrent !== true) return await alone(QUERY_MS + callMs, () => query(input, rows, context))
+        await delay(clock, QUERY_MS + callMs)
+        return query(input, rows, context)
+      }
     }
   }
-  return { prefix, version, batchSize, fingerprint, open, ...(parse && { parse }) }
+  return { prefix, version, batchSize, fingerprint, concurrent, open, ...(parse && { parse }) }
 }
