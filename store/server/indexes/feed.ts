@@ -70,9 +70,8 @@ export class Feed {
   #size: number
   /** After a crash, the size doubles from one instead, because each try of a key that kills costs a restart. */
   #growth: 'doubling' | 'at once'
-  /** Builds and current partitions take turns to go first, so that neither starves. */
-  #first: 'current' | 'others' = 'current'
-  #lastCall: 'drop' | 'apply' = 'apply'
+  /** Who goes first in the next call. Current partitions alternate with drops and builds, so that neither starves. */
+  #turn: 'current' | 'others' = 'current'
   #hasApplied = false
 
   /** @param hasCrashed true if the previous run has ended during `apply` */
@@ -136,16 +135,22 @@ export class Feed {
 
   /**
    * Makes one call of `drop`, or else one of `apply` for the partitions that work, and one for a partition that has failed.
-   * Drops come first, so that the builds that follow them share their calls, but current partitions get every other turn.
+   * Drops precede builds, so that these share their calls.
+   * @param hasQueries true if queries wait, which a call for current partitions then does not prolong with builds
    * @throws if the index's process has ended
    */
-  async update(): Promise<void> {
+  async update(hasQueries: boolean): Promise<void> {
     const { current, others, failed } = this.#due()
+    const isCurrentFirst = this.#turn === 'current' && current.length > 0
     const [dropped] = this.#dropping
-    if (dropped !== undefined && (this.#lastCall === 'apply' || current.length === 0)) return await this.#drop(dropped)
-    this.#lastCall = 'apply'
-    const feeds = this.#first === 'current' ? [...current, ...others] : [...others, ...current]
-    if (await this.#apply(await this.#gather(feeds, this.#size))) this.#afterSuccess()
+    if (dropped !== undefined && !isCurrentFirst) return await this.#drop(dropped)
+    const feeds = isCurrentFirst ? [...current, ...(hasQueries ? [] : others)] : [...others, ...current]
+    const steps = await this.#gather(feeds, this.#size)
+    const hasOthers = dropped === undefined && steps.some(({ feed }) => feed.state !== 'current')
+    const hasSucceeded = await this.#apply(steps)
+    if (hasSucceeded) this.#afterSuccess()
+    // After a throw, the same changes must come first again, or halving would not find the one at fault.
+    if (hasSucceeded || steps.length === 0) this.#turn = hasOthers ? 'current' : 'others'
     if (failed !== undefined && (await this.#apply(await this.#gather([failed], 1)))) this.#afterOutage()
   }
 
@@ -170,7 +175,7 @@ export class Feed {
   async #drop(feed: PartitionFeed): Promise<void> {
     const { counters, host, runtime } = this.#components
     const { isStored, partition } = feed
-    this.#lastCall = 'drop'
+    this.#turn = 'current'
     feed.dropping()
     try {
       await runtime.calls.drop(partition)
@@ -264,7 +269,6 @@ export class Feed {
     const { batchSize } = this.description
     if (2 * this.#size >= batchSize) this.#growth = 'at once'
     this.#size = this.#growth === 'doubling' ? 2 * this.#size : batchSize
-    this.#first = this.#first === 'current' ? 'others' : 'current'
   }
 
   #afterOutage(): void {

@@ -151,7 +151,7 @@ export class IndexRun {
       runtime.ended.throwIfAborted()
       await this.#serveQueries()
       if (!ending.aborted && feed.dueAt(this.#queue.size > 0) <= this.#now()) {
-        await this.#during('update', () => feed.update())
+        await this.#during('update', () => feed.update(this.#queue.size > 0))
         await this.#serveQueries()
       }
       if (!ending.aborted && !this.isProven && feed.suspicion === undefined && hasCaughtUp(feed)) {

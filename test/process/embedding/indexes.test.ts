@@ -1,8 +1,8 @@
 /** Indexes in processes of their own, on real nodes, through every interface. */
-import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { dirname, join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { expect, onTestFinished, test } from 'vitest'
 import type { Match } from '../../../examples/search/search.ts'
@@ -11,6 +11,7 @@ import {
   backup,
   type Client,
   connect,
+  type CoterieNode,
   createSecret,
   createToken,
   type IndexStatus,
@@ -104,14 +105,16 @@ test('SQLite resumes after a kill, is built again by reindex and after a restore
   expect(await matches(db)).toBe(300)
   await cluster.restart(0).event('ready')
   await db.waitFor('healthy', PATIENT)
-  expect(await indexAt(db, address)).toMatchObject({ state: 'current', starting: false, builds: 0 })
+  expect(await indexAt(db, address)).toMatchObject({ state: 'current', starting: false, builds: 0, rejected: 1 })
 
   const root = join(cluster.directory(0), 'indexes/search')
-  writeFileSync(join(root, 'v1/stray'), '')
+  const copy = (await indexAt(db, address)).fingerprint!
+  writeFileSync(join(root, copy, 'stray'), '')
   expect(await runCli(['reindex', 'search', '--node', address])).toMatchObject({ code: 0 })
   expect(await matches(db)).toBe(300)
   await expect.poll(() => indexAt(db, address)).toMatchObject({ state: 'current', builds: 16 })
-  expect([readdirSync(root), existsSync(join(root, 'v1/stray'))]).toEqual([['v1'], false])
+  const directories = readdirSync(root).filter(name => !name.startsWith('ledger.db'))
+  expect([directories, existsSync(join(root, copy, 'stray'))]).toEqual([[copy], false])
   expect((await runCli(['reindex', 'other', '--node', address])).stderr).toContain('INDEX_UNKNOWN')
 
   const directory = join(await scratch(), 'backup')
@@ -136,6 +139,11 @@ test('a key or a query that kills the process takes down nothing else', async ()
   })
   expect(await rowCount(db)).toBe(100)
 
+  const hang = { hang: join(cluster.root, 'hangs') }
+  await expect(db.query('fragile', hang, { deadlineMs: 1000 })).rejects.toThrow("the index 'fragile' did not answer")
+  // Otherwise the process would be killed only after a minute.
+  expect((await db.query('fragile', null, { deadlineMs: 40_000 })).missing).toEqual([])
+
   await db.put('docs/deadly', 'crash')
   await expect(rowCount(db)).rejects.toMatchObject({ code: 'INDEX_FAILED' })
   expect(cluster.node(0).errors).toContain('docs/deadly')
@@ -154,9 +162,9 @@ test.runIf(POSIX)(
     const { pid } = await indexAt(db, cluster.address(0))
     for (const signal of ['SIGINT', 'SIGTERM']) process.kill(pid!, signal)
     const hang = join(cluster.root, 'hangs')
-    const hanging = db.query('fragile', { hang }, { deadlineMs: 2000 }).catch(({ code }: { code: string }) => code)
+    void db.query('fragile', { hang }, PATIENT).catch(String)
     await expect.poll(() => existsSync(hang)).toBe(true)
-    expect([await hanging, isRunning(pid!)]).toEqual(['STORE_DEADLINE_EXCEEDED', true])
+    expect(isRunning(pid!)).toBe(true)
     cluster.node(0).signal('SIGKILL')
     await expect.poll(() => isRunning(pid!)).toBe(false)
   }
@@ -214,6 +222,58 @@ test.each([
   writeFileSync(module, `export * from ${JSON.stringify(pathToFileURL(SEARCH))}`)
   await expect.poll(() => node.readiness()).toMatchObject({ ok: true })
   expect(await matches(db)).toBe(10)
+})
+
+test('a module is built again when a file that it imports changes, and proven code never keeps its node unready', async () => {
+  const directory = await scratch()
+  const write = (name: string, source: string): void => {
+    mkdirSync(dirname(join(directory, name)), { recursive: true })
+    writeFileSync(join(directory, name), source)
+  }
+  write(
+    'index.mjs',
+    `import { existsSync } from 'node:fs'
+    import { factor } from './factor.cjs'
+    import 'library'
+    if (existsSync(new URL('down', import.meta.url))) throw new Error('a service is down')
+    export const prefix = '', concurrent = true
+    export const open = () => ({
+      apply() {},
+      drop() {},
+      query: (waits, _, { signal }) => (waits ? new Promise(end => signal.addEventListener('abort', () => end())) : factor)
+    })`
+  )
+  async function run(work: (node: CoterieNode) => Promise<void> = async () => {}): Promise<string | undefined> {
+    const plugins = { indexes: { search: join(directory, 'index.mjs') }, log: silentLog }
+    const node = await startNode({ directory: join(directory, 'data'), dev: true, partitions: 2 }, plugins)
+    try {
+      await expect.poll(() => node.readiness()).toMatchObject({ ok: true })
+      await work(node)
+      return node.status().indexes![0]!.fingerprint
+    } finally {
+      await node.close()
+    }
+  }
+  write('factor.cjs', "exports.factor = require('./value.json')")
+  write('value.json', '1')
+  write('node_modules/library/index.js', '')
+  const first = await run(async node => {
+    const db = await connected([node.address])
+    const aborting = new AbortController()
+    const waiting = db.query('search', true, { ...PATIENT, signal: aborting.signal }).catch(String)
+    await expect.poll(() => node.status().indexes![0]!.running).toHaveLength(1)
+    expect((await db.query('search', false, PATIENT)).parts[0]!.value).toBe(1)
+    aborting.abort()
+    await waiting
+    await expect.poll(() => node.status().indexes![0]).toMatchObject({ running: [], restarts: 0 })
+    await db.close()
+  })
+  write('node_modules/library/index.js', '// A new release.')
+  expect(await run()).toBe(first)
+  write('value.json', '100')
+  expect(await run()).not.toBe(first)
+  write('down', '')
+  await run(async node => expect(node.status().indexes![0]!.problem).toContain('a service is down'))
 })
 
 test('coterie start refuses a missing module, and a name that it cannot use', async () => {

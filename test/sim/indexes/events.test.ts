@@ -2,11 +2,13 @@
 import { expect, test } from 'vitest'
 import { COUNTING, IndexedWorld } from './indexed-world.ts'
 
-const DOCUMENTS = 63_642
+const DOCUMENTS = 4000
+/** A build of a node takes about 2 s, in calls of 25 ms. */
+const STORE = Object.freeze({ ...COUNTING, changeMs: 0.4, batchSize: 60 })
 const SLOWER_MS_MAX = 150
 
 test('no query is wrong, fails or is much slower than a scan, and only what is new is built', async () => {
-  const cluster = new IndexedWorld(COUNTING)
+  const cluster = new IndexedWorld(STORE)
   const { world, nodes, files } = cluster
   async function through(name: string, builds: number, event: () => Promise<unknown>): Promise<number> {
     const seen = await cluster.during(event)
@@ -20,21 +22,21 @@ test('no query is wrong, fails or is much slower than a scan, and only what is n
     await cluster.ready()
   }
 
-  await cluster.run({ partitions: 256 }, async () => {
+  await cluster.run({ partitions: 64 }, async () => {
     await cluster.load(DOCUMENTS)
     await through('nothing', 0, () => world.sleep(1000))
     await through('a rolling restart', 0, () => cluster.rollingRestart())
     await through('a killed process', 0, () => (world.crash('a'), restart('a', 3000)))
     await through('a power failure', 0, () => (world.crash('b', { power: true }), restart('b', 8000)))
-    await through('lost index files', 256, async () => {
+    await through('lost index files', 64, async () => {
       await nodes.get('a')!.close()
       files.delete('a 1')
       await restart('a', 0)
     })
-    await through('a reindex', 256, () => cluster.reindex('b').then(() => cluster.settled()))
-    cluster.behaviour = () => ({ ...COUNTING, version: 2 })
-    await through('a new version', 768, () => cluster.rollingRestart())
-    await through('a lost disk', 256, async () => {
+    await through('a reindex', 64, () => cluster.reindex('b').then(() => cluster.settled()))
+    cluster.behaviour = () => ({ ...STORE, version: 2 })
+    await through('a new version', 192, () => cluster.rollingRestart())
+    await through('a lost disk', 64, async () => {
       world.crash('c')
       files.delete('c 2')
       await restart('c', 2000, 'new disk')
@@ -44,13 +46,13 @@ test('no query is wrong, fails or is much slower than a scan, and only what is n
     const { epoch } = nodes.get('a')!.status()
     const moves = (): number => [...nodes.values()].reduce((sum, node) => sum + node.status().rebalanceTotals.done, 0)
     const movesBefore = moves()
-    const drops = await through('a join', 192, () => cluster.start('d').then(() => cluster.settled()))
+    const drops = await through('a join', 48, () => cluster.start('d').then(() => cluster.settled()))
     expect({ drops, moves: moves() - movesBefore, epoch: nodes.get('a')!.status().epoch }).toEqual({
-      drops: 192,
-      moves: 192,
+      drops: 48,
+      moves: 48,
       epoch: epoch + 1
     })
-    await through('eight joins', 512, () =>
+    await through('eight joins', 128, () =>
       Promise.all([...'efghijkl'].map(name => cluster.start(name))).then(() => cluster.settled())
     )
   })

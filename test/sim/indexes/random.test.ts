@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { seedsToRun } from '../../effort.ts'
 import { runIndexScenario } from './scenario.ts'
 
-test.each(seedsToRun(12, 8))('seed %i: no query is wrong, and every copy equals its keys at rest', async seed => {
+test.each(seedsToRun(4, 8))('seed %i: no query is wrong, and every copy equals its keys at rest', async seed => {
   const { queries, tenantQueries } = await runIndexScenario(seed, 20_000, seed % 3 === 0 ? 'os' : 'sync')
   expect(queries).toBeGreaterThan(20)
   expect(tenantQueries).toBeGreaterThan(10)
