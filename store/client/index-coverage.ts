@@ -117,9 +117,11 @@ export class Coverage {
   async #offer(partitions: readonly number[], skipped: Address | undefined, round: number): Promise<void> {
     const { runner, clock } = this.#internals
     const { router } = runner
+    // A stale query asks no leader, so nothing else would find out that a suspect is back.
+    const triesAll = this.#task.request.stale === true && round > 0
     const untried = new Map(
       partitions.map(partition => {
-        const avoided = [skipped, ...router.suspects(partition)]
+        const avoided = [skipped, ...(triesAll ? [] : router.suspects(partition))]
         return [partition, router.candidates(partition).filter(address => !avoided.includes(address))]
       })
     )

@@ -5,19 +5,13 @@
  */
 import { wire } from '../../membership/base/index.ts'
 import type { StoreId } from '../../membership/model/index.ts'
+import { indexName } from './indexes/names.ts'
 import { NOT_COVERED, PARTITIONS_MAX, partitionSet } from './scan-messages.ts'
 import { WIRE_LIMITS } from './records/wire-limits.ts'
 
 const { bytes, flag, integer, list, natural, object, oneOf, optional, refine } = wire
 
 const text = wire.text(WIRE_LIMITS.textMax)
-
-/** The name is also that of a directory, and a label of metrics. */
-export const isIndexName = (name: unknown): name is string =>
-  typeof name === 'string' && /^[a-z][a-z\d_-]{0,63}$/i.test(name)
-export const INDEX_NAME_RULE = "a letter, followed by up to 63 letters, digits, '-' or '_'"
-
-export const indexName = refine(text, isIndexName, 'the name of an index is invalid')
 
 const fingerprint = wire.text(64)
 

@@ -1,7 +1,7 @@
 /** The names of indexes, and the option `--index` of `coterie start`. The node imports each module in its own process. */
 import { parse, resolve } from 'node:path'
 import type { Indexes } from '../../server/indexes/definition.ts'
-import { INDEX_NAME_RULE, isIndexName } from '../../protocol/index-messages.ts'
+import { INDEX_NAME_RULE, isIndexName } from '../../protocol/indexes/names.ts'
 import { type Arguments, UsageError } from '../base/command.ts'
 import { checkFile } from '../base/user-module.ts'
 

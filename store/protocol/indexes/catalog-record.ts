@@ -6,7 +6,7 @@
  */
 import { wire } from '../../../membership/base/index.ts'
 import { StoreError } from '../../base/errors.ts'
-import { indexName } from '../index-messages.ts'
+import { indexName } from './names.ts'
 import { BUILT_IN } from '../records/built-in-inputs.ts'
 import { listedPrefix } from '../records/internal-keys.ts'
 import {

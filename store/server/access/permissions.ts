@@ -15,7 +15,7 @@ import {
   TOKEN_LENGTH_MAX
 } from '../../../membership/transport/index.ts'
 import { optionChecks, refuseUnknownNames } from '../../base/validation.ts'
-import { INDEX_NAME_RULE, isIndexName } from '../../protocol/index-messages.ts'
+import { INDEX_NAME_RULE, isIndexName } from '../../protocol/indexes/names.ts'
 import { BUILT_IN } from '../../protocol/records/built-in-inputs.ts'
 import { WIRE_LIMITS } from '../../protocol/records/wire-limits.ts'
 

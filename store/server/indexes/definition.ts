@@ -7,7 +7,7 @@ import { isAbsolute } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { describeValue, misspelledNameProblem } from '../../../membership/base/index.ts'
 import { optionChecks } from '../../base/validation.ts'
-import { INDEX_NAME_RULE, isIndexName } from '../../protocol/index-messages.ts'
+import { INDEX_NAME_RULE, isIndexName } from '../../protocol/indexes/names.ts'
 import { prefixProblem } from '../../protocol/indexes/prefix.ts'
 
 /** The latest state of one key. */

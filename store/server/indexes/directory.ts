@@ -32,6 +32,10 @@ export function discardCopies(root: string, kept?: string): void {
     if (COPY.test(name) && name !== kept) renameSync(join(root, name), join(mkdtempSync(join(root, DISCARDED)), name))
 }
 
+/** False for a store that keeps its rows in memory, or in a service. */
+export const hasFiles = (root: string): boolean =>
+  namesIn(root).some(name => COPY.test(name) && namesIn(join(root, name)).length > 0)
+
 /** Deletes a root with all that is in it. */
 export function removeRoot(root: string): void {
   discardCopies(root)

@@ -13,8 +13,9 @@ import type { IndexCounters } from '../../protocol/cluster/index-status.ts'
 import { IndexPrefix } from '../../protocol/indexes/prefix.ts'
 import { sameKey } from '../../protocol/records/key-range.ts'
 import type { StorageEngine } from '../storage/engine.ts'
-import { describeKey, type IndexDescription, type IndexRuntime, type Tally } from './calls.ts'
+import { DamagedCopy, describeKey, type IndexDescription, type IndexRuntime, type Tally } from './calls.ts'
 import { bytesOf, type Room } from './change-reader.ts'
+import type { DamageCheck } from './damage-check.ts'
 import { type FeedSource, PartitionFeed, type Step } from './partition-feed.ts'
 import { decodePosition, encodePosition } from './position.ts'
 
@@ -26,6 +27,7 @@ export interface FeedComponents {
   readonly reader: StorageEngine['reader']
   readonly counters: { -readonly [Name in keyof IndexCounters]: number }
   readonly runtime: IndexRuntime
+  readonly damage: DamageCheck
   /** Aborted when this run of the index ends. No call is made after that. */
   readonly ending: AbortSignal
 }
@@ -73,6 +75,8 @@ export class Feed {
   /** Who goes first in the next call. Current partitions alternate with drops and builds, so that neither starves. */
   #turn: 'current' | 'others' = 'current'
   #hasApplied = false
+  /** The earliest time of the next check for damage. */
+  #checksAt = -Infinity
 
   /** @param hasCrashed true if the previous run has ended during `apply` */
   constructor(components: FeedComponents, { positions, tally, ...description }: IndexDescription, hasCrashed: boolean) {
@@ -151,7 +155,24 @@ export class Feed {
     if (hasSucceeded) this.#afterSuccess()
     // After a throw, the same changes must come first again, or halving would not find the one at fault.
     if (hasSucceeded || steps.length === 0) this.#turn = hasOthers ? 'current' : 'others'
-    if (failed !== undefined && (await this.#apply(await this.#gather([failed], 1)))) this.#afterOutage()
+    if (failed === undefined) return
+    if (await this.#apply(await this.#gather([failed], 1))) this.#afterOutage()
+    else await this.#checkForDamage(failed)
+  }
+
+  /** Repeats a partition's position without any changes. If even that fails, no key is to blame. */
+  async #checkForDamage({ partition, position }: PartitionFeed): Promise<void> {
+    const { clock, damage, ending, runtime } = this.#components
+    if (ending.aborted || clock.now() < this.#checksAt) return
+    this.#checksAt = clock.now() + RETRY_MS
+    const updates = [{ partition, changes: [], position: encodePosition(position) }]
+    try {
+      await runtime.calls.apply(updates)
+      damage.worked()
+    } catch (error) {
+      runtime.ended.throwIfAborted()
+      if (await damage.isDamaged(ending, updates)) throw new DamagedCopy(describeThrown(error).message)
+    }
   }
 
   /** Sorts the partitions whose turn has come by what they need. */
@@ -181,7 +202,8 @@ export class Feed {
       await runtime.calls.drop(partition)
     } catch (error) {
       this.#fail(feed, error)
-      return void this.#dropping.delete(feed)
+      this.#dropping.delete(feed)
+      return await this.#checkForDamage(feed)
     }
     this.#dropping.delete(feed)
     feed.dropped()
@@ -267,6 +289,7 @@ export class Feed {
 
   #afterSuccess(): void {
     const { batchSize } = this.description
+    this.#components.damage.worked()
     if (2 * this.#size >= batchSize) this.#growth = 'at once'
     this.#size = this.#growth === 'doubling' ? 2 * this.#size : batchSize
   }

@@ -17,7 +17,7 @@ import { mayBeServed, type Partitions, type Query, QueryQueue } from './query-qu
 import { RunningQueries, type RunningQueriesComponents } from './running-queries.ts'
 
 export interface IndexRunComponents
-  extends Pick<FeedComponents, 'name' | 'host' | 'reader' | 'lines' | 'counters'>,
+  extends Pick<FeedComponents, 'name' | 'host' | 'reader' | 'lines' | 'counters' | 'damage'>,
     Pick<RunningQueriesComponents, 'shapeOf'> {
   readonly environment: Pick<Environment, 'clock' | 'log'>
   readonly launch: () => IndexRuntime

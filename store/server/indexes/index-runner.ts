@@ -1,9 +1,6 @@
 /**
  * Keeps one index running on one node: starts another run when one crashes, and discards a copy that is damaged.
  *
- * Failures alone do not show damage, since a service that the store needs may be down. So a copy is discarded only if the
- * same code works in an empty directory, between two failures that no key is to blame for.
- *
  * Owns the runs, and the pauses between them.
  */
 import { backoff } from '../../../membership/base/index.ts'
@@ -11,18 +8,16 @@ import { delay, LogThrottle } from '../../../membership/environment/index.ts'
 import type { RunningQuery } from '../../protocol/cluster/index-status.ts'
 import { describeThrown } from '../../protocol/command-outcome.ts'
 import type { QueryOutcome } from '../../protocol/index-messages.ts'
-import { DamagedCopy, type IndexRuntime } from './calls.ts'
-import { discardCopies, emptyTrialRoot } from './directory.ts'
+import { DamagedCopy } from './calls.ts'
+import { DamageCheck, type DamageCheckComponents } from './damage-check.ts'
+import { discardCopies } from './directory.ts'
 import { type Feed, type FeedComponents, IndexCrash } from './feed.ts'
 import { IndexRun, type IndexRunComponents, type RunEnd } from './index-run.ts'
 import { indexFailure, type Query } from './query-queue.ts'
 
 export interface IndexRunnerComponents
-  extends Pick<IndexRunComponents, 'name' | 'environment' | 'host' | 'reader' | 'shapeOf' | 'hasCaughtUp'> {
-  /** The directory of the index, if there is one. */
-  readonly root: string | undefined
-  readonly launch: (root: string | undefined) => IndexRuntime
-}
+  extends Pick<IndexRunComponents, 'name' | 'environment' | 'host' | 'reader' | 'shapeOf' | 'hasCaughtUp'>,
+    Pick<DamageCheckComponents, 'root' | 'launch'> {}
 
 /** Why the index gives no answers. */
 interface Problem {
@@ -35,8 +30,6 @@ interface Problem {
 const STUCK_MS = 10_000
 /** The first restart is immediate. A run that catches up and lasts `resetMs` ends a series of crashes. */
 const RESTART = Object.freeze({ startMs: 1000, maxMs: 8000, resetMs: 10_000 })
-/** The copy is suspected after this many failures in a row that no key is to blame for. */
-const FAILURES_MAX = 3
 
 export class IndexRunner {
   readonly counters: FeedComponents['counters'] = {
@@ -50,6 +43,7 @@ export class IndexRunner {
   }
   readonly #components: IndexRunnerComponents
   readonly #lines: LogThrottle
+  readonly #damage: DamageCheck
   /** The current run, or the last one during a pause. */
   #run: IndexRun | undefined
   /** Set while the index cannot be opened, or keeps crashing. */
@@ -63,6 +57,7 @@ export class IndexRunner {
   constructor(components: IndexRunnerComponents) {
     this.#components = components
     this.#lines = new LogThrottle(components.environment)
+    this.#damage = new DamageCheck({ ...components, clock: components.environment.clock })
   }
 
   get feed(): Feed | undefined {
@@ -77,14 +72,18 @@ export class IndexRunner {
     return this.#problem?.message
   }
 
-  /** True if the code has caught up on this node, now or before the node's start. */
+  /** True if the code has caught up on this node, now or before the node's start. A declared index has no code. */
   get isProven(): boolean {
-    return this.#run?.isProven === true
+    return this.#isDeclared || this.#run?.isProven === true
   }
 
   /** True if waiting for the index is of no use. */
   get isTroubled(): boolean {
     return this.#problem !== undefined || (this.#run?.busyMs ?? 0) >= STUCK_MS
+  }
+
+  get #isDeclared(): boolean {
+    return this.#components.shapeOf !== undefined
   }
 
   get #problem(): Problem | undefined {
@@ -163,41 +162,30 @@ export class IndexRunner {
     if (problem === undefined) return {}
     const { message, keys } = problem
     // The keys of a declared index may be another tenant's.
-    const isNamed = keys !== undefined && this.#components.shapeOf === undefined
+    const isNamed = keys !== undefined && !this.#isDeclared
     return { failure: indexFailure([...floors.keys()], isNamed ? `${message}, at the key ${keys}` : message) }
   }
 
   async #supervise(ending: AbortSignal): Promise<void> {
-    const { environment, name, host } = this.#components
+    const { environment, name } = this.#components
     const { clock } = environment
-    let [crashes, blameless] = [0, 0]
-    /** `replaced` lasts until the series ends, because a second rebuild would do no better. */
-    let copy: 'trusted' | 'doubted' | 'replaced' = 'trusted'
     let end: RunEnd | undefined
-    while (!ending.aborted && !this.#isStopped) {
+    for (let crashes = 0; !ending.aborted && !this.#isStopped; crashes++) {
       const startedAt = clock.now()
       end = await this.#nextRun().run(ending, end?.error instanceof IndexCrash)
       if (ending.aborted) break
       const { error, phase, hasCaughtUp } = end
       // A query that kills the process must not keep the index from serving others.
-      if (phase === 'query' || (hasCaughtUp && clock.now() - startedAt >= RESTART.resetMs))
-        [crashes, blameless, copy] = [0, 0, 'trusted']
+      if (phase === 'query' || (hasCaughtUp && clock.now() - startedAt >= RESTART.resetMs)) crashes = 0
       const { message: reason } = describeThrown(error)
       const keys = error instanceof IndexCrash ? error.keys : undefined
       const what = phase === 'open' ? 'cannot be opened' : 'has crashed'
       this.#lines.write('error', { index: name, reason, keys }, `the index '${name}' ${what}; opening it again`)
-      blameless = keys === undefined && phase !== 'query' ? blameless + 1 : 0
-      if (error instanceof DamagedCopy || (copy === 'doubted' && blameless > FAILURES_MAX)) {
-        this.#replaceCopy()
-        copy = 'replaced'
-      } else {
-        if (phase === 'open' || crashes > 0) this.#crash = { message: `it ${what}: ${reason}`, keys }
-        const isSuspected: boolean = copy !== 'replaced' && blameless >= FAILURES_MAX && host.space.admitsDerived(1)
-        if (isSuspected) copy = (await this.#opensWhenEmpty(ending)) ? 'doubted' : 'trusted'
-      }
-      const isRetriedAtOnce = crashes === 0 || copy === 'doubted'
-      if (!isRetriedAtOnce) await delay(clock, backoff(crashes - 1, RESTART.startMs, RESTART.maxMs, 1), ending)
-      crashes++
+      if (phase === 'open' || crashes > 0) this.#crash = { message: `it ${what}: ${reason}`, keys }
+      const isBlameless = keys === undefined && phase !== 'query'
+      if (error instanceof DamagedCopy || (isBlameless && (await this.#damage.isDamaged(ending)))) this.#replaceCopy()
+      if (crashes > 0 && !this.#damage.isInDoubt)
+        await delay(clock, backoff(crashes - 1, RESTART.startMs, RESTART.maxMs, 1), ending)
       this.counters.restarts++
     }
   }
@@ -209,8 +197,10 @@ export class IndexRunner {
       lines: this.#lines,
       counters: this.counters,
       launch: () => launch(root),
-      progressed: ({ isWorking }) => {
-        if (isWorking) this.#crash = undefined
+      damage: this.#damage,
+      progressed: feed => {
+        if (feed.isWorking) this.#crash = undefined
+        if (!feed.isCatchingUp) this.#damage.caughtUp()
       },
       unanswered: query => this.#unanswered(query)
     })
@@ -221,29 +211,10 @@ export class IndexRunner {
     const { environment, name } = this.#components
     try {
       this.#discardFiles()
+      this.#crash = undefined
       environment.log.warn({ index: name }, `the files of the index '${name}' are damaged; building it again`)
     } catch (error) {
       this.#lines.write('error', { index: name, error }, `the damaged files of the index '${name}' cannot be removed`)
     }
-  }
-
-  /** Opens the store in an empty directory, and closes it again. */
-  async #opensWhenEmpty(ending: AbortSignal): Promise<boolean> {
-    const { environment, launch, root } = this.#components
-    if (root === undefined) return false
-    let runtime: IndexRuntime | undefined
-    const trying = async (): Promise<boolean> => {
-      const { calls } = (runtime = launch(emptyTrialRoot(root)))
-      await calls.load()
-      await calls.open().finally(() => calls.close())
-      return true
-    }
-    const over = new AbortController()
-    const givingUp = delay(environment.clock, STUCK_MS, AbortSignal.any([ending, over.signal])).then(() => false)
-    // The failure is the result. The runs log its cause.
-    const hasOpened = await Promise.race([trying().catch(() => false), givingUp])
-    over.abort()
-    await runtime?.end()
-    return hasOpened
   }
 }

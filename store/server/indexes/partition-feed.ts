@@ -101,6 +101,10 @@ export class PartitionFeed {
     return this.#position.next !== null ? 'building' : this.#hasCaughtUp ? 'current' : 'resuming'
   }
 
+  get position(): Position {
+    return this.#position
+  }
+
   /** The number of committed entries that a checked partition has yet to read. */
   get lag(): number {
     return (this.#reader?.data.commit ?? this.#position.seq) - this.#position.seq

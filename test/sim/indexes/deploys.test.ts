@@ -147,3 +147,36 @@ test.each([
     expect(existsSync(join(own, 'witness'))).toBe(isKept)
   })
 })
+
+test.each([
+  ['is built again if its file is damaged', 'file', false],
+  ['is kept while a service that it needs is down', 'service', true],
+  ['is kept if a key conflicts with its rows', 'key', true]
+] as const)('a copy whose apply throws %s', async (_, fault, isKept) => {
+  const world = createTestWorld(1)
+  let [own, isFaulty] = ['', false]
+  function open({ directory }: { directory: string }): IndexStore {
+    own ||= directory
+    function apply(updates: readonly IndexUpdate[]): void {
+      const isOld = existsSync(join(directory, 'witness'))
+      const hasKeys = updates.some(({ changes }) => changes.length > 0)
+      if (isFaulty && { file: isOld, service: true, key: isOld && hasKeys }[fault]) throw new Error('cannot apply')
+    }
+    return { apply, drop() {}, query: () => 1 }
+  }
+  await world.run(async () => {
+    const node = await world.startNode(
+      'a',
+      { replicas: 1, partitions: 4 },
+      { indexes: { search: { prefix: '', open } } }
+    )
+    const db = await world.connect()
+    await db.query('search')
+    writeFileSync(join(own, 'witness'), '')
+    isFaulty = true
+    for (let key = 0; key < 20; key++) await db.put(`key ${key}`, 'value')
+    await world.sleep(60_000)
+    expect(node.status().indexes![0]).toMatchObject({ state: isKept ? 'failed' : 'current', restarts: isKept ? 0 : 1 })
+    expect(existsSync(join(own, 'witness'))).toBe(isKept)
+  })
+})

@@ -180,8 +180,8 @@ export const INDEX_MUTANTS: readonly Mutant[] = [
   mutant(
     'an outage leaves the partitions apart',
     at('I5', 'server/indexes/feed', SCHEDULING),
-    'this.#gather([failed], 1)))) this.#afterOutage()',
-    'this.#gather([failed], 1)))) this.#afterSuccess()'
+    'this.#gather([failed], 1))) this.#afterOutage()',
+    'this.#gather([failed], 1))) this.#afterSuccess()'
   ),
   mutant(
     'a suspect copy is trusted',
@@ -209,7 +209,7 @@ export const INDEX_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'any failure discards the copy',
-    at('I6', 'server/indexes/index-runner', DEPLOYS),
+    at('I6', 'server/indexes/damage-check', DEPLOYS),
     'trying().catch(() => false)',
     'trying().catch(() => true)'
   ),
