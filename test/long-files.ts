@@ -6,7 +6,7 @@
  */
 export const LONG_FILES = [
   'test/docs/{reference,runbook,samples}',
-  'test/sim/indexes/*',
+  'test/sim/indexes/**/*',
   'test/sim/membership/{bootstrap,centralized,confirm,ensemble,foreign-cluster,joins,loss,membership,metrics,outage}',
   'test/sim/membership/{partial-partitions,random-histories,relayed-joins,restart*,scarce-cpu,search,tree,two-of-three,update}',
   'test/sim/service/{cuts,flow-control,handover,idle,kept-states,large-states,member-service,ownership,service}',

@@ -9,7 +9,8 @@
  *     --duration MS   virtual time under faults, per seed (20000)
  *     --workers W     processes (one per core)
  *     --durability D  sync, or os: acknowledges before it syncs, and loses power (sync)
- *     --scenario S    store, transactions, both of those, queues, links, restarts, clocks, liveness, indexes, or all (all)
+ *     --scenario S    store, transactions, both of those, queues, links, restarts, clocks, liveness, indexes,
+ *                     declared, or all (all)
  *     --json          the result as one JSON line
  *
  * For `--scenario liveness`:
@@ -30,6 +31,7 @@ import type { Durability } from '../../store/server/replication/protocol/effects
 import { type Mark, MARKS } from '../../store/server/replication/protocol/marks.ts'
 import { MarkRecorder } from '../marks.ts'
 import { positiveInteger, positiveNumber, runProgram, UsageError } from '../program.ts'
+import { runDeclaredScenario } from './indexes/declared/scenario.ts'
 import { runIndexScenario } from './indexes/scenario.ts'
 import { runClockScenario } from './store/scenarios/clock-scenario.ts'
 import { GROUP_CUTS, LASTING_FAULTS } from './store/scenarios/lasting-faults.ts'
@@ -82,6 +84,7 @@ const SCENARIOS = {
   restarts: runRestartScenario,
   clocks: runClockScenario,
   indexes: runIndexScenario,
+  declared: (seed: number, durationMs: number) => runDeclaredScenario(seed, durationMs),
   liveness: (seed: number, durationMs: number, durability: Durability = 'sync', options?: LivenessOptions) =>
     runLivenessScenario(seed, { durationMs, durability, ...options })
 }

@@ -12,6 +12,7 @@ import { FITNESS_MUTANTS } from './fitness.ts'
 import { FORECAST_MUTANTS } from './forecasts.ts'
 import { GROUP_CUT_MUTANTS } from './group-cuts.ts'
 import { INDEX_TOOL_MUTANTS } from './index-tools.ts'
+import { DECLARED_CLUSTER_MUTANTS } from './declared-cluster.ts'
 import { DECLARED_STORE_MUTANTS } from './declared-store.ts'
 import { INDEX_MUTANTS } from './indexes.ts'
 import { JOIN_MUTANTS } from './join.ts'
@@ -73,6 +74,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...DOWNTIME_MUTANTS,
   ...INDEX_MUTANTS,
   ...DECLARED_STORE_MUTANTS,
+  ...DECLARED_CLUSTER_MUTANTS,
   ...INDEX_TOOL_MUTANTS,
   ...HOLD_MUTANTS,
   ...IDLE_MUTANTS,

@@ -109,6 +109,8 @@ export class IndexModel {
       const field = text.replace(/^-/, '')
       const sign = compareScalars(this.#values(a, field)[0]!, this.#values(b, field)[0]!)
       if (sign !== 0) return field === text ? sign : -sign
+      // Two values of one key have the same place if only later fields differ.
+      if (field === '$key') break
     }
     return 0
   }

@@ -225,7 +225,8 @@ export class StoreOracle {
         `invariant 20: promised ${ballotText(sent)} in generation ${group.generation}, and now only ${ballotText(replica.promised)}`
       )
     }
-    if (copy === undefined) return
+    // A store that was away during a restore keeps the discarded history until it has received the new one.
+    if (copy === undefined || copy.commit < memory.restoreBase) return
     const from = Math.max(memory.compared.get(copy) ?? 0, copy.log.compactedIndex)
     if (from >= copy.commit) return
     // A snapshot's dedup records are not in memory, and may still be in flight to the disk.
@@ -280,6 +281,7 @@ export class StoreOracle {
     memory.chain[group.generation] = group
     if ((group.forced ?? 0) > memory.forced && this.#isRestoreStart(group)) {
       memory.forced = group.forced!
+      memory.restoreBase = group.base
       for (const [seq] of memory.history.inOrder()) memory.history.forget(seq)
       memory.history.recount()
       return
@@ -392,6 +394,7 @@ export class StoreOracle {
   checkData(partition: number, store: StoreId): void {
     const state = this.#disks.state(partition, store)
     if (state?.dataId === undefined || this.#wasEndedByRestore(this.#memory(partition), state.group)) return
+    if (state.applied < this.#memory(partition).restoreBase) return
     const sorted = (map: Map<string, string>): string => JSON.stringify([...map].sort())
     if (
       sorted(this.#disks.data(partition, store, state.dataId)) ===

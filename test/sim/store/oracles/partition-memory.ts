@@ -11,6 +11,8 @@ export class PartitionMemory {
   readonly history = new CommittedHistory()
   /** The epoch of the last force. */
   forced = 0
+  /** The first log index of the history that the latest restore has started. */
+  restoreBase = 0
   /** By generation. */
   readonly chain: Group[] = []
   /** The groups already checked. A replica shows the same object after every event. */
