@@ -32,7 +32,7 @@ test.each([
   ['sim/soak.js', ['--seed', '1', '--minutes', '1'], /^--seed cannot be combined with .*--minutes\n$/u],
   ['sim/soak.js', ['--durability', 'none'], /^--durability must be sync or os, not 'none'\n$/u],
   ['sim/soak.js', ['--sedes', '3'], /^Unknown option '--sedes'.*\n$/u],
-  ['sim/mutants/main.js', ['--limit=-1'], /^--limit must be a positive integer, not '-1'\n$/u],
+  ['sim/mutants/main.js', ['--workers=-1'], /^--workers must be a positive integer, not '-1'\n$/u],
   ['sim/mutants/main.js', ['--workers', '1.5'], /^--workers must be a positive integer, not '1.5'\n$/u],
   ['bench/main.js', ['formation', '--n', 'many'], /^--n must be a positive integer, not 'many'\n$/u],
   ['bench/main.js', ['failover', '--only', 'nothing'], /^--only must be one of kill, vanish, .*, not nothing\n$/u],

@@ -4,8 +4,9 @@ import { mutantsOf } from '../../sim/mutants/mutant.ts'
 import { writeMutated } from '../../sim/mutants/sandbox.ts'
 
 const edit = mutantsOf('unguarded')
-const GUARD = { rule: 'S39', file: 'store/server/storage/leveldb/snapshot-guard.ts' }
-const PINS = { rule: 'S39', file: 'store/server/storage/reads/pins.ts' }
+const S39 = { rule: 'S39', test: 'test/process/model/model-unguarded.test.ts' }
+const GUARD = { ...S39, file: 'store/server/storage/leveldb/snapshot-guard.ts' }
+const PINS = { ...S39, file: 'store/server/storage/reads/pins.ts' }
 
 /** A pin still reads from the undo log. Its engine snapshot is never read: being open is enough to do harm. */
 export const UNGUARDED = Object.freeze([

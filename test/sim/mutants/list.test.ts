@@ -1,6 +1,8 @@
 /** Mutants quote the source. These tests report a stale mutant at once, not in the middle of `npm run mutants`. */
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
+import { posix } from 'node:path'
 import { expect, test } from 'vitest'
+import { EXTENDED_FILES } from '../../long-files.ts'
 import { paths, read } from '../../unit/repository.ts'
 import { MUTANTS } from './list.ts'
 import { applyMutant } from './mutant.ts'
@@ -9,8 +11,10 @@ test('each mutant matches its file in exactly one place', () => {
   for (const mutant of MUTANTS) expect.soft(() => applyMutant(mutant, readFileSync(mutant.file, 'utf8'))).not.toThrow()
 })
 
-test('the test files that mutants name exist', () => {
-  expect(MUTANTS.filter(mutant => mutant.test !== undefined && !existsSync(mutant.test))).toEqual([])
+test('each mutant names a test file that CI runs', () => {
+  const isExtended = (file: string): boolean => EXTENDED_FILES.some(pattern => posix.matchesGlob(file, pattern))
+  const inCi = new Set(paths.filter(path => /^test\/.*\.test\.ts$/.test(path) && !isExtended(path)))
+  expect(MUTANTS.filter(mutant => !inCi.has(mutant.test))).toEqual([])
 })
 
 test('every numbered rule of the manual has a mutant, and every numbered rule of a mutant is in the manual', () => {

@@ -1,9 +1,8 @@
 /**
- * `npm run mutants`: applies each mutant in turn and checks that a test or a simulator seed catches it.
+ * `npm run mutants`: applies each mutant in turn and checks that a test that CI runs catches it.
  *
  *     --only TEXT    mutants whose name, file or test contains this text, or that break this rule, such as M15
  *     --since REF    mutants of the files that differ from this git commit in more than their imports
- *     --limit N      seeds to try for a mutant that names no test (60)
  *     --workers W    test files run in parallel (one per core)
  *
  * Prints one line per mutant, with its verdict (verdicts.ts). A mutant that survives shows that its rule is not tested:
@@ -30,23 +29,21 @@ function filesChangedSince(commit: string): Set<string> {
 async function main(): Promise<number> {
   const { values } = parseArgs({
     options: {
-      limit: { type: 'string', default: '60' },
       only: { type: 'string', default: '' },
       since: { type: 'string' },
       workers: { type: 'string', default: String(availableParallelism()) }
     }
   })
   const { only, since } = values
-  const seedsMax = positiveInteger('limit', values.limit)
   const workers = positiveInteger('workers', values.workers)
   const named = MUTANTS.filter(
-    ({ name, file, test, rule }) => rule === only || [name, file, test].some(text => text?.includes(only))
+    ({ name, file, test, rule }) => rule === only || [name, file, test].some(text => text.includes(only))
   )
   if (named.length === 0)
     throw new UsageError(`--only: no mutant has '${only}' in its name, file or test, or as its rule`)
   const changed = since === undefined ? undefined : filesChangedSince(since)
   const chosen = named.filter(({ file }) => changed?.has(file) ?? true)
-  const queue = [...new Set(chosen.map(({ test }) => test ?? seedsMax))]
+  const queue = [...new Set(chosen.map(({ test }) => test))]
 
   const counts = new Map(VERDICTS.map(verdict => [verdict, 0]))
   const base = mkdtempSync(join(tmpdir(), 'coterie-mutants-'))
@@ -59,9 +56,9 @@ async function main(): Promise<number> {
   const work = async (worker: number): Promise<void> => {
     const sandbox = new Sandbox(join(base, String(worker)))
     sandboxes.push(sandbox)
-    for (let tests; (tests = queue.shift()) !== undefined;) {
-      const mutants = chosen.filter(({ test = seedsMax }) => test === tests)
-      for await (const { mutant, verdict, reason } of judge(mutants, sandbox.run.bind(sandbox, tests))) {
+    for (let file; (file = queue.shift()) !== undefined;) {
+      const mutants = chosen.filter(({ test }) => test === file)
+      for await (const { mutant, verdict, reason } of judge(mutants, sandbox.run.bind(sandbox, file))) {
         counts.set(verdict, counts.get(verdict)! + 1)
         process.stdout.write(`${mutant.rule.padEnd(4)} ${mutant.name}, ${verdict}${reason ? ` (${reason})` : ''}\n`)
       }

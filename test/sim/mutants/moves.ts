@@ -31,7 +31,7 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
   mutant('chunks chase inserts', { ...PROGRESS, file: SENDER }, 'seqMax: this.#startMax,', ''),
   mutant(
     'chunks leave out what was written while the transfer waited',
-    { rule: 'S6', file: SENDER },
+    { rule: 'S6', file: SENDER, test: 'test/unit/store/server/replication/transfer/handover.test.ts' },
     'Math.max(this.#startMax, applied)',
     'this.#startMax + 0'
   ),

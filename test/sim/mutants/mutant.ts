@@ -13,8 +13,8 @@ export interface Mutant {
   /** Code that occurs exactly once in the file. Whitespace is ignored, so reformatting does not break a mutant. */
   readonly find: string
   readonly replace: string
-  /** The test file that must fail. @default the store's simulation scenario, seed by seed */
-  readonly test?: string
+  /** The test file that must fail. CI must run it, and its extended tests do not count. */
+  readonly test: string
 }
 
 /** Returns a function that defines mutants whose names start with `topic`. */

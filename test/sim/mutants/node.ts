@@ -15,7 +15,8 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     rule: 'S10',
     file: 'store/protocol/client-codec.ts',
     find: 'put.ifVersion ?? ',
-    replace: ''
+    replace: '',
+    test: 'test/unit/store/protocol/client-codec.test.ts'
   },
   {
     name: "a forced recovery ignores the partition's latest era",

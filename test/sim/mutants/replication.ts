@@ -7,7 +7,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     rule: 'S2',
     file: 'store/server/replication/leader/followers.ts',
     find: 'return atMajority(this.#term.group.members, this.matchIndex)',
-    replace: 'return Math.max(...this.#term.group.members.map(this.matchIndex))'
+    replace: 'return Math.max(...this.#term.group.members.map(this.matchIndex))',
+    test: 'test/unit/store/server/replication/replication.test.ts'
   },
   {
     name: 'a leader considers only its own disk',
@@ -30,56 +31,64 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     rule: 'S2',
     file: 'store/server/replication/follower.ts',
     find: 'disk.log(writes, acknowledge)',
-    replace: '{ disk.log(writes, () => {}); acknowledge() }'
+    replace: '{ disk.log(writes, () => {}); acknowledge() }',
+    test: 'test/unit/store/server/replication/replication.test.ts'
   },
   {
     name: 'the leader responds before the commit',
     rule: 'S2',
     file: 'store/server/replication/leader/writes.ts',
     find: 'if (seq <= data.commit) { this.#respondFromMemory(',
-    replace: 'if (seq > 0) { this.#respondFromMemory('
+    replace: 'if (seq > 0) { this.#respondFromMemory(',
+    test: 'test/unit/store/server/replication/replication.test.ts'
   },
   {
     name: 'a full transfer goes live before it is complete',
     rule: 'S2',
     file: 'store/server/replication/transfer/receiver.ts',
     find: 'if (!isComplete) return',
-    replace: ''
+    replace: '',
+    test: 'test/unit/store/server/replication/transfer/handover.test.ts'
   },
   {
     name: 'appends of a deposed leader are accepted',
     rule: 'S4',
     file: 'store/server/replication/follower.ts',
     find: 'if (compareBallots(ballot, state.promised) < 0) {\nthis.#reject(from)\nreturn\n}\nthis.#callbacks.observeBallot(now, ballot)\nconst raised = compareBallots(ballot, state.promised) > 0',
-    replace: 'const raised = compareBallots(ballot, state.promised) > 0'
+    replace: 'const raised = compareBallots(ballot, state.promised) > 0',
+    test: 'test/unit/store/server/replication/leader/leader.test.ts'
   },
   {
     name: 'a returning member gets no append before the next write',
     rule: 'S2',
     file: 'store/server/replication/leader/leader.ts',
     find: 'if (!this.#isElecting) this.members.viewChanged(now)',
-    replace: ''
+    replace: '',
+    test: 'test/unit/store/server/replication/transfer/returning.test.ts'
   },
   {
     name: 'a promise is sent before it is durable',
     rule: 'S4',
     file: 'store/server/replication/follower.ts',
     find: 'this.#disk.persist([], () => {\n// If an append',
-    replace: 'this.#disk.persist([], () => {}); [() => {}].forEach(() => {\n// If an append'
+    replace: 'this.#disk.persist([], () => {}); [() => {}].forEach(() => {\n// If an append',
+    test: 'test/unit/store/server/replication/leader/leader.test.ts'
   },
   {
     name: 'a restart forgets the promise, and starts ballots again',
     rule: 'S4',
     file: 'store/server/replication/state/replica-state.ts',
     find: 'this.#promised = this.#highestBallot = state.promised',
-    replace: ''
+    replace: '',
+    test: 'test/unit/store/server/replication/leader/leader.test.ts'
   },
   {
     name: 'a candidate leads with its own promise alone',
     rule: 'S3',
     file: 'store/protocol/cluster/promise-quorum.ts',
     find: 'all === members || (all >= majority && complete > members - majority)',
-    replace: 'all >= 1'
+    replace: 'all >= 1',
+    test: 'test/unit/store/server/replication/leader/leader.test.ts'
   },
   {
     name: 'the longest history is adopted, whatever its ballot',
@@ -94,28 +103,32 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     rule: 'S3',
     file: 'store/server/replication/leader/candidacy.ts',
     find: 'if (order > 0) {\nbest = member\nmost = promise\n}',
-    replace: ''
+    replace: '',
+    test: 'test/unit/store/server/replication/leader/leader.test.ts'
   },
   {
     name: 'an append need not match the preceding position',
     rule: 'S3',
     file: 'store/server/replication/follower.ts',
     find: '(prev.seq <= data.log.last && compareBallots(state.ballotAt(prev.seq)!, prev.ballot) === 0)',
-    replace: 'prev.seq <= data.log.last'
+    replace: 'prev.seq <= data.log.last',
+    test: 'test/unit/store/server/replication/leader/leader.test.ts'
   },
   {
     name: 'a conflicting entry is kept',
     rule: 'S3',
     file: 'store/server/replication/follower.ts',
     find: 'if (compareBallots(data.log.entry(entry.seq)!.ballot, entry.ballot) === 0) continue',
-    replace: 'continue'
+    replace: 'continue',
+    test: 'test/unit/store/server/replication/leader/leader.test.ts'
   },
   {
     name: 'entries follow an adopted stop sign',
     rule: 'S3',
     file: 'store/server/replication/leader/leader.ts',
     find: "const stops = final?.kind === 'stop' && final.next.generation > group.generation",
-    replace: 'const stops = false'
+    replace: 'const stops = false',
+    test: 'test/unit/store/server/replication/transfer/handover.test.ts'
   },
   {
     name: 'a stop sign does not wait for the next group',
@@ -130,7 +143,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     rule: 'S5',
     file: 'store/server/replication/transfer/receiver.ts',
     find: 'this.#out.send(to, this.#withPace(to, message, data !== undefined, nextChunkAt))\n})',
-    replace: '})\nthis.#out.send(to, message)\n'
+    replace: '})\nthis.#out.send(to, message)\n',
+    test: 'test/unit/store/server/replication/transfer/handover.test.ts'
   },
   {
     name: 'a store accepts any log as the base of a generation',
@@ -145,28 +159,32 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     rule: 'S5',
     file: 'store/server/replication/transfer/replica-release.ts',
     find: '!this.#handover.wants(holder) && this.#handover.allHaveBase()',
-    replace: '!this.#handover.wants(holder)'
+    replace: '!this.#handover.wants(holder)',
+    test: 'test/unit/store/server/replication/transfer/handover.test.ts'
   },
   {
     name: 'an old value from a full transfer overwrites a newer catch-up value',
     rule: 'S6',
     file: 'store/server/replication/transfer/receiver.ts',
     find: 'withoutOutdated(message.items, partial.newest)',
-    replace: 'message.items'
+    replace: 'message.items',
+    test: 'test/unit/store/server/replication/transfer/handover.test.ts'
   },
   {
     name: 'a deletion in catch-up entries is ignored',
     rule: 'S6',
     file: 'store/server/replication/transfer/receiver.ts',
     find: "value: operation.kind === 'put' ? operation.value : null, seq: entry.seq,",
-    replace: "value: operation.kind === 'put' ? operation.value : operation.key, seq: entry.seq,"
+    replace: "value: operation.kind === 'put' ? operation.value : operation.key, seq: entry.seq,",
+    test: 'test/unit/store/server/replication/transfer/handover.test.ts'
   },
   {
     name: 'a delta omits deletions',
     rule: 'S6',
     file: 'store/server/log/delta.ts',
     find: 'if (value === null) removed.push(key)',
-    replace: 'if (value === null) continue'
+    replace: 'if (value === null) continue',
+    test: 'test/unit/store/server/replication/transfer/delta.test.ts'
   },
   {
     name: 'a delta ignores entries committed while its values were read',
@@ -181,7 +199,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     rule: 'S9',
     file: 'store/server/replication/leader/writes.ts',
     find: 'if (logged !== undefined) {\nthis.respondOnCommit(logged, request)\nreturn\n}',
-    replace: ''
+    replace: '',
+    test: 'test/unit/store/server/replication/replication.test.ts'
   },
   {
     name: 'keys-only entries from a delta do not deduplicate retries',
@@ -196,14 +215,16 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     rule: 'S2',
     file: 'store/server/peers/packets.ts',
     find: 'this.#header(partition, APPENDED,',
-    replace: 'this.#header(partition ^ 1, APPENDED,'
+    replace: 'this.#header(partition ^ 1, APPENDED,',
+    test: 'test/unit/store/server/peers/packets.test.ts'
   },
   {
     name: 'a packed commit index runs ahead',
     rule: 'S2',
     file: 'store/server/peers/packets.ts',
     find: 'message.commit, message.settled)',
-    replace: 'message.commit + 1, message.settled)'
+    replace: 'message.commit + 1, message.settled)',
+    test: 'test/unit/store/server/peers/packets.test.ts'
   },
   {
     name: 'a number column is one value short',
@@ -306,7 +327,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     rule: 'S10',
     file: 'store/server/replication/leader/guards/conditions.ts',
     find: 'const uncommitted = this.#uncommitted.get(keyText(key))',
-    replace: 'const uncommitted = [...this.#uncommitted.values()].find(() => false)'
+    replace: 'const uncommitted = [...this.#uncommitted.values()].find(() => false)',
+    test: 'test/unit/store/server/replication/leader/guards/conditions.test.ts'
   },
   {
     name: 'a condition ignores entries logged during the disk read',
@@ -322,14 +344,16 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/leader/writes.ts',
     find: 'const failed = this.#conditions.failed(operations)\n',
     replace:
-      "const failed = this.#conditions.failed(operations)\nif (failed !== undefined) { this.#out.respond(ticket, { kind: 'error', code: 'CONDITION_FAILED', message: '', definite: true, epoch: 0, failed }); return }\n"
+      "const failed = this.#conditions.failed(operations)\nif (failed !== undefined) { this.#out.respond(ticket, { kind: 'error', code: 'CONDITION_FAILED', message: '', definite: true, epoch: 0, failed }); return }\n",
+    test: 'test/unit/store/server/replication/leader/guards/conditions.test.ts'
   },
   {
     name: 'a keys-only entry forgets its failed condition',
     rule: 'S9',
     file: 'store/server/log/entries.ts',
     find: 'body: { ...body, operations: null,',
-    replace: "body: { kind: 'write', id: body.id, operations: null,"
+    replace: "body: { kind: 'write', id: body.id, operations: null,",
+    test: 'test/unit/store/server/replication/leader/guards/conditions.test.ts'
   },
   {
     name: 'a write whose entry was evicted is logged again',
@@ -424,7 +448,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     rule: 'S9',
     file: 'store/server/replication/leader/writes.ts',
     find: 'data.log.mayHaveCompacted(id)',
-    replace: 'id.base < 0'
+    replace: 'id.base < 0',
+    test: 'test/unit/store/server/replication/replication.test.ts'
   },
   {
     name: 'reads are not confirmed',
@@ -439,49 +464,56 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     rule: 'S10',
     file: 'store/server/replication/leader/reads.ts',
     find: 'const pending = data.unappliedChange(key)',
-    replace: 'const pending = [data.unappliedChange(key)].find(() => false)'
+    replace: 'const pending = [data.unappliedChange(key)].find(() => false)',
+    test: 'test/unit/store/server/replication/replication.test.ts'
   },
   {
     name: 'reads need no lease',
     rule: 'S7',
     file: 'store/server/replication/leader/guards/read-lease.ts',
     find: 'let missing = majorityOf(group.members.length) - 1',
-    replace: 'let missing = 0'
+    replace: 'let missing = 0',
+    test: 'test/unit/store/server/replication/state/leases.test.ts'
   },
   {
     name: 'a new leader does not wait for leases',
     rule: 'S7',
     file: 'store/server/replication/leader/leader.ts',
     find: ' && !this.lease.waits(now)',
-    replace: ''
+    replace: '',
+    test: 'test/unit/store/server/replication/state/leases.test.ts'
   },
   {
     name: 'a session read ignores its minimum index',
     rule: 'S10',
     file: 'store/server/replication/follower-reads.ts',
     find: ' || data.commit < request.after',
-    replace: ''
+    replace: '',
+    test: 'test/unit/store/server/replication/follower-reads.test.ts'
   },
   {
     name: 'expiry removes a key that has been rewritten',
     rule: 'S10',
     file: 'store/server/replication/leader/guards/conditions.ts',
     find: 'then(operations.filter(({ key, ifVersion }) => this.#version(key) === ifVersion))',
-    replace: 'then(operations)'
+    replace: 'then(operations)',
+    test: 'test/unit/store/server/replication/leader/guards/expiry.test.ts'
   },
   {
     name: 'a new leader takes partition time from its own clock',
     rule: 'S10',
     file: 'store/server/replication/leader/guards/partition-clock.ts',
     find: 'this.#base = Math.max(1, this.#logged)',
-    replace: 'this.#base = Math.floor(now) + 1'
+    replace: 'this.#base = Math.floor(now) + 1',
+    test: 'test/unit/store/server/replication/leader/guards/expiry.test.ts'
   },
   {
     name: 'the expiry index is searched before entries are applied',
     rule: 'S10',
     file: 'store/server/replication/leader/guards/expiry.ts',
     find: ' && data.applied >= this.#search.seq',
-    replace: ''
+    replace: '',
+    test: 'test/unit/store/server/replication/leader/guards/expiry.test.ts'
   },
   {
     name: 'a put keeps a TTL that has run out',
@@ -504,7 +536,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     rule: 'S10',
     file: 'store/server/replication/leader/guards/expiry.ts',
     find: 'Math.min(search.time, next - 1)',
-    replace: 'search.time + 1000'
+    replace: 'search.time + 1000',
+    test: 'test/unit/store/server/replication/leader/guards/expiry.test.ts'
   },
   {
     name: 'a full transfer gives all values its start index as their version',
@@ -512,7 +545,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/transfer/receiver.ts',
     find: 'withoutOutdated(message.items, partial.newest)',
     replace:
-      'packItems(unpackItems(withoutOutdated(message.items, partial.newest)).map(item => ({ ...item, seq: partial.start })))'
+      'packItems(unpackItems(withoutOutdated(message.items, partial.newest)).map(item => ({ ...item, seq: partial.start })))',
+    test: 'test/unit/store/server/replication/transfer/handover.test.ts'
   },
   {
     name: 'a delta gives all values its last index as their version',
@@ -527,7 +561,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     rule: 'S6',
     file: 'store/server/replication/state/disk.ts',
     find: "for (const number of unused) out.push({ kind: 'deleteData', dataId: number })",
-    replace: 'if (unused.length < 0) then()'
+    replace: 'if (unused.length < 0) then()',
+    test: 'test/unit/store/server/replication/transfer/partial-transfers.test.ts'
   },
   {
     name: 'a delta omits expiry times',
@@ -959,7 +994,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     rule: 'S10',
     file: 'store/server/replication/leader/writes.ts',
     find: 'this.#conditions.failed(reads) ??',
-    replace: ''
+    replace: '',
+    test: 'test/unit/store/server/commands/commands.test.ts'
   },
   {
     name: 'a command is logged in a later term than its reads',

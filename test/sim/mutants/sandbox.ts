@@ -3,7 +3,7 @@
  *
  * Owns its directory and the child processes that it starts.
  */
-import { fork, spawn } from 'node:child_process'
+import { spawn } from 'node:child_process'
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import ts from 'typescript'
@@ -12,8 +12,6 @@ import { buildSeparateModules } from '../../separate-modules.ts'
 import { applyMutant, type Mutant } from './mutant.ts'
 import type { Outcome } from './verdicts.ts'
 
-/** Virtual time for which each seed runs. */
-const DURATION_MS = 20_000
 /** Simulated clusters allocate quickly and keep little, so a larger young generation saves garbage collections. */
 const HEAP = '--max-semi-space-size=64'
 
@@ -27,7 +25,7 @@ const COMPILER_OPTIONS: ts.CompilerOptions = {
 
 const clock = createSystemClock()
 
-/** The test or seed that failed, and its error. */
+/** The test file that failed, and its error. */
 interface Failure {
   readonly by: string
   readonly error: string
@@ -58,8 +56,8 @@ export class Sandbox {
     buildSeparateModules(directory)
   }
 
-  /** Runs a test file, or up to this many seeds of the store's scenario, with a mutant applied or with none. */
-  async run(tests: string | number, mutant: Mutant | undefined, limitMs: number): Promise<Outcome> {
+  /** Runs the tests of a file that CI runs, with a mutant applied or with none. */
+  async run(test: string, mutant: Mutant | undefined, limitMs: number): Promise<Outcome> {
     const undo = mutant && writeMutated(this.#directory, mutant)
     const startedAt = clock.now()
     let isLate = false
@@ -68,7 +66,7 @@ export class Sandbox {
       this.abort()
     })
     try {
-      const failure = await (typeof tests === 'string' ? this.#runTest(tests) : this.#runSeeds(tests))
+      const failure = await this.#runTest(test)
       if (failure === undefined) return { kind: 'passed', ms: clock.now() - startedAt }
       const error = isLate ? `still running after ${Math.round(limitMs / 1000)} s` : failure.error
       return { kind: isLate ? 'timed out' : 'failed', by: failure.by, error }
@@ -88,7 +86,7 @@ export class Sandbox {
     return new Promise((resolve, reject) => {
       const args = ['node_modules/vitest/vitest.mjs', 'run', '--mode=built', '--maxWorkers=1', '--bail=1', test]
       // Extra certificates slow the start of every process.
-      const env = { ...process.env, MUTANTS: '1', NO_COLOR: '1', NODE_EXTRA_CA_CERTS: '' }
+      const env = { ...process.env, MUTANTS: '1', OMIT_EXTENDED: '1', NO_COLOR: '1', NODE_EXTRA_CA_CERTS: '' }
       const child = spawn(process.execPath, [...args, `--execArgv=${HEAP}`], {
         cwd: this.#directory,
         env,
@@ -104,28 +102,6 @@ export class Sandbox {
         const error = /^.*Error(?: \[\w+\])?: .*$/m.exec(output)?.[0] ?? `Vitest exited with code ${code}`
         resolve(code === 0 ? undefined : { by: test, error })
       })
-    })
-  }
-
-  #runSeeds(seedsMax: number): Promise<Failure | undefined> {
-    return new Promise((resolve, reject) => {
-      const soak = join(this.#directory, 'dist/test/sim/soak.js')
-      const child = fork(soak, ['--worker'], { execArgv: [HEAP], stdio: ['ignore', 'ignore', 'ignore', 'ipc'] })
-      this.#kill = () => void child.kill('SIGKILL')
-      let seed = 0
-      const finish = (error?: string): void => {
-        child.removeAllListeners()
-        child.kill('SIGKILL')
-        resolve(error === undefined ? undefined : { by: `seed ${seed}`, error })
-      }
-      const next = (): void => {
-        if (seed === seedsMax) finish()
-        else child.send({ seed: ++seed, durationMs: DURATION_MS })
-      }
-      child.on('message', ({ error }: { error?: string }) => (error === undefined ? next() : finish(error)))
-      child.on('exit', code => finish(`the process exited with code ${code}`))
-      child.on('error', reject)
-      next()
     })
   }
 }

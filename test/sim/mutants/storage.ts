@@ -87,7 +87,8 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     rule: 'S8',
     file: 'store/server/storage/wal/writer.ts',
     find: '      this.#stopped = true\nthis.#components.failed(error)\nreturn\n',
-    replace: '\n'
+    replace: '\n',
+    test: 'test/unit/store/server/storage/wal/writer.test.ts'
   },
   {
     name: 'storage: commits are not synced',
@@ -102,7 +103,8 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     rule: 'S8',
     file: 'store/server/partitions/disk/node-disk.ts',
     find: "effect.synced || this.#components.durability === 'sync'",
-    replace: 'effect.synced'
+    replace: 'effect.synced',
+    test: 'test/unit/store/server/partitions/disk/node-disk.test.ts'
   },
   {
     name: 'storage: old entries keep their values beyond the log budget',

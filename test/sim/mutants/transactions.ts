@@ -30,7 +30,7 @@ const TRIPS = 'test/sim/store/costs/transaction-trips.test.ts'
 const UNRELATED = 'test/sim/store/failures/unrelated-failure.test.ts'
 const SCANS = 'test/unit/store/server/partitions/reads/scan-server.test.ts'
 
-const MUTANTS: readonly Mutant[] = [
+const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
   {
     name: '1: a get ignores write locks',
     rule: 'X3',

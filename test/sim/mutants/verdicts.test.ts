@@ -7,7 +7,9 @@ const failed = (error: string): Outcome => ({ kind: 'failed', by: 'a.test.ts', e
 
 /** Judges one mutant per outcome. Returns the verdicts, and the time limit of each run of a mutant. */
 async function judged(control: Outcome, outcomes: readonly Outcome[]) {
-  const mutants = outcomes.map((_, index): Mutant => ({ name: `${index}`, rule: '', file: '', find: '', replace: '' }))
+  const mutants = outcomes.map(
+    (_, index): Mutant => ({ name: `${index}`, rule: '', file: '', find: '', replace: '', test: '' })
+  )
   const [verdicts, limitsMs] = [[] as string[], [] as number[]]
   const run = (mutant: Mutant | undefined, limitMs: number): Promise<Outcome> => {
     if (mutant !== undefined) limitsMs.push(limitMs)
@@ -22,7 +24,7 @@ test.each<[Outcome, string]>([
   [PASSED, 'SURVIVED'],
   [failed('ReferenceError: gone is not defined'), 'STALE'],
   [failed('Error: Test timed out in 300000ms.'), 'timed out'],
-  [{ kind: 'timed out', by: 'seed 3', error: 'still running' }, 'timed out']
+  [{ kind: 'timed out', by: 'a.test.ts', error: 'still running' }, 'timed out']
 ])('%o is judged as %s', async (outcome, verdict) => {
   expect((await judged(PASSED, [outcome])).verdicts).toEqual([verdict])
 })

@@ -1,12 +1,12 @@
 /**
- * Judges the mutants of one test file, or those of the seeds.
+ * Judges the mutants of one test file.
  *
  * A failure only says something about a mutant if the same run passes without it. So the control, a run of the
  * unmutated code in the same sandbox, comes first. Its duration also bounds the runs of the mutants.
  */
 import type { Mutant } from './mutant.ts'
 
-/** How a run of a test file, or of the seeds, ended. `by` names the file or the seed. */
+/** How a run of a test file ended. `by` names the file. */
 export type Outcome =
   | { readonly kind: 'passed'; readonly ms: number }
   | { readonly kind: 'failed' | 'timed out'; readonly by: string; readonly error: string }
@@ -46,7 +46,7 @@ function verdictOn(outcome: Outcome): Omit<Judgement, 'mutant'> {
   return { verdict: STALE.test(error) ? 'STALE' : 'caught', reason }
 }
 
-/** @param mutants all of which name the same test file, or none */
+/** @param mutants all of which name the same test file */
 export async function* judge(mutants: readonly Mutant[], run: Run): AsyncGenerator<Judgement> {
   const control = await run(undefined, CONTROL_MS_MAX)
   for (const mutant of mutants) {

@@ -56,12 +56,13 @@ export const WRITE_ORDER_MUTANTS: readonly Mutant[] = [
     'false ?',
     WAITS
   ),
-  mutant('a command overtakes a clear of its tag', CLIENT, '|| sameKey(tagOfRange(range) ?? null, routing)', ''),
+  mutant('a command overtakes a clear of its tag', CLIENT, '|| sameKey(tagOfRange(range) ?? null, routing)', '', TURNS),
   mutant(
     'clears with limits run side by side',
     CLIENT,
     'isLimited ? this.#clears.keys() : this.#limited',
-    '[] as Turn[]'
+    '[] as Turn[]',
+    TURNS
   ),
   mutant('a clear deletes the keys of later writes', CLEAR, 'this.#claimed.size === 0 ?', 'true ?', WAITS),
   mutant('a write overtakes a deletion in flight', CLEAR, 'await this.#sent.get(partition)?.write', 'void 0', TURNS),

@@ -252,6 +252,27 @@ describe('while an earlier write is pending', () => {
     expect(valuesOf(await fixture.take())).toEqual(['later'])
   })
 
+  const EMPTY_PAGE = { logIndexes: [10], count: 0, bytes: bytes(''), lengths: [], next: null }
+
+  test('a command waits for a clear within its tag', async () => {
+    const fixture = await withBase()
+    watch(fixture.client.clear({ prefix: '!level!{k}' }))
+    watch(fixture.client.run('any', null, { tag: 'k' }))
+    const sent = await fixture.take()
+    expect(kindsOf(sent)).toEqual(['scan'])
+    fixture.answer(sent[0]!, { kind: 'page', page: EMPTY_PAGE })
+    expect(kindsOf(await fixture.take())).toEqual(['run'])
+  })
+
+  test('a clear with a limit waits for an earlier clear of its range', async () => {
+    const fixture = await withBase()
+    for (const limit of [1, 2]) watch(fixture.client.clear({ prefix: '{k}', limit }))
+    const sent = await fixture.take()
+    expect(kindsOf(sent)).toEqual(['scan'])
+    fixture.answer(sent[0]!, { kind: 'page', page: EMPTY_PAGE })
+    expect(kindsOf(await fixture.take())).toEqual(['scan'])
+  })
+
   test("a key that is too long for the nodes' engine fails its own write, and not a clear", async () => {
     const cluster = new FakeCluster(['a', 'b', 'c'])
     cluster.state = { ...cluster.state, keyBytesMax: 1000 }

@@ -11,7 +11,7 @@ import { describe, expect } from 'vitest'
 import { unpackItems } from '../../../../../../store/server/log/item-block.ts'
 import type { GroupMessage } from '../../../../../../store/server/replication/protocol/messages.ts'
 import { expectMarks } from '../../../../../expect-marks.ts'
-import { ballot, id, type Matching, of, OPTIONS, type ReplicaNet } from '../replica-harness.ts'
+import { ballot, id, type Matching, of, OPTIONS, put, type ReplicaNet } from '../replica-harness.ts'
 import { createNet, formNet, test } from '../routes.ts'
 
 function fill(net: ReplicaNet, count: number, name = 'A'): void {
@@ -523,6 +523,37 @@ describe('receivers (S6)', () => {
     net.pass(300)
     expect(net.replica('D').data!.log.entry(7)).toBeDefined()
     expect(net.data('D')).toEqual(net.data('A'))
+  })
+
+  test('a late chunk does not undo the catch-up entries that have overtaken it', () => {
+    const net = formNet()
+    fill(net, 5)
+    net.view(2, 'ABCD', 'ABD')
+    net.settle(of('chunk'))
+    net.deliver(net.take(of('chunk')))
+    net.settle(of('chunk'))
+    const late = net.take(of('chunk'))
+    expect(late).not.toEqual([])
+    net.batch('A', { k0: null, k1: 'new', k2: 'new', k3: null, k4: 'new' })
+    net.settle(of('chunk'))
+    net.pass(50, of('chunk'))
+    expect(net.sent.filter(of('catchUp', 'A', 'D'))).not.toEqual([])
+    net.deliver(late)
+    net.pass(1000)
+    expect(net.data('D')).toEqual({ k1: 'new', k2: 'new', k4: 'new' })
+  })
+
+  test('a full transfer preserves the version of each key', () => {
+    const net = formNet()
+    fill(net, 5)
+    net.view(2, 'ABCD', 'DAB')
+    net.pass(3000)
+    expect(net.leader).toBe('D')
+    const ticket = 1000
+    const operations = [{ ...put('k0', 'new'), ifVersion: 2 }]
+    net.input('D', { kind: 'write', ticket, id: net.operation(net.replica('D').data!.commit), operations })
+    net.pass(500)
+    expect(net.answer(ticket)).toMatch(/^written/)
   })
 
   test('a leader that receives a transfer steps down', () => {
