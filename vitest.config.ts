@@ -1,3 +1,4 @@
+import { globSync, readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { defaultExclude, defineConfig } from 'vitest/config'
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
@@ -5,6 +6,21 @@ import { BUILT, builtCode } from './test/built-code.ts'
 import { EXTENDED_FILES, LONG_FILES } from './test/long-files.ts'
 
 const path = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url))
+
+/**
+ * Simulated clusters allocate quickly and keep little, so a larger heap saves garbage collections. Most code is hot for
+ * only one test, so the optimizing compiler would often cost more than it saves.
+ */
+const V8_FLAGS = [
+  '--max-semi-space-size=64',
+  '--heap-growing-percent=300',
+  '--single-threaded-gc',
+  '--no-flush-bytecode',
+  '--invocation-count-for-turbofan=30000'
+]
+
+/** Extra certificates slow the start of every process, and only the extended tests download anything. */
+const FAST_START = { NODE_EXTRA_CA_CERTS: '', NODE_COMPILE_CACHE: path('./node_modules/.cache/node') }
 
 /** Files that start processes and mostly wait for them. */
 const WAITING = /\/test\/(?:process\/|examples\/|bad-input\/)/
@@ -20,7 +36,13 @@ class WaitingFirst extends BaseSequencer {
   }
 }
 
-// The modes `short`, `long` and `extended` divide the files between them. They run the built code, and so does `built`,
+/** The long files from which CI omits some tests. */
+const partlyExtended = (): string[] =>
+  globSync(LONG_FILES)
+    .filter(file => readFileSync(file, 'utf8').includes("/extended.ts'"))
+    .map(file => file.replaceAll('\\', '/'))
+
+// The modes `short`, `long` and `extended` divide the tests between them. They run the built code, and so does `built`,
 // for any file.
 export default defineConfig(({ mode }) => ({
   plugins: ['built', 'short', 'long', 'extended'].includes(mode) ? [builtCode()] : [],
@@ -35,14 +57,13 @@ export default defineConfig(({ mode }) => ({
     ]
   },
   test: {
-    include: { long: LONG_FILES, extended: EXTENDED_FILES }[mode] ?? ['test/**/*.test.ts'],
+    include: { long: LONG_FILES, extended: [...EXTENDED_FILES, ...partlyExtended()] }[mode] ?? ['test/**/*.test.ts'],
     exclude: [...defaultExclude, ...({ short: [...LONG_FILES, ...EXTENDED_FILES], long: EXTENDED_FILES }[mode] ?? [])],
     setupFiles: [
       ...(process.env['CPU_TIMES'] ? ['test/cpu-time.ts'] : []),
       ...(process.env['MUTANTS'] ? ['test/sim/mutants/no-shrinking.ts'] : [])
     ],
-    // Extra certificates slow the start of every process, and only the extended tests download anything.
-    env: mode === 'short' || mode === 'long' ? { NODE_EXTRA_CA_CERTS: '' } : {},
+    env: { short: FAST_START, long: { ...FAST_START, OMIT_EXTENDED: '1' } }[mode] ?? {},
     server: { deps: { external: [BUILT] } },
     // These end what hangs and prove nothing: no test is to meet them on a machine that is slow, or busy with other
     // things as well. They are longer than any wait inside of a test (WAIT_TIMEOUT_MS), which can say what it waited
@@ -56,8 +77,7 @@ export default defineConfig(({ mode }) => ({
     // Reloading the modules takes as long as most test files do, so only the long run, with fewer and heavier files,
     // isolates them.
     isolate: mode === 'long' || mode === 'extended',
-    // Simulated clusters allocate quickly and keep little, so a larger young generation saves garbage collections.
-    execArgv: mode === 'short' ? ['--max-semi-space-size=64'] : [],
+    execArgv: mode === 'short' || mode === 'long' ? V8_FLAGS : [],
     // Without isolation, a spy on a prototype would outlive its file.
     restoreMocks: true,
     sequence: { sequencer: WaitingFirst }

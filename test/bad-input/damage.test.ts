@@ -35,6 +35,7 @@ import { type CoterieNode, levelStorage, quarantine } from '../../store/launch/s
 import { eventually, WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
 import { compareReplicas } from '../../store/testing/verify/replica-comparison.ts'
 import { StoppedDirectory } from '../../store/testing/verify/stopped-directory.ts'
+import { extendedDescribe, extendedTest } from '../extended.ts'
 import { hasTornTail, tearTail, writtenSegments } from '../process/harness/torn-tail.ts'
 import { Nodes } from './nodes.ts'
 import { blockTypeOffsets, withGarbledBlocks } from './table-blocks.ts'
@@ -436,7 +437,7 @@ const refusedSegments: readonly (readonly [keyof typeof SEGMENTS, string, FileCh
   )
 ]
 
-describe('a directory with many segments is refused', () => {
+extendedDescribe('a directory with many segments is refused', () => {
   beforeEach(() => prepare('many segments'))
 
   test.each(refusedSegments)('when %s is %s, and the error names the file', async (segment, _how, damage) => {
@@ -496,28 +497,34 @@ const unnoticedSegments = [
   ['log', 'is from another store', replaceWithForeign]
 ] as const
 
-describe('damage that is not detected on opening stops the node when it is read, and prevents a restart', () => {
-  test.each(unnoticedSegments)('an older segment (%s) %s, and the error names the file', async (kind, _how, damage) => {
-    for (let attempt = 1; ; attempt++) {
-      await prepare('many segments')
-      const pointer = await pointerInto(kind)
-      await damage(join(directory, segmentName(pointer.segment)), pointer)
-      try {
-        return await expectStop(DAMAGED, segmentName(pointer.segment))
-      } catch (error) {
-        // The start itself reads the segment if it has an entry that the node had not applied. That needs a new directory.
-        if ((error as { code?: string }).code !== DAMAGED || attempt === ATTEMPTS_MAX) throw error
-        unchanged = false
+extendedDescribe(
+  'damage that is not detected on opening stops the node when it is read, and prevents a restart',
+  () => {
+    test.each(unnoticedSegments)(
+      'an older segment (%s) %s, and the error names the file',
+      async (kind, _how, damage) => {
+        for (let attempt = 1; ; attempt++) {
+          await prepare('many segments')
+          const pointer = await pointerInto(kind)
+          await damage(join(directory, segmentName(pointer.segment)), pointer)
+          try {
+            return await expectStop(DAMAGED, segmentName(pointer.segment))
+          } catch (error) {
+            // The start itself reads the segment if it has an entry that the node had not applied. That needs a new directory.
+            if ((error as { code?: string }).code !== DAMAGED || attempt === ATTEMPTS_MAX) throw error
+            unchanged = false
+          }
+        }
       }
-    }
-  })
+    )
 
-  test.each(unnoticed)('%s: %s', async (_name, code, damage) => {
-    await prepare('one segment')
-    await damage()
-    await expectStop(code)
-  })
-})
+    test.each(unnoticed)('%s: %s', async (_name, code, damage) => {
+      await prepare('one segment')
+      await damage()
+      await expectStop(code)
+    })
+  }
+)
 
 // LevelDB silently drops a damaged log tail as if it had never been synced, which leaves an older checkpoint.
 const ends: readonly (readonly [string, (path: string, attempt: number) => Promise<void>])[] = [
@@ -587,7 +594,7 @@ async function expectReturn(): Promise<void> {
   await expectEqualDisks(again, directory)
 }
 
-describe('a store whose LevelDB has lost the end of its log', () => {
+extendedDescribe('a store whose LevelDB has lost the end of its log', () => {
   beforeEach(() => prepare('one segment'))
 
   test.each(ends)('%s: recovers everything from its write-ahead log', async (_name, damage) => {
@@ -626,7 +633,7 @@ describe('a store whose LevelDB has lost the end of its log', () => {
   )
 })
 
-test('a log that is garbled throughout is either recovered or rejected', async () => {
+extendedTest('a log that is garbled throughout is either recovered or rejected', async () => {
   await prepare('one segment')
   unchanged = false
   await eachLike(/\.log$/, garble)()
@@ -645,7 +652,7 @@ test('a log that is garbled throughout is either recovered or rejected', async (
   }
 })
 
-test.each(['many segments', 'one segment'] as const)(
+extendedTest.each(['many segments', 'one segment'] as const)(
   'an undamaged directory with %s opens, and a torn tail is truncated',
   async layout => {
     await prepare(layout)

@@ -11,6 +11,7 @@ import { type Client, type Commands, connect, type CoterieNode, createService, c
 import { fitsInTags, ForceOrder } from '../../store/protocol/cluster/force-order.ts'
 import { encodeQueue, type LockRefusal, queueKey } from '../../store/protocol/records/lock-records.ts'
 import { WAIT_TIMEOUT_MS } from '../../store/testing/verify/eventually.ts'
+import { extendedDescribe, extendedTest } from '../extended.ts'
 import { freeAddress } from '../real-io.ts'
 import { Nodes } from './nodes.ts'
 
@@ -82,7 +83,7 @@ test('keys, values and TTLs', async () => {
     await expectRefused(() => db.put('key', 'value', { ttlMs }), 'STORE_INVALID_OPTIONS')
 })
 
-describe('a batch in one partition', () => {
+extendedDescribe('a batch in one partition', () => {
   test.each([
     ['one', 100_000, { ttlMs: 10 * YEAR_MS }],
     ['two', 90_000, { ifAbsent: true, ttlMs: 10 * YEAR_MS }],
@@ -102,7 +103,7 @@ describe('a batch in one partition', () => {
   })
 })
 
-describe('a transaction', () => {
+extendedDescribe('a transaction', () => {
   /** Two equal parts, so that the participant's record is as large as it can be. */
   const halves = (name: string, count: number, bytes: number, options: object) => {
     const tags = times(9, index => `${name}${index}`)
@@ -145,7 +146,7 @@ describe('a command', () => {
     await expectRefused(() => run('text', 64 * KIB), 'COMMAND_FAILED', 'limit')
   })
 
-  test('writes 10,000 keys and 16 MiB, and reads as much from a range', async () => {
+  extendedTest('writes 10,000 keys and 16 MiB, and reads as much from a range', async () => {
     await run('write', ['c', 10_000, 16 * MIB])
     expect(await run('range', '{c}')).toBe(10_000)
     await expectRefused(() => run('write', ['d', 10_001, MIB], 'd'), 'COMMAND_FAILED', '10000 keys')
@@ -168,7 +169,7 @@ test('locks and periodic jobs', async () => {
   await expectRefused(() => db.oncePer('name', 99, () => {}), 'STORE_INVALID_OPTIONS')
 })
 
-test('the queue of a lock takes 4,000 waiters, and tells the next one to wait outside', async () => {
+extendedTest('the queue of a lock takes 4,000 waiters, and tells the next one to wait outside', async () => {
   const waiters = times(3999, ticket => ({ id: `a.${ticket}`, ticket, hasAnswered: false, isSuspect: false }))
   const values = new Map([
     ['lock', JSON.stringify({ holder: 'holder', value: '', ttlMs: 1000 })],

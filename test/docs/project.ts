@@ -105,7 +105,7 @@ export class Project {
   }
 
   async #run(program: string, args: readonly string[]): Promise<string> {
-    const env = { PATH: process.env['PATH'], NO_COLOR: '1' }
+    const env = { PATH: process.env['PATH'], NODE_COMPILE_CACHE: process.env['NODE_COMPILE_CACHE'], NO_COLOR: '1' }
     // A process group of its own, so that background processes can be killed together with the script.
     const child = spawn(program, args, { cwd: this.directory, env, detached: true, stdio: ['ignore', 'pipe', 'pipe'] })
     let [stdout, stderr] = ['', '']

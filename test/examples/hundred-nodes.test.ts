@@ -13,6 +13,7 @@ import { descriptorsNeeded, processesFor, refusal } from '../../examples/hundred
 import { parseOptions } from '../../examples/hundred-nodes/options.ts'
 import type { Summary } from '../../examples/hundred-nodes/summary.ts'
 import type { Client } from '../../store/index.ts'
+import { extendedCases, extendedTest } from '../extended.ts'
 import { LINUX, POSIX } from '../platform.ts'
 import { built, type Drive, runNode, runProgram } from './run-program.ts'
 
@@ -22,7 +23,7 @@ const SMALL = ['--nodes', '8', '--join', '4', '--crash', '2', '--keys', '500', '
 /** The ways to host the nodes, with the options that select them. */
 const PLACES = [
   ['with shared processes', []],
-  ['with a process for each node', ['--processes']]
+  ...extendedCases<[[string, string[]]]>(['with a process for each node', ['--processes']])
 ] satisfies (readonly [string, readonly string[]])[]
 
 function summaryOf(stdout: string): Summary {
@@ -39,7 +40,7 @@ async function fileWith(text: string): Promise<string> {
 }
 
 describe('the demo with --input', () => {
-  test('verifies every record after each rebalance', async () => {
+  extendedTest('verifies every record after each rebalance', async () => {
     const file = await fileWith(
       ['Places', 'id;name', ...Array.from({ length: 320 }, (_, index) => `${index % 300};Köln ${index}`)].join('\r\n')
     )
@@ -132,7 +133,7 @@ describe('the demo and the limit on open files', () => {
     expect(refusal(parseOptions([])!, { cores: 2, descriptors: 20 })).toMatch(/A smaller --nodes would not help\.$/)
   })
 
-  test.runIf(POSIX)('refuses a limit that is too low, and passes at the size that it suggests', async () => {
+  extendedTest.runIf(POSIX)('refuses a limit that is too low, and passes at the size that it suggests', async () => {
     const openFiles = 80
     const refused = await runNode([built(PROGRAM), '--json'], { openFiles })
     expect(refused).toMatchObject({ code: 2, leftBehind: [] })
@@ -144,7 +145,7 @@ describe('the demo and the limit on open files', () => {
     expect(run).toMatchObject({ code: 0, stderr: '', leftBehind: [], alive: [] })
   })
 
-  test.runIf(LINUX)('no process opens more than the estimate, even with the locks of macOS', async () => {
+  extendedTest.runIf(LINUX)('no process opens more than the estimate, even with the locks of macOS', async () => {
     const LOCKS_MACOS = 4
     const nodes = 12
     const args = ['--nodes', String(nodes), '--join', '0', '--crash', '0', '--keys', '200', '--partitions', '32']
@@ -166,7 +167,7 @@ describe('the demo and the limit on open files', () => {
 
 describe('the demo', () => {
   // CI runs `npm start` itself, with nodes that share processes.
-  test('passes all its checks with a process for each node', async () => {
+  extendedTest('passes all its checks with a process for each node', async () => {
     const run = await runProgram(PROGRAM, [...SMALL, '--processes', '--json'])
     const summary = summaryOf(run.stdout)
     expect(summary).toMatchObject({
@@ -225,13 +226,16 @@ describe('the demo', () => {
   describe.runIf(POSIX).each(PLACES)('%s', (_where, extra) => {
     const args = [built(PROGRAM), ...TINY, '--keys', '1000000', ...extra]
 
-    test.each([/starting 3 nodes/, /writing 1000000 keys/])('leaves nothing behind after Ctrl-C at %s', async ctrlC => {
-      const run = await runNode(args, { ctrlC })
-      expect(run.stdout).toMatch(/interrupted by SIGINT\n$/)
-      expect(run).toMatchObject({ code: 130, stderr: '', leftBehind: [], alive: [] })
-    })
+    test.each([/starting 3 nodes/, ...extendedCases(/writing 1000000 keys/)])(
+      'leaves nothing behind after Ctrl-C at %s',
+      async ctrlC => {
+        const run = await runNode(args, { ctrlC })
+        expect(run.stdout).toMatch(/interrupted by SIGINT\n$/)
+        expect(run).toMatchObject({ code: 130, stderr: '', leftBehind: [], alive: [] })
+      }
+    )
 
-    test('leaves nothing behind after its main process is killed', async () => {
+    extendedTest('leaves nothing behind after its main process is killed', async () => {
       const drive: Drive = (child, output) => {
         if (output.includes('writing 1000000 keys')) child.kill('SIGKILL')
       }
@@ -239,7 +243,7 @@ describe('the demo', () => {
     })
   })
 
-  test.runIf(POSIX)('stops and cleans up when the shell of npm start is killed', async () => {
+  extendedTest.runIf(POSIX)('stops and cleans up when the shell of npm start is killed', async () => {
     const args = JSON.stringify([built(PROGRAM), ...TINY, '--keys', '1000000'])
     const shell = `require('node:child_process').spawn(process.execPath, ${args}, { stdio: 'inherit' })`
     const drive: Drive = (child, output) => {
@@ -250,7 +254,7 @@ describe('the demo', () => {
     expect(run).toMatchObject({ stderr: '', leftBehind: [], alive: [] })
   })
 
-  test('exits without a stack trace when its output pipe is closed', async () => {
+  extendedTest('exits without a stack trace when its output pipe is closed', async () => {
     const run = await runProgram(PROGRAM, SMALL, child => {
       child.stdout!.destroy()
     })
@@ -272,7 +276,7 @@ describe('the demo', () => {
     expect(() => parseOptions(args)).toThrow(message)
   })
 
-  test.each(wrong)('prints the error and the usage for %j', async (args, message) => {
+  extendedTest.each(wrong)('prints the error and the usage for %j', async (args, message) => {
     const run = await runProgram(PROGRAM, args)
     expect(run).toMatchObject({ code: 2, stdout: '', leftBehind: [] })
     expect(run.stderr).toContain(message)

@@ -10,6 +10,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { ENGINES } from '../../examples/engines/index.ts'
 import { rocksdbStorage } from '../../examples/engines/rocksdb.ts'
 import { freePorts } from '../../examples/hundred-nodes/ports.ts'
+import { extendedDescribe, extendedTest, ifExtended } from '../extended.ts'
 import { POSIX } from '../platform.ts'
 import { findProgram } from '../programs.ts'
 import { built, copyExamples, runCopy, runNode, runProgram } from './run-program.ts'
@@ -67,6 +68,9 @@ const EXAMPLES: Readonly<Record<string, readonly (string | RegExp)[]>> = {
   ]
 }
 
+/** CI omits these. Each starts a cluster and injects faults, as `accounts` does. */
+const OMITTED = ifExtended([], ['observe-rebalance', 'storage-engines', 'shop/main', 'jobs/main', 'counters/main'])
+
 const HAS_NGINX = POSIX && findProgram('nginx') !== undefined
 
 let project: string
@@ -79,7 +83,7 @@ beforeAll(async () => {
 afterAll(() => rm(project, { recursive: true }))
 
 describe('the examples', () => {
-  test.each(Object.entries(EXAMPLES))('%s', async (name, expected) => {
+  test.each(Object.entries(EXAMPLES).filter(([name]) => !OMITTED.includes(name)))('%s', async (name, expected) => {
     const run = await runCopy(project, `${name}.ts`)
     expect(run.stderr).toBe('')
     for (const text of expected) expect(run.stdout).toMatch(text)
@@ -95,21 +99,21 @@ describe('the examples', () => {
     expect(() => rocksdbStorage(directory)).toThrow(`another storage engine, ${engine}:`)
   })
 
-  test('hundred-nodes starts its processes', async () => {
+  extendedTest('hundred-nodes starts its processes', async () => {
     const tiny = ['--nodes', '3', '--join', '0', '--crash', '0', '--keys', '50', '--partitions', '16']
     const run = await runCopy(project, 'hundred-nodes/main.ts', tiny)
     expect(run.stdout).toContain('All checks passed.')
     expect(run).toMatchObject({ code: 0, stderr: '', leftBehind: [], alive: [] })
   })
 
-  test.runIf(HAS_NGINX)('nginx drops five killed backends together, and fails no request', async () => {
+  extendedTest.runIf(HAS_NGINX)('nginx drops five killed backends together, and fails no request', async () => {
     const run = await runCopy(project, 'nginx/main.ts')
     expect(run).toMatchObject({ code: 0, stderr: '', leftBehind: [], alive: [] })
     // As in hundred-nodes, a member that the machine keeps waiting can cause a second view change.
     expect(run.stdout).toMatch(/serves 20 backends after (1 reload|2 reloads)\n0 of \d+ requests failed/)
   })
 
-  test('embedded loses no visit when a process is replaced', async () => {
+  extendedTest('embedded loses no visit when a process is replaced', async () => {
     const run = await runCopy(project, 'embedded/main.ts', ['replace'])
     expect(run.stdout).toMatch(/[1-9]\d* of \d+ visits were acknowledged/)
     expect(run).toMatchObject({ code: 0, leftBehind: [], alive: [] })
@@ -120,7 +124,7 @@ describe('the examples', () => {
     expect(run).toMatchObject({ code: 1, stderr: expect.stringContaining('set SEEDS') as unknown, leftBehind: [] })
   })
 
-  test('start their processes when they are built, too', async () => {
+  extendedTest('start their processes when they are built, too', async () => {
     expect(await runProgram('run.js', ['accounts'])).toMatchObject({ code: 0, stderr: '', leftBehind: [], alive: [] })
   })
 
@@ -172,7 +176,7 @@ describe('the examples', () => {
   })
 })
 
-describe.runIf(POSIX).each([
+extendedDescribe.runIf(POSIX).each([
   ['at the start', 'first file'],
   ['in the middle', /\n/]
 ] as const)('Ctrl-C %s leaves nothing behind, and prints no error', (_when, ctrlC) => {

@@ -1,6 +1,7 @@
 /** Tests the client against real processes that crash or change address. The simulator covers the many variations. */
 import { expect, test } from 'vitest'
 import { connect } from '../../../store/client/connect.ts'
+import { extendedTest } from '../../extended.ts'
 import { freeAddress } from '../../real-io.ts'
 import { connected, formCluster } from '../harness/cluster.ts'
 
@@ -24,7 +25,7 @@ test('with two of three nodes killed, a put names the missing stores and a watch
   await watcher.return()
 })
 
-test('an idle client follows nodes that change their addresses one at a time', async () => {
+extendedTest('an idle client follows nodes that change their addresses one at a time', async () => {
   const cluster = await formCluster({ nodes: 3 })
   const client = await connected(cluster.addresses)
   await client.put('k', 'v')

@@ -3,6 +3,7 @@ import { expect, test } from 'vitest'
 import type { Client } from '../../../store/client/client.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../../store/testing/verify/eventually.ts'
 import type { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
+import { extendedTest } from '../../extended.ts'
 import { POSIX } from '../../platform.ts'
 import { connected, formCluster } from '../harness/cluster.ts'
 import { FakeMachines } from '../harness/fake-machines.ts'
@@ -76,14 +77,14 @@ class Scene {
 const ALL = [0, 1, 2]
 const ERRORS_MS = [0, -5 * HOUR_MS, 3 * YEAR_MS]
 
-test('joiners whose clocks are ahead take nothing from a TTL', async () => {
+extendedTest('joiners whose clocks are ahead take nothing from a TTL', async () => {
   const scene = await Scene.start(2, [0, 0, OUTAGE_MS, OUTAGE_MS, OUTAGE_MS])
   await scene.cluster.grow(3)
   await scene.cluster.settled(scene.db)
   await scene.expectTrueTtls()
 })
 
-test.each(POSIX ? (['SIGTERM', 'SIGKILL'] as const) : (['SIGKILL'] as const))(
+extendedTest.each(POSIX ? (['SIGTERM', 'SIGKILL'] as const) : (['SIGKILL'] as const))(
   'clocks that are all set just before %s of one node, and of all nodes, take nothing from a TTL',
   async signal => {
     const scene = await Scene.start(3, ERRORS_MS)
@@ -135,7 +136,7 @@ const nineYearsAhead = (machines: FakeMachines): void => {
   machines.stepClock(0, 9 * YEAR_MS)
 }
 
-test('a single node that once starts nine years ahead has its keys at the next start', async () => {
+extendedTest('a single node that once starts nine years ahead has its keys at the next start', async () => {
   const scene = await rebootIntoDoubt(nineYearsAhead)
   await scene.stop([0], 'SIGKILL')
   scene.machines.stepClock(0, -9 * YEAR_MS)
@@ -143,14 +144,14 @@ test('a single node that once starts nine years ahead has its keys at the next s
   await scene.expectTrueTtls()
 })
 
-test('a single node that starts nine years ahead serves its keys once its clock is corrected', async () => {
+extendedTest('a single node that starts nine years ahead serves its keys once its clock is corrected', async () => {
   const scene = await rebootIntoDoubt(nineYearsAhead)
   scene.machines.stepClock(0, -9 * YEAR_MS)
   await eventually(WAIT_TIMEOUT_MS, () => scene.db.getMany(KEYS.map(({ key }) => key)).then(() => undefined, String))
   await scene.expectTrueTtls()
 })
 
-test('a single node counts an outage of nine years once the date is confirmed', async () => {
+extendedTest('a single node counts an outage of nine years once the date is confirmed', async () => {
   const scene = await rebootIntoDoubt(machines => machines.skip(9 * YEAR_MS))
   await scene.stop([0], 'SIGKILL')
   const [today] = new Date(Date.now() + 9 * YEAR_MS).toISOString().split('T')

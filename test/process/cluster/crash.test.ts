@@ -12,6 +12,7 @@ import { checkHistory } from '../../../store/testing/verify/checker.ts'
 import type { WorkloadResult } from '../../../store/testing/verify/workload.ts'
 import type { ClusterOptions, ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { sleep } from '../../../store/testing/verify/eventually.ts'
+import { extendedTest } from '../../extended.ts'
 import { POSIX } from '../../platform.ts'
 import { connected, formCluster, startTraffic } from '../harness/cluster.ts'
 import { setTransferRate, settledUnder, slowTransfers } from '../harness/rebalance.ts'
@@ -64,29 +65,32 @@ test('stays linearizable and loses no write when killed nodes return before or d
   })
 })
 
-test('stays linearizable and loses no write under full load when nodes return after their replicas were reassigned', async () => {
-  // With 32 partitions, a returning node gets more replicas than `transfersMax`.
-  await survives(
-    4,
-    async (cluster, observer, traffic) => {
-      await slowTransfers(cluster, observer)
-      for (const victim of [1, 4]) {
-        await cluster.node(victim).kill()
-        if (victim === 1) {
-          await settledUnder(traffic, cluster, observer, others(victim))
-          // One long rebalance is enough, because full load takes all the CPU that it can get.
-          await setTransferRate(cluster, 'default')
-        } else await cluster.settled(observer, others(victim))
-        await traffic.progress(200)
-        cluster.restart(victim)
-        await cluster.settled(observer)
-        await traffic.progress(200)
-      }
-    },
-    { partitions: 32 },
-    'full'
-  )
-})
+extendedTest(
+  'stays linearizable and loses no write under full load when nodes return after their replicas were reassigned',
+  async () => {
+    // With 32 partitions, a returning node gets more replicas than `transfersMax`.
+    await survives(
+      4,
+      async (cluster, observer, traffic) => {
+        await slowTransfers(cluster, observer)
+        for (const victim of [1, 4]) {
+          await cluster.node(victim).kill()
+          if (victim === 1) {
+            await settledUnder(traffic, cluster, observer, others(victim))
+            // One long rebalance is enough, because full load takes all the CPU that it can get.
+            await setTransferRate(cluster, 'default')
+          } else await cluster.settled(observer, others(victim))
+          await traffic.progress(200)
+          cluster.restart(victim)
+          await cluster.settled(observer)
+          await traffic.progress(200)
+        }
+      },
+      { partitions: 32 },
+      'full'
+    )
+  }
+)
 
 async function killTwo(cluster: ProcessCluster): Promise<void> {
   await Promise.all([cluster.node(3).kill(), cluster.node(0).kill()])
@@ -94,15 +98,18 @@ async function killTwo(cluster: ProcessCluster): Promise<void> {
   cluster.restart(0)
 }
 
-test('stays linearizable and loses no write when two nodes are killed at once and some partitions lose quorum', async () => {
-  await survives(5, killTwo)
-})
+extendedTest(
+  'stays linearizable and loses no write when two nodes are killed at once and some partitions lose quorum',
+  async () => {
+    await survives(5, killTwo)
+  }
+)
 
-test('loses no write with durability os when two processes are killed at once', async () => {
+extendedTest('loses no write with durability os when two processes are killed at once', async () => {
   await survives(6, killTwo, { args: ['--durability', 'os'] })
 })
 
-test.runIf(POSIX)('a paused node serves no stale reads when it resumes', async () => {
+extendedTest.runIf(POSIX)('a paused node serves no stale reads when it resumes', async () => {
   const cluster = await formCluster({ nodes: NODES })
   const paused = 3
   // The second client initially knows only the paused node, and keeps sending it requests.
@@ -124,7 +131,7 @@ test.runIf(POSIX)('a paused node serves no stale reads when it resumes', async (
 
 // On a slow machine the pause may end in a view change. sim/store/failures/pause.test.ts checks that one second causes
 // none.
-test.runIf(POSIX)('a short pause loses no write', async () => {
+extendedTest.runIf(POSIX)('a short pause loses no write', async () => {
   const cluster = await formCluster({ nodes: NODES })
   const client = await connected([cluster.address(1)])
   await load(client)

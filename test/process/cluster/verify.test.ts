@@ -21,6 +21,7 @@ import { checkVersions } from '../../../store/testing/verify/versions.ts'
 import { runCli } from '../../../store/testing/verify/node-process.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import type { VerifyReport } from '../../../store/testing/verify/report.ts'
+import { extendedTest } from '../../extended.ts'
 
 interface Line {
   readonly process: number
@@ -65,7 +66,7 @@ const operationOf = ({
   ...(outcome === 'failed' ? { definiteFailure: true } : {})
 })
 
-test('verifies a cluster of processes, and writes every operation to the history file', async () => {
+extendedTest('verifies a cluster of processes, and writes every operation to the history file', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'coterie-verify-'))
   onTestFinished(() => rm(directory, { recursive: true, force: true }))
   const path = join(directory, 'history.jsonl')
@@ -119,7 +120,7 @@ test('verifies a cluster of processes, and writes every operation to the history
 
 const killsOf = ({ events }: VerifyReport): number => events.kill + events.killTwo + events.replace
 
-test('verifies a cluster under churn', { timeout: 6 * WAIT_TIMEOUT_MS }, async () => {
+extendedTest('verifies a cluster under churn', { timeout: 6 * WAIT_TIMEOUT_MS }, async () => {
   const directory = await mkdtemp(join(tmpdir(), 'coterie-verify-'))
   onTestFinished(() => rm(directory, { recursive: true, force: true }))
   const path = join(directory, 'history.jsonl')
@@ -146,29 +147,32 @@ test('verifies a cluster under churn', { timeout: 6 * WAIT_TIMEOUT_MS }, async (
   expect(checkHistory(history)).toEqual({ ok: true })
 })
 
-test('its nodes ignore COTERIE_ variables, and can be paused and killed without SIGSTOP, as on Windows', async () => {
-  const { kill } = ChildProcess.prototype
-  const windows = vi.spyOn(ChildProcess.prototype, 'kill').mockImplementation(function (this: ChildProcess, signal) {
-    if (signal === 'SIGSTOP' || signal === 'SIGCONT')
-      throw Object.assign(new TypeError(`Unknown signal: ${signal}`), { code: 'ERR_UNKNOWN_SIGNAL' })
-    return kill.call(this, signal)
-  })
-  vi.stubEnv('COTERIE_CONFIG', '/nowhere/node.json')
-  onTestFinished(() => {
-    windows.mockRestore()
-    vi.unstubAllEnvs()
-  })
-  const cluster = await ProcessCluster.form({ nodes: 1, partitions: 2, replicas: 1 })
-  try {
-    const beganMs = performance.now()
-    await cluster.node(0).pause(300)
-    expect((await fetch(`http://${cluster.address(0)}/healthz`)).status).toBe(200)
-    expect(performance.now() - beganMs, 'a paused node does not answer').toBeGreaterThanOrEqual(300)
-  } finally {
-    await cluster.close()
+extendedTest(
+  'its nodes ignore COTERIE_ variables, and can be paused and killed without SIGSTOP, as on Windows',
+  async () => {
+    const { kill } = ChildProcess.prototype
+    const windows = vi.spyOn(ChildProcess.prototype, 'kill').mockImplementation(function (this: ChildProcess, signal) {
+      if (signal === 'SIGSTOP' || signal === 'SIGCONT')
+        throw Object.assign(new TypeError(`Unknown signal: ${signal}`), { code: 'ERR_UNKNOWN_SIGNAL' })
+      return kill.call(this, signal)
+    })
+    vi.stubEnv('COTERIE_CONFIG', '/nowhere/node.json')
+    onTestFinished(() => {
+      windows.mockRestore()
+      vi.unstubAllEnvs()
+    })
+    const cluster = await ProcessCluster.form({ nodes: 1, partitions: 2, replicas: 1 })
+    try {
+      const beganMs = performance.now()
+      await cluster.node(0).pause(300)
+      expect((await fetch(`http://${cluster.address(0)}/healthz`)).status).toBe(200)
+      expect(performance.now() - beganMs, 'a paused node does not answer').toBeGreaterThanOrEqual(300)
+    } finally {
+      await cluster.close()
+    }
+    expect(await cluster.node(0).exit()).toEqual({ code: null, signal: 'SIGKILL' })
   }
-  expect(await cluster.node(0).exit()).toEqual({ code: null, signal: 'SIGKILL' })
-})
+)
 
 test('rejects invalid options before it starts anything', async () => {
   expect(await runCli(['verify', '--nodes', '2'])).toMatchObject({ code: 2, stdout: '' })

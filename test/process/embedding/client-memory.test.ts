@@ -11,6 +11,7 @@ import type { Client } from '../../../store/client/client.ts'
 import { connect } from '../../../store/client/connect.ts'
 import { WAIT_TIMEOUT_MS } from '../../../store/testing/verify/eventually.ts'
 import { NodeProcess } from '../../../store/testing/verify/node-process.ts'
+import { extendedTest } from '../../extended.ts'
 import { HELLO, pack, piece } from '../../bad-input/stranger.ts'
 import { LINUX } from '../../platform.ts'
 
@@ -87,7 +88,7 @@ describe.runIf(LINUX)('a node with 128 MiB of heap', () => {
     await expectServing(before)
   })
 
-  test('HTTP clients that stall in a large body, or send one in tiny chunks', async () => {
+  extendedTest('HTTP clients that stall in a large body, or send one in tiny chunks', async () => {
     const before = await start(4)
     const put = (framing: string): string => head('PUT /kv/upload', 'coterie-write: 1', framing)
     await begun(send(put('transfer-encoding: chunked'), '1\r\nx\r\n'.repeat(1_000_000), '0\r\n\r\n'))
@@ -96,7 +97,7 @@ describe.runIf(LINUX)('a node with 128 MiB of heap', () => {
     await expectServing(before)
   })
 
-  test('WebSocket clients that stall in a frame, or in a message in pieces', async () => {
+  extendedTest('WebSocket clients that stall in a frame, or in a message in pieces', async () => {
     const before = await start(4)
     const upgrade = head(
       'GET /transport',
@@ -120,7 +121,7 @@ describe.runIf(LINUX)('a node with 128 MiB of heap', () => {
     await expectServing(before)
   })
 
-  test('event streams with large changes that are never read', async () => {
+  extendedTest('event streams with large changes that are never read', async () => {
     const before = await start(16)
     await Promise.all(clients(index => send(head(`GET /changes?prefix=${'k'.repeat(index + 1)}`)), 64).map(begun))
     for (let index = 0; index < 8; index++) await db.put(`${'k'.repeat(64)}${index}`, VALUE.subarray(0, 4 * MIB))

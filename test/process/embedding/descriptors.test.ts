@@ -12,6 +12,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { afterEach, beforeEach, expect, test } from 'vitest'
+import { extendedCases } from '../../extended.ts'
 import { POSIX } from '../../platform.ts'
 
 const run = promisify(execFile)
@@ -26,7 +27,7 @@ afterEach(async () => {
   await rm(root, { recursive: true, force: true })
 })
 
-test.runIf(POSIX).each(['files', 'database'])(
+test.runIf(POSIX).each(['files', ...extendedCases('database')])(
   'a store survives a moment without file descriptors; segments: %s',
   async segments => {
     const { stdout } = await run('sh', [

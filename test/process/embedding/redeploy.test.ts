@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
+import { extendedCases } from '../../extended.ts'
 import { POSIX } from '../../platform.ts'
 import { freeAddress } from '../../real-io.ts'
 import { cliIn, resultOf } from '../harness/cli.ts'
@@ -26,14 +27,15 @@ function launch(...args: string[]) {
 
 test.each([
   ['default', 'level', 'removed'],
-  ['require', 'level', 'replaced'],
-  ['default', 'sqlite', 'replaced'],
-  ['require', 'lmdb', 'removed']
-])('a program on the %s build and %s works and restarts its node after the package was %s', async (...args) => {
-  const { code, stdout, stderr } = await launch(resolve('dist/test/process/programs/redeploy-program.js'), ...args)
-    .result
-  expect({ code, stdout }, stderr).toEqual({ code: 0, stdout: 'hello\n' })
-})
+  ...extendedCases(['require', 'level', 'replaced'], ['default', 'sqlite', 'replaced'], ['require', 'lmdb', 'removed'])
+] as const)(
+  'a program on the %s build and %s works and restarts its node after the package was %s',
+  async (...args) => {
+    const { code, stdout, stderr } = await launch(resolve('dist/test/process/programs/redeploy-program.js'), ...args)
+      .result
+    expect({ code, stdout }, stderr).toEqual({ code: 0, stdout: 'hello\n' })
+  }
+)
 
 test.runIf(POSIX)('coterie start serves its first requests and stops after the package was removed', async () => {
   const address = await freeAddress()

@@ -16,6 +16,7 @@ import {
   startNodeInThread,
   StoreError
 } from '../../../store/index.ts'
+import { extendedTest } from '../../extended.ts'
 import { POSIX } from '../../platform.ts'
 import { NOTICES_MAX } from '../../../store/thread/notice-window.ts'
 import { until } from '../../real-io.ts'
@@ -218,7 +219,7 @@ test('a change may have taken effect if the thread crashes during the call, but 
   await expect(node.survey()).rejects.toMatchObject({ code: 'STORE_FAILED' })
 })
 
-test('serves its cluster while the host is blocked, and then reports the view changes with a gap', async () => {
+extendedTest('serves its cluster while the host is blocked, and then reports the view changes with a gap', async () => {
   const { start, optionsOf } = setUp()
   const node = await start('a')
   const changes: ViewChange<AgreedState>[] = []
@@ -243,7 +244,7 @@ test('serves its cluster while the host is blocked, and then reports the view ch
 })
 
 // The concurrent tests spend most of their time waiting for a deadline.
-test.concurrent('close ends a thread that is stuck', async ({ expect, onTestFinished }) => {
+extendedTest.concurrent('close ends a thread that is stuck', async ({ expect, onTestFinished }) => {
   const { start, write, keep } = embedded(startNodeInThread, onTestFinished)
   const mark = write('mark', '')
   const module = write(
@@ -260,7 +261,7 @@ test.concurrent('close ends a thread that is stuck', async ({ expect, onTestFini
   expect(await (await start('a')).status()).toMatchObject({ state: 'ready' })
 })
 
-test.concurrent.for<[string, RegExp]>([
+extendedTest.concurrent.for<[string, RegExp]>([
   ['throw new Error("a bug")', /a bug/],
   ['Promise.reject(new Error("a bug"))', /a bug/],
   ['process.exit(0)', /exited with code 0/],

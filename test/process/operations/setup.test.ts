@@ -15,6 +15,7 @@ import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { delimiter, dirname, join, resolve } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
+import { extendedTest } from '../../extended.ts'
 
 const { scripts } = JSON.parse(readFileSync('package.json', 'utf8')) as { scripts: Record<string, string> }
 const folder = mkdtempSync(join(tmpdir(), 'coterie setup-'))
@@ -105,7 +106,7 @@ test('npm ci builds once, and its packages and additional ones are kept', () => 
   expect(existsSync(at('node_modules/additional'))).toBe(true)
 })
 
-test.each([
+extendedTest.each([
   ['was interrupted', () => remove('node_modules/.package-lock.json')],
   ['is outdated', () => write(`${COMPILER}/package.json`, { version: '0.9.0' })],
   ['omitted the development dependencies', () => remove(COMPILER)],
@@ -118,7 +119,7 @@ test.each([
   expect(result).toMatchObject({ status: 0, stdout: '', stderr: expect.stringContaining('ran npm ci') })
 })
 
-test('an executable that npm cannot install is reported, and causes no further install', () => {
+extendedTest('an executable that npm cannot install is reported, and causes no further install', () => {
   remove('node_modules/native')
   expect(setUp(withFakeNpm()).stderr).toMatch(/ran npm ci.*npm skipped node_modules\/native\./s)
   expect(setUp(withFakeNpm())).toMatchObject({ status: 0, stderr: '' })
@@ -164,7 +165,7 @@ test('an install without the build tools does not check the version of Node.js',
   expect(onNode('22.11.0', 'prepare', { npm_config_omit: 'dev' })).toMatchObject({ status: 0 })
 })
 
-test('a failed install shows its error, and leaves the packages of a linked checkout alone', () => {
+extendedTest('a failed install shows its error, and leaves the packages of a linked checkout alone', () => {
   for (const path of [COMPILER, 'cache', 'typescript-native.tgz']) remove(path)
   renameSync(at('node_modules'), at('other'))
   symlinkSync(at('other'), at('node_modules'), 'junction')

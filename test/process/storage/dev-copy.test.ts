@@ -8,6 +8,7 @@ import { type NodeOptions, resolveNodeOptions } from '../../../store/server/node
 import type { CoterieNode } from '../../../store/launch/start.ts'
 import { decodeIdentity, type Identity, identityKey } from '../../../store/server/storage/base/layout.ts'
 import { writeIdentity } from '../../../store/server/storage/directory/identity.ts'
+import { extendedTest } from '../../extended.ts'
 import { failure, Nodes } from '../../bad-input/nodes.ts'
 import { freeAddress } from '../../real-io.ts'
 import { ENGINES, hashFiles, STORAGES } from '../harness/directories.ts'
@@ -138,7 +139,7 @@ describe('the copy of a whole development cluster', () => {
     }
   })
 
-  test('starts with its first node last, and is then an original', async () => {
+  extendedTest('starts with its first node last, and is then an original', async () => {
     const { copy, start } = await stoppedCluster()
     const copied = await copy()
     const others = await start(copied, [1, 2])
@@ -150,7 +151,7 @@ describe('the copy of a whole development cluster', () => {
     await expectRefusal(await nodes.copyOf(copied[0]!))
   })
 
-  test('starts if it has no recorded origins', async () => {
+  extendedTest('starts if it has no recorded origins', async () => {
     const { copy, start } = await stoppedCluster()
     const copied = await copy()
     for (const directory of copied) await forgetOrigin(directory)
@@ -180,7 +181,7 @@ describe('the copy of a whole development cluster', () => {
     await expectRefusal(copied[0]!)
   })
 
-  test('stays apart from the original after it has been used', async () => {
+  extendedTest('stays apart from the original after it has been used', async () => {
     const { original, copy, start } = await stoppedCluster()
     const copied = await copy()
     const close = (members: CoterieNode[]) => Promise.all(members.map(node => node.close()))
@@ -196,7 +197,7 @@ describe('the copy of a whole development cluster', () => {
     await expectGreeting(first!, 'hello', 'hello')
   })
 
-  test('can grow, and be copied again', async () => {
+  extendedTest('can grow, and be copied again', async () => {
     const { addresses, copy, start } = await stoppedCluster()
     const copied = await copy()
     const members = await start(copied, [0, 1, 2])
@@ -211,7 +212,7 @@ describe('the copy of a whole development cluster', () => {
     await expectGreeting((await start(again, [0, 1, 2]))[0]!, 'hello', 'changed')
   })
 
-  test('is not suspected if only the development node has no recorded origin, as in an upgrade', async () => {
+  extendedTest('is not suspected if only the development node has no recorded origin, as in an upgrade', async () => {
     const { original, create, start } = await stoppedCluster()
     await forgetOrigin(original[0]!)
     const first = create(original, 0)

@@ -7,13 +7,14 @@
 import { expect, onTestFinished, test } from 'vitest'
 import { ENGINES } from '../../../examples/engines/index.ts'
 import { checkHistory } from '../../../store/testing/verify/checker.ts'
+import { extendedCases } from '../../extended.ts'
 import { connected } from '../harness/cluster.ts'
 import { EngineCluster } from '../harness/engine-cluster.ts'
 import { load, missing, Traffic } from '../harness/traffic.ts'
 
 const PARTITIONS = 8
 const NAMES = Object.keys(ENGINES)
-const CLUSTERS = [['level', ...NAMES], ...NAMES.map(name => [name, name, name])]
+const CLUSTERS = [['level', ...NAMES], ...extendedCases(...NAMES.map(name => [name, name, name]))]
 
 test.each(CLUSTERS)('%s, %s, %s: loses no acknowledged write when all nodes are killed', async (...engines) => {
   const cluster = await EngineCluster.form(engines, PARTITIONS)

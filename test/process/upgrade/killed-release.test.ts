@@ -19,6 +19,7 @@ import { startTestCluster } from '../../../store/testing/index.ts'
 import { WAIT_TIMEOUT_MS } from '../../../store/testing/verify/eventually.ts'
 import { NodeProcess, runCli } from '../../../store/testing/verify/node-process.ts'
 import { StoppedDirectory } from '../../../store/testing/verify/stopped-directory.ts'
+import { extendedTest } from '../../extended.ts'
 import { freeAddress } from '../../real-io.ts'
 import {
   type Acknowledged,
@@ -165,7 +166,7 @@ test.each(RELEASES)(
   }
 )
 
-test.each(RELEASES.filter(({ level }) => level < LEVELS.min))(
+extendedTest.each(RELEASES.filter(({ level }) => level < LEVELS.min))(
   'a majority of $version opens whole, although it is killed while it raises the level',
   async ({ version }) => {
     const root = await unpack(version)

@@ -19,6 +19,7 @@ import { levelStorage, startNode } from '../../../store/launch/start.ts'
 import { BINARY } from '../../../store/server/storage/base/layout.ts'
 import { parseSegmentName } from '../../../store/server/storage/segments/segment-store.ts'
 import { runCli } from '../../../store/testing/verify/node-process.ts'
+import { extendedCases } from '../../extended.ts'
 import {
   type ClientMemory,
   CLUSTER_NAME,
@@ -127,11 +128,14 @@ test('with a storage plugin, the migration stays within that storage', async () 
 })
 
 // The first rows are after the frame is written, and after the commit.
-test.each([7, 9, 1, 2, 3, 4, 5, 6, 8, 10])('the migration survives a SIGKILL after step %i', async step => {
-  const [, signal] = (await once(
-    spawn(process.execPath, [PROGRAM, directory, String(step)], { stdio: 'inherit' }),
-    'exit'
-  )) as unknown[]
-  expect(signal).toBe('SIGKILL')
-  await startAndCheck()
-})
+test.each([7, ...extendedCases(9, 1, 2, 3, 4, 5, 6, 8, 10)])(
+  'the migration survives a SIGKILL after step %i',
+  async step => {
+    const [, signal] = (await once(
+      spawn(process.execPath, [PROGRAM, directory, String(step)], { stdio: 'inherit' }),
+      'exit'
+    )) as unknown[]
+    expect(signal).toBe('SIGKILL')
+    await startAndCheck()
+  }
+)

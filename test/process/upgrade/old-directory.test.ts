@@ -25,6 +25,7 @@ import { lmdbStorage } from '../../../store/engines/lmdb.ts'
 import { sqliteStorage } from '../../../store/engines/sqlite.ts'
 import { BLOCK_BYTES, fileOfRecord } from '../../../store/server/storage/leveldb/level-records.ts'
 import { HISTORY_BYTES_MAX } from '../../../store/server/storage/leveldb/manifest-history.ts'
+import { extendedTest } from '../../extended.ts'
 import { findProgram } from '../../programs.ts'
 import { age, entriesOf, manifestOf, plainLevel } from '../../unit/store/server/storage/leveldb/old-database.ts'
 import { POSIX } from '../../platform.ts'
@@ -74,7 +75,7 @@ function lengthen(manifest: string, historyBytes: number, bytes: number): void {
   truncateSync(manifest, bytes)
 }
 
-test.runIf(POSIX)('a start needs no more memory with a manifest of over 2 GiB', async () => {
+extendedTest.runIf(POSIX)('a start needs no more memory with a manifest of over 2 GiB', async () => {
   const directory = newPath()
   const peakBytes = (): number =>
     1024 *
