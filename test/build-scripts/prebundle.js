@@ -12,7 +12,8 @@
  * So does `#exodus-bytes`, of whose package clients and nodes need one function. Only imports need its text decoder,
  * `#exodus-encodings`, whose tables stay a string until a file uses them.
  *
- * The stand-in's script needs no other file, so that a process can keep its text and run it again.
+ * The scripts of the stand-in and of the index thread need no other file, so that a process can keep their text and run
+ * it later.
  */
 import { readFileSync } from 'node:fs'
 import { createRequire, isBuiltin } from 'node:module'
@@ -88,12 +89,17 @@ for (const [name, entry] of Object.entries(ENTRIES)) {
   })
 }
 
-await bundle('stand-in.cjs', {
-  input: 'membership/detection/stand-in/worker.ts',
+const threadScript = {
   platform: 'node',
   transform: { target: 'es2025' },
   // A worker evaluates text in the global scope, where the script's names could hide those of Node.js.
   output: { format: 'cjs', intro: "(() => {\n'use strict'", outro: '})()' }
+}
+await bundle('stand-in.cjs', { ...threadScript, input: 'membership/detection/stand-in/worker.ts' })
+await bundle('index-thread.cjs', {
+  ...threadScript,
+  input: 'store/server/indexes/declared/worker.ts',
+  treeshake: { moduleSideEffects: false }
 })
 
 // Node.js gets the installed `ws` through this file. The package's own ES module wrapper makes it scan eight files for

@@ -327,8 +327,9 @@ describe('a running node or client needs no file of the package', () => {
    * work begins, and keeps the result. Everything else uses static imports, because a deploy may remove the files.
    */
   const LOADERS = {
-    // The first node of a process loads its native engine and the stand-in's script.
+    // The first node of a process loads its native engine, and reads the scripts of its threads.
     'membership/detection/stand-in/stand-in.ts': ['import.meta'],
+    'store/server/indexes/declared/thread.ts': ['import.meta'],
     'store/engines/peer.ts': ['node:module', 'import.meta'],
     'store/server/storage/leveldb/level-storage.ts': ['node:module', 'import.meta'],
     // A node's thread loads the package and the user's plugins when it starts.
@@ -337,8 +338,6 @@ describe('a running node or client needs no file of the package', () => {
     // So does the process of an index, with the user's module.
     'store/server/indexes/module-code.ts': ['node:module'],
     'store/server/indexes/runtime.ts': ['import.meta'],
-    // And the thread of declared indexes, which a node without one never loads.
-    'store/server/indexes/declared/thread.ts': ['import.meta'],
     // The CLI loads what a command needs when that command begins.
     'store/cli/main.ts': ['import()'],
     'store/cli/program.ts': ['import()'],

@@ -41,9 +41,9 @@ export interface StatusPart {
 
 type FindHead = Omit<FindPart, 'entries'> & { readonly entries: readonly (readonly [Bytes, string, number])[] }
 
-export function encodeFindPart({ examined, entries, edge }: FindPart): Uint8Array {
+export function encodeFindPart({ examined, entries, edge }: FindPart): string {
   const head: FindHead = { examined, edge, entries: entries.map(({ place, key, text }) => [place, key, text.length]) }
-  return Buffer.from(`${JSON.stringify(head)}\n${entries.map(({ text }) => text).join('')}`)
+  return `${JSON.stringify(head)}\n${entries.map(({ text }) => text).join('')}`
 }
 
 export function decodeFindPart(bytes: Uint8Array): FindPart {
@@ -54,6 +54,6 @@ export function decodeFindPart(bytes: Uint8Array): FindPart {
   return { ...head, entries }
 }
 
-export const encodePart = (part: AggregatePart | StatusPart): Uint8Array => Buffer.from(JSON.stringify(part))
+export const encodePart = (part: AggregatePart | StatusPart): string => JSON.stringify(part)
 
 export const decodePart = <Part>(bytes: Uint8Array): Part => JSON.parse(asBuffer(bytes).toString()) as Part

@@ -23,6 +23,8 @@ const STRING_END = '\x00'
 const ESCAPE = '\x01'
 
 const NUMBER_LENGTH = 9
+/** The arguments of a call must fit on the stack. */
+const INVERTED_MAX = 16_384
 const NOT_ASCII = /[^\0-\x7f]/
 
 const float = new DataView(new ArrayBuffer(8))
@@ -73,9 +75,10 @@ function encodeNumber(number: number, isDescending: boolean): Bytes {
 
 /** Turns an ascending form into the descending one, and back. */
 export function invert(bytes: Bytes): Bytes {
-  const buffer = Buffer.from(bytes, 'latin1')
-  for (let at = 0; at < buffer.length; at++) buffer[at]! ^= 255
-  return buffer.toString('latin1')
+  if (bytes.length > INVERTED_MAX) return invert(bytes.slice(0, INVERTED_MAX)) + invert(bytes.slice(INVERTED_MAX))
+  const codes = new Array<number>(bytes.length)
+  for (let at = 0; at < codes.length; at++) codes[at] = bytes.charCodeAt(at) ^ 255
+  return String.fromCharCode(...codes)
 }
 
 /** Returns a bound that is above all bytes that begin with `prefix`, and below all others that are greater. */

@@ -5,7 +5,7 @@
  *
  * Pure.
  */
-import { asBuffer, describeValue } from '../../../membership/base/index.ts'
+import { describeValue } from '../../../membership/base/index.ts'
 import { optionChecks } from '../../base/validation.ts'
 import { WIRE_LIMITS } from '../records/wire-limits.ts'
 import {
@@ -102,10 +102,10 @@ export function encodeQuery(input: QueryInput): Uint8Array {
 }
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS */
-export function decodeQuery(declaration: Declaration, bytes: Uint8Array): Query {
+export function decodeQuery(declaration: Declaration, text: string): Query {
   let parsed: unknown
   try {
-    parsed = JSON.parse(asBuffer(bytes).toString())
+    parsed = JSON.parse(text)
   } catch (error) {
     fail('the query is not JSON', error)
   }

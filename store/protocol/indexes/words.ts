@@ -77,7 +77,7 @@ function* wordsOf(text: string, use: 'record' | 'search'): Generator<string, voi
     end = index + piece.length
     const folded = fold(piece)
     if (character === undefined) {
-      pending += folded
+      pending = (pending.length > SHORT_TEXT_MAX ? bounded(pending) : pending) + folded
       continue
     }
     if (use === 'record') yield bounded(folded)

@@ -43,7 +43,7 @@ import { CatalogFollower } from '../indexes/catalog/follower.ts'
 import { DeclaredLauncher } from '../indexes/declared/launcher.ts'
 import type { StartHost } from '../indexes/declared/messages.ts'
 import { describeQuery } from '../indexes/declared/query-shape.ts'
-import { hostInWorker } from '../indexes/declared/thread.ts'
+import { prepareWorkerHost } from '../indexes/declared/thread.ts'
 import type { CheckedIndexes } from '../indexes/definition.ts'
 import { NodeIndexes } from '../indexes/node-indexes.ts'
 import { PartitionHost } from '../partitions/host.ts'
@@ -229,7 +229,7 @@ export class RunningNode {
       { clock, transport: environment.transport, self, host },
       options.replication.rereplicateAfterMs
     )
-    const { indexHost = hostInWorker } = components
+    const indexHost = components.indexHost ?? prepareWorkerHost()
     const declared = new DeclaredLauncher(listener => indexHost(listener, clock))
     this.indexes = new NodeIndexes(
       {

@@ -4,9 +4,10 @@
  * - `indexing`: CPU per record and copy. `import` is what the index adds to an import, measured against a cluster without
  *   it, and `build` is `createIndex` on stored records. PostgreSQL's figure is that of its inserts, with the heap and the log.
  * - `wait`: how long an import takes, and how long a count of all tags that begins at its end waits.
- * - `queries`: CPU per query, one at a time, after a warm-up. The two systems take turns. `cpuMs` is that of all nodes,
+ * - `queries`: CPU per query, after a warm-up. The two systems take turns. `cpuMs` is that of all nodes,
  *   of which `threadMs` is that of their index threads. `clientMs` is not included, and neither is that of `psql`.
- * - `memory`: a node's mean resident set, in MiB, and its growth since before the first index.
+ * - `memory`: a node's mean resident set, in MiB, and its growth since before the first index. By then, each node has
+ *   read as many records as a build does, because any reading makes its main heap grow.
  *
  * The nodes' CPU time at rest is subtracted everywhere. Linux only.
  */
@@ -51,11 +52,12 @@ interface Cost {
 }
 
 const NODES = 3
-const INSERTED_ROWS = 2000
+const BATCH_RECORDS = 2000
 const REST_MS = 3000
+const GETS = 3000
 const TURNS = 3
 const REPORTS = 64
-const INDEXES = 4
+const INDEXES = 3
 
 class Nodes {
   readonly db: Client
@@ -108,6 +110,11 @@ class Nodes {
     return new Importer(this.db).run(input)
   }
 
+  async read(records: readonly IssueRecord[]): Promise<void> {
+    for (let at = 0; at < records.length; at += BATCH_RECORDS)
+      await this.db.getMany(records.slice(at, at + BATCH_RECORDS).map(([key]) => key))
+  }
+
   /** Waits until every replica has all records, and every copy of an index too. */
   async settle(): Promise<void> {
     await this.#cluster.idle(this.db)
@@ -142,25 +149,27 @@ async function repeat(count: number, work: () => Promise<unknown>): Promise<void
 async function loadPostgres(postgres: Postgres, records: readonly IssueRecord[]): Promise<number> {
   await postgres.run(SCHEMA)
   const before = postgres.cpuMs
-  for (let at = 0; at < records.length; at += INSERTED_ROWS)
-    await postgres.run(insertionOf(records.slice(at, at + INSERTED_ROWS)))
+  for (let at = 0; at < records.length; at += BATCH_RECORDS)
+    await postgres.run(insertionOf(records.slice(at, at + BATCH_RECORDS)))
   const cpuMs = postgres.cpuMs - before
   await postgres.run('VACUUM ANALYZE issues; CHECKPOINT; SET max_parallel_workers_per_gather = 0;')
   return cpuMs
 }
 
 async function compareQuery(nodes: Nodes, index: Index<Issue>, postgres: Postgres, query: IssueQuery): Promise<Row> {
-  const { name, runs, sql } = query
+  const { name, runs, concurrency = 1, sql } = query
   const turns: (Cost & { readonly postgresMs: number })[] = []
   for (let turn = 0; turn <= TURNS; turn++) {
-    const cost = await nodes.cost(() => repeat(runs, () => query.run(index)))
+    const cost = await nodes.cost(() =>
+      Promise.all(Array.from({ length: concurrency }, () => repeat(runs, () => query.run(index))))
+    )
     const before = postgres.cpuMs
-    await repeat(runs, () => postgres.run(sql))
+    await repeat(runs, () => postgres.run(sql.repeat(concurrency)))
     if (turn > 0) turns.push({ ...cost, postgresMs: postgres.cpuMs - before })
   }
   const figures = (['cpuMs', 'threadMs', 'clientMs', 'postgresMs'] as const).map(figure => [
     figure,
-    rounded(median(turns.map(turn => turn[figure])) / runs)
+    rounded(median(turns.map(turn => turn[figure])) / runs / concurrency)
   ])
   return {
     table: 'queries',
@@ -173,12 +182,13 @@ async function compareQuery(nodes: Nodes, index: Index<Issue>, postgres: Postgre
 }
 
 /** Adds indexes to a cluster that has the records, and returns the cost of the first and the rows of the memory. */
-async function addIndexes(nodes: Nodes): Promise<{ build: Cost; memory: Row[] }> {
-  const memory: Row[] = []
+async function addIndexes(nodes: Nodes, records: readonly IssueRecord[]): Promise<{ build: Cost; memory: Row[] }> {
+  const memory: Row[] = [{ table: 'memory', after: 'the import', residentMib: nodes.residentMib }]
+  await repeat(NODES, () => nodes.read(records))
   const without = nodes.residentMib
   const note = (after: string, residentMib = nodes.residentMib): void =>
     void memory.push({ table: 'memory', after, residentMib, addedMib: residentMib - without })
-  note('the import, without an index')
+  note('reading the records')
   const indexes: Index<Issue>[] = []
   const add = async (): Promise<void> => {
     indexes.push(await nodes.db.createIndex<Issue>(`issues-${indexes.length}`, DECLARATION))
@@ -190,7 +200,14 @@ async function addIndexes(nodes: Nodes): Promise<{ build: Cost; memory: Row[] }>
   note(`building ${INDEXES} indexes`)
   let peak = 0
   const sampling = setInterval(() => (peak = Math.max(peak, nodes.residentMib)), 20)
-  await Promise.all(Array.from({ length: REPORTS }, (_, at) => QUERIES.at(-1)!.run(indexes[at % INDEXES]!)))
+  const reports: Promise<unknown>[] = []
+  for (let at = 0; at < REPORTS; at++) {
+    // The writes keep the reports from sharing their snapshots.
+    const [key, issue] = records[Math.floor((at * records.length) / REPORTS)]!
+    await nodes.db.put(key, JSON.stringify({ ...issue, size: 0 }))
+    reports.push(QUERIES.at(-1)!.run(indexes[at % INDEXES]!))
+  }
+  await Promise.all(reports)
   clearInterval(sampling)
   note(`${REPORTS} reports at once, at the peak`, peak)
   return { build, memory }
@@ -217,7 +234,7 @@ export async function declaredIndexesBench(options: DeclaredBenchOptions): Promi
   const { plain, build, memory } = await (async () => {
     await using nodes = await Nodes.start()
     const plain = await nodes.cost(() => nodes.import(records).then(() => nodes.settle()))
-    return { plain, ...(await addIndexes(nodes)) }
+    return { plain, ...(await addIndexes(nodes, records)) }
   })()
 
   progress('importing with the index')
@@ -240,6 +257,7 @@ export async function declaredIndexesBench(options: DeclaredBenchOptions): Promi
     await nodes.settle()
   })
 
+  const gets = await nodes.cost(() => repeat(GETS, () => nodes.db.get(records[0]![0])))
   const queries: Row[] = []
   for (const query of QUERIES) {
     progress(query.name)
@@ -251,6 +269,7 @@ export async function declaredIndexesBench(options: DeclaredBenchOptions): Promi
     indexing('import, with storing the records', indexed.cpuMs, indexed.threadMs),
     wait,
     ...queries,
+    { table: 'queries', query: 'a get, for comparison', cpuMs: rounded(gets.cpuMs / GETS) },
     ...memory
   ]
 }

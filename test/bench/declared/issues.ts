@@ -52,6 +52,8 @@ export function insertionOf(records: readonly IssueRecord[]): string {
 export interface IssueQuery {
   readonly name: string
   readonly runs: number
+  /** The number of queries that run at once, or that PostgreSQL's session is sent at once. @default 1 */
+  readonly concurrency?: number
   readonly sql: string
   run(index: Index<Issue>): Promise<{ readonly returned: number; readonly examined?: number }>
 }
@@ -70,40 +72,43 @@ const searchSql = (words: string): string =>
   `SELECT key, value FROM issues, plainto_tsquery('simple', '${words}') query
     WHERE tenant = '${tag}' AND words @@ query ORDER BY ts_rank(words, query) DESC, key LIMIT 10;`
 
+const LIST: IssueQuery = {
+  name: 'list 20 by status',
+  runs: 1000,
+  sql: `SELECT key, value FROM issues WHERE tenant = '${tag}' AND status = 'open' ORDER BY updated DESC LIMIT 20;`,
+  run: page({ tag, where: { status: 'open' }, orderBy: '-updated', limit: 20 })
+}
+
 export const QUERIES: readonly IssueQuery[] = [
-  {
-    name: 'list 20 by status',
-    runs: 4000,
-    sql: `SELECT key, value FROM issues WHERE tenant = '${tag}' AND status = 'open' ORDER BY updated DESC LIMIT 20;`,
-    run: page({ tag, where: { status: 'open' }, orderBy: '-updated', limit: 20 })
-  },
+  LIST,
+  { ...LIST, name: 'the same, 32 at once', runs: 100, concurrency: 32 },
   {
     name: 'list 20 without a by',
-    runs: 50,
+    runs: 20,
     sql: `SELECT key, value FROM issues WHERE tenant = '${tag}' ORDER BY size DESC, key DESC LIMIT 20;`,
     run: page({ tag, orderBy: '-size', limit: 20 })
   },
   {
     name: 'search, rare words',
-    runs: 1000,
+    runs: 300,
     sql: searchSql('XML parser'),
     run: page({ tag, search: 'XML parser', limit: 10 })
   },
   {
     name: 'search, common word',
-    runs: 50,
+    runs: 20,
     sql: searchSql('library'),
     run: page({ tag, search: 'library', limit: 10 })
   },
   {
     name: 'report of a tenant',
-    runs: 50,
+    runs: 20,
     sql: `SELECT status, count(*), sum(size) FROM issues WHERE tenant = '${tag}' GROUP BY 1;`,
     run: async index => ({ returned: (await index.aggregate({ tag, groupBy: 'status', sum: 'size' })).length })
   },
   {
     name: 'report of all tenants',
-    runs: 10,
+    runs: 3,
     sql: 'SELECT assignee, count(*), sum(size) FROM issues GROUP BY 1;',
     run: async index => ({
       returned: (await index.aggregate({ allTags: true, groupBy: 'assignee', sum: 'size' })).length

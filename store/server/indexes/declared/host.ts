@@ -13,7 +13,7 @@ import { DeclaredStore, type StoredState } from './store.ts'
 import { type Task, Turns } from './turns.ts'
 
 /** The memory for the cached pages of all stores together. */
-const CACHE_KIB = 8192
+const CACHE_KIB = 6144
 
 /** The time that a slice takes in the node's own thread, so that simulated queries and writes overlap. */
 const SLICE_MS = 1

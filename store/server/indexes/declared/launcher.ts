@@ -7,7 +7,7 @@
 import { closeSync, mkdirSync, mkdtempSync, openSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { whenAborted } from '../../../../membership/base/index.ts'
+import { asBuffer, whenAborted } from '../../../../membership/base/index.ts'
 import { modesIn } from '../../../base/file-modes.ts'
 import { errorOf } from '../../../protocol/command-outcome.ts'
 import type { DeclaredVersion } from '../../../protocol/indexes/declaration.ts'
@@ -71,9 +71,8 @@ export class DeclaredLauncher {
       },
       apply: updates => call({ kind: 'apply', updates: packUpdates(updates) }),
       drop: partition => call({ kind: 'drop', partition }),
-      // A copy, because a message clones the whole buffer that the input is a view of.
-      query: (input, partitions, { tag, signal }) =>
-        call({ kind: 'query', input: new Uint8Array(input), partitions, tag }, signal),
+      query: async (input, partitions, { tag, signal }) =>
+        Buffer.from(await call<string>({ kind: 'query', input: asBuffer(input).toString(), partitions, tag }, signal)),
       close: () => call({ kind: 'close' })
     }
     return { calls, pid: undefined, ended: run.ending.signal, end: () => this.#end(run) }

@@ -14,7 +14,8 @@ export type Call =
   | { readonly kind: 'drop'; readonly partition: number }
   | {
       readonly kind: 'query'
-      readonly input: Uint8Array
+      /** The input and the answer are text, because a message clones the whole buffer that bytes are a view of. */
+      readonly input: string
       readonly partitions: readonly number[]
       readonly tag: string | undefined
     }

@@ -3,6 +3,7 @@
  *
  * Pure.
  */
+import { asBuffer } from '../../../../membership/base/index.ts'
 import { StoreError } from '../../../base/errors.ts'
 import {
   type Declaration,
@@ -39,7 +40,7 @@ export function describeQuery(declaration: Declaration, input: Uint8Array): Quer
 
 function validQuery(declaration: Declaration, input: Uint8Array): Query | undefined {
   try {
-    return decodeQuery(declaration, input)
+    return decodeQuery(declaration, asBuffer(input).toString())
   } catch (error) {
     // The store reports it to the caller.
     if (error instanceof StoreError) return undefined

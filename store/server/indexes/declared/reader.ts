@@ -37,7 +37,7 @@ const MATCH_BYTES = 64
 const GROUP_BYTES = 256
 
 /** @throws {StoreError} QUERY_FAILED if the answer is too large */
-export function* answer(scope: Scope, query: Query): Steps<Uint8Array> {
+export function* answer(scope: Scope, query: Query): Steps<string> {
   if (query.kind === 'status') return encodePart(yield* status(scope))
   const route = query.words === undefined ? yield* plan(scope, query) : undefined
   if (query.kind === 'find') {
@@ -45,9 +45,9 @@ export function* answer(scope: Scope, query: Query): Steps<Uint8Array> {
     const found = yield* isOrdered ? firstInOrder(scope, query, route) : firstOfAll(scope, query, route)
     return encodeFindPart(withValues(scope, found))
   }
-  const bytes = encodePart(yield* aggregate(scope, query, route))
+  const text = encodePart(yield* aggregate(scope, query, route))
   const { declaredResultBytesMax } = WIRE_LIMITS
-  if (bytes.length <= declaredResultBytesMax) return bytes
+  if (Buffer.byteLength(text) <= declaredResultBytesMax) return text
   throw new StoreError('QUERY_FAILED', `the groups take more than ${declaredResultBytesMax} bytes`)
 }
 

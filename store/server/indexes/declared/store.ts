@@ -88,7 +88,7 @@ export class DeclaredStore {
    * @param tag is that of the request, which has been authorized. Without one, the query reads all tags.
    * @throws {StoreError} STORE_INVALID_OPTIONS, QUERY_FAILED
    */
-  *query(input: Uint8Array, partitions: readonly number[], tag: string | undefined): Steps<Uint8Array> {
+  *query(input: string, partitions: readonly number[], tag: string | undefined): Steps<string> {
     const layout = this.#layout
     const query = decodeQuery(this.#declaration, input)
     if (tag !== undefined) {

@@ -1,4 +1,4 @@
-/** The script of the thread that runs a node's declared indexes. */
+/** The script of the thread that runs a node's declared indexes. It is bundled into one file. */
 import { parentPort } from 'node:worker_threads'
 import { StoreHost } from './host.ts'
 import type { Request } from './messages.ts'

@@ -3,7 +3,6 @@ import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../../../membership/environment/index.ts'
 import type { FindOptions, IndexDeclaration } from '../../../../../../store/index.ts'
 import { INDEX_LIMITS } from '../../../../../../store/protocol/indexes/limits.ts'
-import { encodeQuery } from '../../../../../../store/protocol/indexes/query.ts'
 import { WIRE_LIMITS } from '../../../../../../store/protocol/records/wire-limits.ts'
 import { type Change, finish, Stores } from './stores.ts'
 
@@ -32,8 +31,8 @@ test('a page of the largest values is full, and each answer fits a message', asy
   const stores = storing([{}, largest, {}, largest])
   const page = await stores.index.findText({ tag, limit: 3 }, Infinity)
   expect(page.entries.map(({ text }) => text === largest)).toEqual([false, true, false])
-  const answer = finish(stores.stores[0]!.query(encodeQuery({ kind: 'find', orderBy: '-$key', limit: 9 }), [0], tag))
-  expect(answer.length).toBeLessThan(WIRE_LIMITS.valueBytesMax + 1000)
+  const answer = finish(stores.stores[0]!.query(JSON.stringify({ kind: 'find', orderBy: '-$key', limit: 9 }), [0], tag))
+  expect(Buffer.byteLength(answer)).toBeLessThan(WIRE_LIMITS.valueBytesMax + 1000)
   const short = await stores.index.findText({ tag, limit: 4 }, 100)
   expect([short.entries.length, await numbersOf(stores, { after: short.cursor })]).toEqual([2, [2, 3]])
 })
@@ -86,7 +85,7 @@ test('a cursor survives a new declaration and another filter, but fits no other 
   const values = [3, 1, 2].map(n => ({ n, title: 'a b' }))
   const stores = storing(values)
   const { cursor } = await stores.index.find({ tag, orderBy: 'n', limit: 1 })
-  expect(cursor).toMatchInlineSnapshot()
+  expect(cursor).toMatchInlineSnapshot(`"c2f39b65Ar_wAAAAAAAAA3Ive3R9LzEA"`)
   const other = storing(values, { prefix: 'r/{*}/', fields: { n: 'number' }, by: [['-n']] })
   expect(await numbersOf(other, { orderBy: 'n', where: { 'n !=': 2 }, after: cursor })).toEqual([0])
   expect(await numbersOf(stores, { tag: 'other', orderBy: 'n', after: cursor })).toEqual([])
@@ -145,8 +144,7 @@ test.each<object>([
 
 test('a store refuses what no handle sends', async () => {
   const stores = storing([{ title: 'a' }])
-  const query = (input: string | Buffer, own = tag): Uint8Array =>
-    finish(stores.stores[0]!.query(Buffer.from(input), [0], own))
+  const query = (input: string, own = tag): string => finish(stores.stores[0]!.query(input, [0], own))
   const finds = [
     { tag: 'other' },
     { limit: 1002 },
@@ -155,8 +153,8 @@ test('a store refuses what no handle sends', async () => {
     { words: 'a' },
     ...['a" OR "b', 'a*', 'A', 'a b', '', '§74', 1].map(word => ({ words: [word] }))
   ].map(members => JSON.stringify({ kind: 'find', limit: 1, ...members }))
-  for (const input of ['', 'null', '[]', '{}', '{"kind":"status"}', Buffer.of(0xff), '['.repeat(100_000), ...finds])
-    expect(() => query(input), String(input).slice(0, 80)).toThrow(REFUSED)
+  for (const input of ['', 'null', '[]', '{}', '{"kind":"status"}', '\ufffd', '['.repeat(100_000), ...finds])
+    expect(() => query(input), input.slice(0, 80)).toThrow(REFUSED)
   expect(() => query('{"kind":"aggregate"}', 't}/')).toThrow(REFUSED)
   expect(await stores.index.count({ tag })).toBe(1)
 })

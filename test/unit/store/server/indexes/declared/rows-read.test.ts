@@ -114,8 +114,7 @@ test("nothing in a tenant's answers depends on other tenants", () => {
     { kind: 'aggregate', where: { 'status !=': 's1' }, groupBy: 'labels' }
   ]
   const stores = new Stores(DECLARATION)
-  const answers = (): string[] =>
-    inputs.map(input => String(finish(stores.stores[0]!.query(encodeQuery(input), [0], 't0'))))
+  const answers = (): string[] => inputs.map(input => finish(stores.stores[0]!.query(JSON.stringify(input), [0], 't0')))
   stores.write(records(200).filter(([key]) => key.includes('{t0}')))
   const alone = answers()
   for (const tag of ['t', 't1', 't0\0', 'T0']) stores.write(records(200, at => `r/{${tag}}/${at}`))

@@ -89,10 +89,10 @@ export class Stores {
     const partitions = tag === undefined ? all : [partitionOf(`{${tag}}`, this.#partitions)]
     this.spent.requests++
     return Array.from(Map.groupBy(partitions, this.choose), ([node, own]) => {
-      const steps = this.stores[node]!.query(input, own, tag)
+      const steps = this.stores[node]!.query(Buffer.from(input).toString(), own, tag)
       for (; ; this.spent.pauses++) {
         const step = steps.next()
-        if (step.done === true) return step.value
+        if (step.done === true) return Buffer.from(step.value)
       }
     })
   }

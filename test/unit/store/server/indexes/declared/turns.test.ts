@@ -4,25 +4,26 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import type { IndexDeclaration } from '../../../../../../store/index.ts'
 import { type AggregatePart, decodePart } from '../../../../../../store/protocol/indexes/answers.ts'
-import { encodeQuery } from '../../../../../../store/protocol/indexes/query.ts'
 import { DamagedCopy, type IndexRuntime } from '../../../../../../store/server/indexes/calls.ts'
 import { StoreHost } from '../../../../../../store/server/indexes/declared/host.ts'
 import { DeclaredLauncher } from '../../../../../../store/server/indexes/declared/launcher.ts'
 import type { ChannelListener } from '../../../../../../store/server/indexes/declared/messages.ts'
 import type { Pause, Steps } from '../../../../../../store/server/indexes/declared/steps.ts'
-import { hostInWorker } from '../../../../../../store/server/indexes/declared/thread.ts'
+import { prepareWorkerHost } from '../../../../../../store/server/indexes/declared/thread.ts'
 import { type Task, Turns } from '../../../../../../store/server/indexes/declared/turns.ts'
 import { type Change, finish, Stores, temporaryDirectory, updatesOf, versionOf } from './stores.ts'
 
 const DECLARATION: IndexDeclaration = { prefix: 'r/', fields: { n: 'number' } }
-const SUM = encodeQuery({ kind: 'aggregate', sum: 'n' })
+const SUM_TEXT = '{"kind":"aggregate","sum":"n"}'
+const SUM = Buffer.from(SUM_TEXT)
 const CALL = { tag: undefined, signal: new AbortController().signal }
 /** A query of as many records takes four slices. */
 const RECORDS = 1600
 
 const setAll = (n: number, count = RECORDS): Change[] =>
   Array.from({ length: count }, (_, at) => [`r/${at}`, `{"n":${n}}`])
-const sumIn = (answer: Uint8Array): number => Number(decodePart<AggregatePart>(answer).groups[0]?.[2][0] ?? 0)
+const sumIn = (answer: Uint8Array | string): number =>
+  Number(decodePart<AggregatePart>(Buffer.from(answer)).groups[0]?.[2][0] ?? 0)
 
 /** Runs the callbacks of `later` when the test says so. */
 class Rounds {
@@ -56,7 +57,7 @@ test('a query reads the last commit before its start, whatever is written meanwh
     expect(steps.next().done).toBe(false)
     return steps
   }
-  const query = (): Steps<Uint8Array> => started(store.query(SUM, [0], undefined))
+  const query = (): Steps<string> => started(store.query(SUM_TEXT, [0], undefined))
   stores.write(setAll(1))
   const queries = [query(), query()]
   const applying = started(store.apply(updatesOf(setAll(2), 1)))
@@ -65,7 +66,7 @@ test('a query reads the last commit before its start, whatever is written meanwh
   queries.push(query())
   finish(started(store.drop(0)))
   expect(queries.map(steps => sumIn(finish(steps)) / RECORDS)).toEqual([1, 1, 1, 2])
-  expect(sumIn(finish(store.query(SUM, [0], undefined)))).toBe(0)
+  expect(sumIn(finish(store.query(SUM_TEXT, [0], undefined)))).toBe(0)
 })
 
 test('an interrupted apply changes nothing, and an interrupted drop leaves an invalid position', async () => {
@@ -103,7 +104,7 @@ test('queries that always overlap do not let the log grow without bound', () => 
     turns.start({ kind, steps: call(), resolve, reject: error => expect.unreachable(String(error)) })
   }
   for (let query = 0; query < 2; query++) {
-    keepRunning('query', () => store.query(SUM, [0], undefined))
+    keepRunning('query', () => store.query(SUM_TEXT, [0], undefined))
     rounds.run(2)
   }
   keepRunning('write', () => store.apply(updatesOf(setAll(counts.write, 1).concat([[`r/x${counts.write}`, '{}']]), 1)))
@@ -166,7 +167,7 @@ test('a crash of the host ends all its runs, and the next run starts another', a
 test('one worker thread runs all indexes, keeps their rows, and reports a corrupt file', async () => {
   const hosts = { started: 0, ended: 0 }
   const launcher = new DeclaredLauncher(listener => {
-    const channel = hostInWorker(listener)
+    const channel = prepareWorkerHost()(listener)
     hosts.started++
     return { ...channel, end: () => channel.end().then(() => void hosts.ended++) }
   })
