@@ -51,8 +51,8 @@ export const DECLARED_CLUSTER_MUTANTS: readonly Mutant[] = [
   mutant(
     "the leader's clock decides",
     at('V2', 'server/commands/built-in/catalog', CLUSTER),
-    'store.nodeClocks()',
-    '[store.wallNow()]'
+    '= store.nodeClocks()',
+    '= [store.wallNow()]'
   ),
   mutant('a node ignores the digest', at('V3', FOLLOWER, CLUSTER), 'this.#digest !== this.#agreedDigest ||', ''),
   mutant(
@@ -61,7 +61,12 @@ export const DECLARED_CLUSTER_MUTANTS: readonly Mutant[] = [
     '|| mayHaveChangedCatalog(leader, seen.commit)',
     ''
   ),
-  mutant('a node keeps no copy', at('V3', FOLLOWER, CLUSTER), 'saveCopy(directory, reading)', 'void reading'),
+  mutant(
+    'a node keeps no copy',
+    at('V3', FOLLOWER, CLUSTER),
+    'saveCopy(directory, host.self, reading)',
+    'void reading'
+  ),
   mutant(
     'a restore does not announce its catalog',
     at('V3', 'backup/restore', CLUSTER),

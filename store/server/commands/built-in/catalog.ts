@@ -20,7 +20,8 @@ export async function changeCatalog(store: BuiltInStore, input: unknown, isDev: 
   if (store.level < DECLARED_INDEX_LEVEL)
     return { kind: 'refused', code: 'NOT_READY', message: `this node is not at level ${DECLARED_INDEX_LEVEL} yet` }
   const before = decodeCatalog(await store.get(CATALOG_KEY, { valueEncoding: 'view' }))
-  const nowMs = Math.max(0, medianNear(store.nodeClocks(), before.changedAt))
+  const clocks = store.nodeClocks()
+  const nowMs = clocks.length === 0 ? before.changedAt : Math.max(0, medianNear(clocks, before.changedAt))
   const after = catalogAfter(before, change, { nowMs, isDev })
   if (typeof after === 'string') return { kind: 'refused', code: 'STORE_CHANGE_REFUSED', message: after }
   if (before.entries.length > 0 || after.entries.length > 0)

@@ -14,26 +14,38 @@ import type { CatalogReading } from './link.ts'
 
 const FILE = 'catalog.json'
 
-const readings = wire.codec(
-  wire.object({ catalog: wire.custom('catalog', checkCatalog), version: wire.natural(), seq: wire.natural() }),
+const copies = wire.codec(
+  wire.object({
+    store: wire.text(Infinity),
+    reading: wire.object({
+      catalog: wire.custom('catalog', checkCatalog),
+      version: wire.natural(),
+      seq: wire.natural()
+    })
+  }),
   problem => new StoreError('STORE_DIRECTORY_DAMAGED', problem)
 )
 
-/** @throws if the file cannot be read, or is damaged */
-export function loadCopy(directory: string): CatalogReading | undefined {
+/**
+ * Ignores the copy of another store, which may be of another cluster. A storage plugin can leave one behind, because it
+ * keeps its data elsewhere.
+ * @throws if the file cannot be read, or is damaged
+ */
+export function loadCopy(directory: string, store: string): CatalogReading | undefined {
   const path = join(directory, FILE)
-  return existsSync(path) ? readings.decode(JSON.parse(readFileSync(path, 'utf8'))) : undefined
+  const copy = existsSync(path) ? copies.decode(JSON.parse(readFileSync(path, 'utf8'))) : undefined
+  return copy?.store === store ? copy.reading : undefined
 }
 
 /**
  * Replaces the copy atomically. It blocks, which is rare and short, so that it works in virtual time too.
  * @throws the errors of the file system
  */
-export function saveCopy(directory: string, reading: CatalogReading): void {
+export function saveCopy(directory: string, store: string, reading: CatalogReading): void {
   const path = join(directory, FILE)
   if (liveVersions(reading.catalog).length === 0) return rmSync(path, { force: true })
   createDirectory(directory)
-  writeFileSync(`${path}.new`, JSON.stringify(reading), { mode: modesIn(directory).file, flush: true })
+  writeFileSync(`${path}.new`, JSON.stringify({ store, reading }), { mode: modesIn(directory).file, flush: true })
   renameSync(`${path}.new`, path)
   syncDirectorySync(directory)
 }

@@ -27,7 +27,7 @@ import { UseRecorder } from './use-recorder.ts'
 export interface CatalogFollowerComponents {
   readonly environment: Pick<Environment, 'clock' | 'log'>
   readonly address: Address
-  readonly host: Pick<PartitionHost, 'replica'>
+  readonly host: Pick<PartitionHost, 'replica' | 'self'>
   readonly paths: RequestPaths
   /** Where the indexes keep their files, unless the node has no file system. */
   readonly directory: string | undefined
@@ -75,9 +75,9 @@ export class CatalogFollower {
 
   /** Declares the versions of the copy on disk. */
   start(): void {
-    const { environment, directory, declare } = this.#components
+    const { environment, host, directory, declare } = this.#components
     try {
-      if (directory !== undefined) this.#copy = loadCopy(directory) ?? NO_READING
+      if (directory !== undefined) this.#copy = loadCopy(directory, host.self) ?? NO_READING
     } catch (error) {
       environment.log.warn({ error }, 'the copy of the catalog cannot be read, so the declared indexes are built again')
     }
@@ -190,9 +190,9 @@ export class CatalogFollower {
   }
 
   #save(reading: CatalogReading): void {
-    const { environment, directory } = this.#components
+    const { environment, host, directory } = this.#components
     try {
-      if (directory !== undefined) saveCopy(directory, reading)
+      if (directory !== undefined) saveCopy(directory, host.self, reading)
     } catch (error) {
       const message = 'the copy of the catalog cannot be written, so a restart may build the declared indexes again'
       environment.log.warn({ error }, message)

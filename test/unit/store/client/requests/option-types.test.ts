@@ -34,8 +34,8 @@ const OPERATION: Tables = { ...each(OPTIONS['an operation'], 'put', 'del'), chec
 const TABLES: Readonly<Record<keyof OptionHolders, Tables>> = {
   client: {
     ...LEVEL,
-    ...own('run', 'query', 'lock', 'oncePer', 'waitFor', 'check'),
-    ...each(CALL, 'refresh', 'nodeStatus', 'nodeSurvey', 'elected', 'queues'),
+    ...own('run', 'query', 'createIndex', 'dropIndex', 'lock', 'oncePer', 'waitFor', 'check'),
+    ...each(CALL, 'refresh', 'nodeStatus', 'nodeSurvey', 'elected', 'queues', 'openIndex'),
     runEntry: OPTIONS.run,
     elect: OPTIONS.lock
   },
