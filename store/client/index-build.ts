@@ -113,8 +113,12 @@ export class Build {
 const mayPass = (error: unknown): boolean =>
   isTransient(error) || (hasTrait(error, 'oneNode') && !hasTrait(error, 'refusal'))
 
+/** Unlike the other causes of INDEX_FAILED, this one does not pass by itself, so HTTP must not invite a retry. */
+export const isMostlyInvalid = (error: unknown): error is StoreError =>
+  error instanceof StoreError && 'invalidKeys' in error
+
 function mostlyInvalid(name: string, { keys, invalid, examples: [example] }: IndexReport): StoreError {
   const instance = example === undefined ? '' : `, such as ${JSON.stringify(example.key)}: ${example.reason}`
   const message = `the index '${name}' was not created, because ${invalid} of its ${plainCount(keys, 'key')} are invalid${instance}`
-  return new StoreError('INDEX_FAILED', message, { definite: true })
+  return Object.assign(new StoreError('INDEX_FAILED', message, { definite: true }), { invalidKeys: invalid })
 }

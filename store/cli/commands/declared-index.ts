@@ -3,6 +3,7 @@ import { readFileSync } from 'node:fs'
 import { count, list, number } from '../../../membership/base/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import type { Client } from '../../client/client.ts'
+import { isMostlyInvalid } from '../../client/index-build.ts'
 import { indexOf, listIndexVersions } from '../../client/index-versions.ts'
 import type { IndexHandle } from '../../client/indexes/handle.ts'
 import type { IndexReport } from '../../client/indexes/types.ts'
@@ -65,7 +66,11 @@ async function create(given: Arguments, terminal: Terminal, word: string, path: 
   const declaration = readDeclaration(path!)
   const { fingerprint, newest, report } = await withClient(parseTarget(given, terminal), async client => {
     if (terminal.interactiveErrors === true) terminal.error('building the index; coterie status shows the progress')
-    const index = await client.createIndex(name, declaration)
+    const index = await client.createIndex(name, declaration).catch((error: unknown) => {
+      throw isMostlyInvalid(error)
+        ? withAdvice(error, 'correct the prefix or the types in the declaration, or the data')
+        : error
+    })
     const newest = newestReady(await listIndexVersions(client), name)?.fingerprint ?? index.fingerprint
     return { fingerprint: index.fingerprint, newest, report: await index.status() }
   })

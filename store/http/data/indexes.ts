@@ -8,6 +8,7 @@
  * every POST, so the transport has refused those of other sites.
  */
 import { StoreError } from '../../base/errors.ts'
+import { isMostlyInvalid } from '../../client/index-build.ts'
 import { indexOf, listIndexVersions } from '../../client/index-versions.ts'
 import { AGGREGATE_NAMES, FILTER_NAMES, FIND_NAMES, type IndexHandle } from '../../client/indexes/handle.ts'
 import type { FindOptions } from '../../client/indexes/types.ts'
@@ -107,7 +108,11 @@ export class IndexRoutes {
     // As in the client, whoever can query a ready version may declare it again.
     if (!versions.some(version => version.fingerprint === fingerprint && version.state === 'ready')) {
       admission.requireAccess({ kind: 'httpDeclare', index: name, prefix: declaration.prefix })
-      await (await this.#connect()).createIndex(name, declaration, { signal })
+      try {
+        await (await this.#connect()).createIndex(name, declaration, { signal })
+      } catch (error) {
+        throw isMostlyInvalid(error) ? new HttpError(422, error.code, error.message) : error
+      }
     }
     respondJson(response, 200, { name, fingerprint })
   }

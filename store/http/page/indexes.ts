@@ -4,6 +4,8 @@ import type { IndexHealth } from '../../health/index-health.ts'
 import { count, latency, number, UNKNOWN } from './format.ts'
 
 const RUNNING_QUERIES_MAX = 3
+/** Shorter queries would come and go with every refresh, and move the panels below. */
+const RUNNING_MS_MIN = 1000
 /** Enough to tell the versions of one index apart. */
 const FINGERPRINT_DIGITS = 8
 
@@ -34,6 +36,7 @@ function row(index: IndexHealth): TemplateResult {
 function runningQueries(indexes: readonly IndexHealth[]): string[] {
   return indexes
     .flatMap(({ name, running }) => running.map(query => ({ ...query, name })))
+    .filter(({ ms }) => ms >= RUNNING_MS_MIN)
     .sort((a, b) => b.ms - a.ms)
     .slice(0, RUNNING_QUERIES_MAX)
     .map(({ name, node, ms, token, fields = [] }) => {

@@ -99,6 +99,7 @@ test.each([
   ['GET /index/issues/find', undefined, 405],
   ['GET /index/', undefined, 400],
   ['PUT /index/other', { prefix: 7 }, 400],
+  ['PUT /index/other', { prefix: 'issue/', fields: { status: 'number' } }, 422],
   ['DELETE /index/issues?fingerprint=', undefined, 400],
   ['DELETE /index/issues?version=1', undefined, 400]
 ])('%s with %j has the status %i', async (request, body, status) => {
