@@ -49,8 +49,8 @@ export const DECLARED_STORE_MUTANTS: readonly Mutant[] = [
   mutant(
     'a value that is not JSON fails the index',
     at('I9', 'record', 'model'),
-    'error instanceof SyntaxError',
-    'error instanceof RangeError'
+    'if (error instanceof SyntaxError) return undefined',
+    "if (error instanceof SyntaxError) throw new Error('apply has failed')"
   ),
   mutant(
     'a word may be syntax',

@@ -68,13 +68,8 @@ function missingBy(declaration: Declaration, query: FindQuery | AggregateQuery):
     const terms = orderOf(declaration, texts)
     const { isDescending: isReversed } = terms.at(-1)!
     const free = terms.slice(equal.length).map(({ field, isDescending }) => [field, isDescending !== isReversed])
-    return JSON.stringify([
-      terms
-        .slice(0, equal.length)
-        .map(({ field }) => field)
-        .sort(),
-      free
-    ])
+    const leading = terms.slice(0, equal.length).map(({ field }) => field)
+    return JSON.stringify([leading.sort(), free])
   }
   return by.length === 0 || declaration.by.some(texts => essence(texts) === essence(by)) ? undefined : by
 }

@@ -1,29 +1,13 @@
-/** How the calls of declared indexes overlap: snapshots, turns, aborts, damage, and the life of their thread. */
-import { statSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { expect, onTestFinished, test } from 'vitest'
-import type { IndexDeclaration } from '../../../../../../store/index.ts'
-import { type AggregatePart, decodePart } from '../../../../../../store/protocol/indexes/answers.ts'
-import { DamagedCopy, type IndexRuntime } from '../../../../../../store/server/indexes/calls.ts'
+/** How the calls of declared indexes overlap: snapshots, turns, aborts and crashes. */
+import { statSync } from 'node:fs'
+import { expect, test } from 'vitest'
 import { StoreHost } from '../../../../../../store/server/indexes/declared/host.ts'
 import { DeclaredLauncher } from '../../../../../../store/server/indexes/declared/launcher.ts'
 import type { ChannelListener } from '../../../../../../store/server/indexes/declared/messages.ts'
 import type { Pause, Steps } from '../../../../../../store/server/indexes/declared/steps.ts'
-import { prepareWorkerHost } from '../../../../../../store/server/indexes/declared/thread.ts'
 import { type Task, Turns } from '../../../../../../store/server/indexes/declared/turns.ts'
-import { type Change, finish, Stores, temporaryDirectory, updatesOf, versionOf } from './stores.ts'
-
-const DECLARATION: IndexDeclaration = { prefix: 'r/', fields: { n: 'number' } }
-const SUM_TEXT = '{"kind":"aggregate","sum":"n"}'
-const SUM = Buffer.from(SUM_TEXT)
-const CALL = { tag: undefined, signal: new AbortController().signal }
-/** A query of as many records takes four slices. */
-const RECORDS = 1600
-
-const setAll = (n: number, count = RECORDS): Change[] =>
-  Array.from({ length: count }, (_, at) => [`r/${at}`, `{"n":${n}}`])
-const sumIn = (answer: Uint8Array | string): number =>
-  Number(decodePart<AggregatePart>(Buffer.from(answer)).groups[0]?.[2][0] ?? 0)
+import { finish, Stores, updatesOf } from './stores.ts'
+import { CALL, DECLARATION, opened, RECORDS, setAll, SUM, SUM_TEXT, sumIn } from './sums.ts'
 
 /** Runs the callbacks of `later` when the test says so. */
 class Rounds {
@@ -33,13 +17,6 @@ class Rounds {
   run(count = Infinity): void {
     for (let round = 0; round < count && this.#due.length > 0; round++) this.#due.shift()!()
   }
-}
-
-async function opened(launcher: DeclaredLauncher, directory = temporaryDirectory()): Promise<IndexRuntime> {
-  const runtime = launcher.launch(versionOf(DECLARATION), directory)
-  onTestFinished(() => runtime.end())
-  await runtime.calls.open()
-  return runtime
 }
 
 function inOwnThread(rounds: Rounds, started?: (listener: ChannelListener) => void): DeclaredLauncher {
@@ -162,27 +139,4 @@ test('a crash of the host ends all its runs, and the next run starts another', a
   const next = await opened(launcher)
   await Promise.all(runs.map(run => run.end()))
   expect([listeners.length, sumIn(await next.calls.query(SUM, [0], CALL))]).toEqual([2, 0])
-})
-
-test('one worker thread runs all indexes, keeps their rows, and reports a corrupt file', async () => {
-  const hosts = { started: 0, ended: 0 }
-  const launcher = new DeclaredLauncher(listener => {
-    const channel = prepareWorkerHost()(listener)
-    hosts.started++
-    return { ...channel, end: () => channel.end().then(() => void hosts.ended++) }
-  })
-  const [directory, corrupt] = [temporaryDirectory(), temporaryDirectory()]
-  const first = await opened(launcher, directory)
-  const tally = await first.calls.apply(updatesOf([...setAll(1), ['r/0', null], ['r/bad', '1']], 1))
-  expect(tally).toEqual({ rejected: [[0, 1]], example: { key: '"r/bad"', reason: 'the value is not a JSON object' } })
-
-  writeFileSync(join(corrupt, 'index.sqlite'), 'not a database'.repeat(100))
-  const damaged = launcher.launch(versionOf(DECLARATION), corrupt)
-  await expect(damaged.calls.open()).rejects.toBeInstanceOf(DamagedCopy)
-  expect([damaged.ended.reason instanceof DamagedCopy, first.ended.aborted]).toEqual([true, false])
-  await damaged.end()
-  expect(hosts).toEqual({ started: 1, ended: 0 })
-  await first.end()
-  expect(hosts).toEqual({ started: 1, ended: 1 })
-  expect(sumIn(await (await opened(launcher, directory)).calls.query(SUM, [0], CALL))).toBe(RECORDS - 1)
 })
