@@ -30,7 +30,7 @@ const IGNORED = new RegExp(`[${ACCENTS}[^${LETTER}]]`, 'gv')
 const BASE_LETTERS: Readonly<Record<string, string>> = Object.freeze({ ø: 'o', ł: 'l', đ: 'd', ħ: 'h', ς: 'σ' })
 
 const NOT_ASCII = /[^\0-\x7f]/
-const LONG_WORD = new RegExp(`[^ ]{${WORD_LENGTH_MAX + 1}}`)
+const LONG_WORD = new RegExp(`(?:^| )[^ ]{${WORD_LENGTH_MAX + 1}}`)
 const WORD = new RegExp(`^${DIGEST_SIGN}?[[a-z0-9][${LETTER}--\\p{ASCII}]]{1,${WORD_LENGTH_MAX}}$`, 'v')
 
 /** Text up to this length is split in one step. */

@@ -9,11 +9,10 @@
  * - `memory`: a node's mean resident set, in MiB, and its growth since before the first index. By then, each node has
  *   read as many records as a build does, because any reading makes its main heap grow.
  *
- * The nodes' CPU time at rest is subtracted everywhere. Linux only.
+ * The figures include the CPU time that both systems use at rest. Linux only.
  */
 import { readdirSync, readFileSync } from 'node:fs'
 import { Readable } from 'node:stream'
-import { setTimeout as delay } from 'node:timers/promises'
 import { type Client, connect, Importer, type Index } from '../../../store/index.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../../store/testing/verify/eventually.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
@@ -53,7 +52,6 @@ interface Cost {
 
 const NODES = 3
 const BATCH_RECORDS = 2000
-const REST_MS = 3000
 const GETS = 3000
 const TURNS = 3
 const REPORTS = 64
@@ -63,17 +61,12 @@ class Nodes {
   readonly db: Client
   readonly #cluster: ProcessCluster
   readonly #pids: readonly number[]
-  /** CPU time per time at rest. */
-  #restingShare = 0
 
   static async start(): Promise<Nodes> {
     const cluster = await ProcessCluster.form({ nodes: NODES, partitions: PARTITIONS })
     const nodes = new Nodes(cluster, await connect(cluster.addresses, { deadlineMs: 600_000 }))
     await nodes.db.waitFor('balanced')
     await nodes.settle()
-    await delay(REST_MS)
-    const { cpuMs, wallMs } = await nodes.cost(() => delay(REST_MS))
-    nodes.#restingShare = cpuMs / wallMs
     return nodes
   }
 
@@ -97,8 +90,7 @@ class Nodes {
     await work()
     const after = read()
     const since = (name: keyof Cost): number => after[name] - before[name]
-    const cpuMs = since('cpuMs') - this.#restingShare * since('wallMs')
-    return { cpuMs, threadMs: since('threadMs'), clientMs: since('clientMs'), wallMs: since('wallMs') }
+    return { cpuMs: since('cpuMs'), threadMs: since('threadMs'), clientMs: since('clientMs'), wallMs: since('wallMs') }
   }
 
   import(records: readonly IssueRecord[]): Promise<void> {

@@ -2,14 +2,14 @@
 import { onTestFinished } from 'vitest'
 import type { IndexDeclaration } from '../../../../../../store/index.ts'
 import { type AggregatePart, decodePart } from '../../../../../../store/protocol/indexes/answers.ts'
-import type { IndexRuntime } from '../../../../../../store/server/indexes/calls.ts'
+import type { IndexRuntime, QueryCall } from '../../../../../../store/server/indexes/calls.ts'
 import type { DeclaredLauncher } from '../../../../../../store/server/indexes/declared/launcher.ts'
 import { type Change, temporaryDirectory, versionOf } from './stores.ts'
 
 export const DECLARATION: IndexDeclaration = { prefix: 'r/', fields: { n: 'number' } }
 export const SUM_TEXT = '{"kind":"aggregate","sum":"n"}'
 export const SUM = Buffer.from(SUM_TEXT)
-export const CALL = { tag: undefined, signal: new AbortController().signal }
+export const CALL: QueryCall = { tag: undefined, signal: new AbortController().signal }
 /** A query of as many records takes four slices. */
 export const RECORDS = 1600
 
