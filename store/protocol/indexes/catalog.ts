@@ -84,7 +84,7 @@ export interface ChangeContext {
 
 type Entries = Catalog['entries']
 
-export const isLive = (entry: CatalogEntry): entry is LiveVersion => 'declaration' in entry
+const isLive = (entry: CatalogEntry): entry is LiveVersion => 'declaration' in entry
 
 export const liveVersions = ({ entries }: Catalog): LiveVersion[] => entries.filter(isLive)
 

@@ -13,10 +13,10 @@ const mutant = mutantsOf('declared cluster')
 
 export const DECLARED_CLUSTER_MUTANTS: readonly Mutant[] = [
   mutant(
-    'an overwritten record keeps its old entries',
-    at('I8', 'server/indexes/declared/writer', RANDOM),
-    "connection.run('DELETE FROM entries WHERE place = ?', place)",
-    "connection.get('SELECT id FROM entries WHERE place = ?', place)"
+    'a condition is lost if a by serves the query',
+    at('I8', 'server/indexes/declared/selection', RANDOM),
+    'route?.ensured.has(condition) === true',
+    'route !== undefined'
   ),
   mutant(
     'text that is not JSON fails a copy',

@@ -251,7 +251,7 @@ describe('the stored form', () => {
     const text = `{"changedAt":7,"entries":[${live},${removed}]}`
     const catalog = decodeCatalog(Buffer.from(text))
     expect(encodeCatalog(catalog).toString()).toBe(text)
-    expect(digestOf(catalog)).toMatchInlineSnapshot()
+    expect(digestOf(catalog)).toBe('e0c86104329ca2ab')
     expect(CATALOG_KEY.toString()).toBe('{coterie.service.indexes}session/catalog')
     expect(isInternalKey(CATALOG_KEY)).toBe(true)
   })
