@@ -1,5 +1,5 @@
 /** What tokens may do with declared indexes, and what a tenant can learn about the others. */
-import { afterAll, beforeAll, expect, test } from 'vitest'
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import { INTERNALS } from '../../../../../store/client/internals.ts'
 import { RECORDS } from '../../../../../store/client/calls/call.ts'
 import { readCatalog } from '../../../../../store/client/indexes/catalog.ts'
@@ -109,6 +109,19 @@ test('index alone reveals no data, and allows only its name', async () => {
   const index = await deploy.createIndex('bad', bad)
   await blind.dropIndex('bad')
   await expect(index.count({ allTags: true })).rejects.toMatchObject({ code: 'INDEX_UNKNOWN' })
+})
+
+test("a tenant's handle cannot declare a retired version again, and works once another has", async () => {
+  const dev = new SecuredCluster()
+  onTestFinished(() => dev.close())
+  await dev.form(1, { dev: true, partitions: 2, replicas: 1 })
+  const [owner, tenant] = [await dev.as('admin', { admin: true }), await dev.as('acme', { read: ['issue/{acme}/'] })]
+  const owned = await owner.createIndex('issues', ISSUES)
+  const opened = await tenant.openIndex('issues')
+  for (const field of ['a', 'b', 'c', 'd']) await owner.createIndex('issues', { ...ISSUES, search: [field] })
+  await expect(opened.count({ tag: 'acme' })).rejects.toMatchObject({ code: 'INDEX_UNKNOWN', cause: FORBIDDEN })
+  await owned.count({ tag: 'acme' })
+  expect(await opened.count({ tag: 'acme' })).toBe(0)
 })
 
 test.each([
