@@ -59,6 +59,7 @@ beforeAll(async () => {
   )
   const db = await node.connect()
   await db.queue('emails').add('job')
+  await db.createIndex('users', { prefix: 'users/' })
   await db.close()
   let text = ''
   // The first scrape only starts to count the queues.
