@@ -136,6 +136,9 @@ export class ChangeReader {
       { ...range, reverse: false, returns: 'entries', limit: room.changes, bytesMax: room.bytes },
       { partitions: [partition], dataIds, unapplied, remainingMs: () => 0 }
     )
+    // A page ends before a value that does not fit. If that is its first, it needs a page of its own.
+    if (page.count === 0 && page.nextBytes !== undefined)
+      return await this.page(page.next!, { changes: 1, bytes: page.nextBytes })
     return { changes: entriesOf(page).filter(([key]) => this.#prefix.covers(key)), next: page.next }
   }
 }

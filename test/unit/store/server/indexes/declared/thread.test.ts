@@ -2,6 +2,8 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
+import { silentLog } from '../../../../../../membership/environment/system.ts'
+import { startNode, WIRE_LIMITS } from '../../../../../../store/index.ts'
 import { DamagedCopy } from '../../../../../../store/server/indexes/calls.ts'
 import { DeclaredLauncher } from '../../../../../../store/server/indexes/declared/launcher.ts'
 import { prepareWorkerHost } from '../../../../../../store/server/indexes/declared/thread.ts'
@@ -29,4 +31,17 @@ test('one worker thread runs all indexes, keeps their rows, and reports a corrup
   await first.end()
   expect(hosts).toEqual({ started: 1, ended: 1 })
   expect(sumIn(await (await opened(launcher, directory)).calls.query(SUM, [0], CALL))).toBe(RECORDS - 1)
+})
+
+test('a node builds an index over the largest values, follows their changes, and returns them', async () => {
+  const options = { directory: temporaryDirectory(), found: true, partitions: 1, replicas: 1 }
+  await using node = await startNode(options, { log: silentLog })
+  await using db = await node.connect()
+  const largest = `{"n":1,"pad":"${'é'.repeat((WIRE_LIMITS.valueBytesMax - 16) / 2)}"}`
+  const values = ['{}', largest, '{}', largest]
+  for (const at of [0, 1, 2]) await db.put(`r/${at}`, values[at]!)
+  const index = await db.createIndex('largest', DECLARATION)
+  await db.put('r/3', largest)
+  const { entries } = await index.find({ limit: 10 })
+  expect(entries.map(({ value }, at) => JSON.stringify(value) === values[at])).toEqual([true, true, true, true])
 })
