@@ -3,7 +3,7 @@
  * request at a time, so it ends up in exactly one answer, or is missing (rule I2).
  *
  * A round first asks the leaders, which report their commit indexes as floors even if their index cannot answer. It then
- * offers the unanswered partitions, with these floors, to one replica after another. Each request may wait longer
+ * offers the unanswered partitions, with these floors, to one replica after another. Each round may wait longer
  * than the one before, so a quick replica is found soon, and a query stays queued if all are slow.
  */
 import { backoff, plainCount } from '../../membership/base/index.ts'
@@ -18,7 +18,7 @@ import type { CallOptions } from './base/options.ts'
 
 export interface CoverageTask {
   /** What all requests have in common. */
-  readonly request: Omit<IndexQuery, 'partitions' | 'floors' | 'waitMs' | 'remainingMs'>
+  readonly request: Omit<IndexQuery, 'partitions' | 'floors' | 'waits' | 'remainingMs'>
   /** True if partitions that have failed, or have no leader, are left missing. */
   readonly isPartial: boolean
   readonly signal: AbortSignal | undefined
@@ -30,15 +30,21 @@ export interface CoverageTask {
 /** The pauses between the rounds for partitions that no replica could answer for. */
 const PAUSE = Object.freeze({ startMs: 10, maxMs: 200 })
 
-/** How long a partition's requests may wait at a node. The last outlasts the longest call that a store may make. */
-const WAITS_MS = Object.freeze([100, 400, 1600, 6400, 25_600, 102_400])
+/**
+ * How long the requests of each round wait at a node. The first round looks for a replica that is free. The last one
+ * outlasts the longest call that a store may make.
+ */
+const WAITS = Object.freeze([
+  { catchUpMs: 100, callMs: 100 },
+  { catchUpMs: 400, callMs: 3200 },
+  { catchUpMs: 1600, callMs: 12_800 },
+  { catchUpMs: 6400, callMs: 102_400 }
+] as const)
 
 /** What is known about a partition without an answer. */
 interface Unanswered {
   /** The lowest commit index that a leader has confirmed since the query began. */
   floor?: number
-  /** The number of requests that a replica has replied to without an answer. */
-  requests: number
   /** The latest failure, and all stores that have reported one. */
   failure?: QueryFailure
   failedAt?: Set<StoreId>
@@ -56,7 +62,7 @@ export class Coverage {
   constructor(internals: ClientInternals, task: CoverageTask, partitions: readonly number[]) {
     this.#internals = internals
     this.#task = task
-    for (const partition of partitions) this.#unanswered.set(partition, { requests: 0 })
+    for (const partition of partitions) this.#unanswered.set(partition, {})
   }
 
   get missing(): number[] {
@@ -95,7 +101,7 @@ export class Coverage {
   async #round(partitions: readonly number[], round: number): Promise<void> {
     const { router } = this.#internals.runner
     if (this.#task.request.stale === true) return await this.#offer(partitions, undefined, round)
-    const reply = await this.#ask(partitions, undefined)
+    const reply = await this.#ask(partitions, undefined, round)
     // An anchor without a majority holds up its whole group.
     if (reply === undefined) return await this.#cover(partitions.length > 1 ? partitions.map(one => [one]) : [], round)
     const [led, elsewhere]: [number[], number[]] = [[], []]
@@ -132,7 +138,7 @@ export class Coverage {
         if (address !== undefined) (groups.get(address) ?? groups.set(address, []).get(address)!).push(partition)
       }
       if (groups.size === 0) break
-      const replies = await Promise.all([...groups].map(([address, group]) => this.#ask(group, address)))
+      const replies = await Promise.all([...groups].map(([address, group]) => this.#ask(group, address, round)))
       if (replies.includes(undefined) && this.#task.remainingMs() <= 1) return
     }
     const remaining = partitions.filter(partition => this.#isWorthRetrying(partition))
@@ -162,13 +168,18 @@ export class Coverage {
    * Sends one request, to the leaders or else to `replica`, and records its outcome.
    * @returns undefined if the request has run out of time
    */
-  async #ask(partitions: readonly number[], replica: Address | undefined): Promise<QueryReply | undefined> {
+  async #ask(
+    partitions: readonly number[],
+    replica: Address | undefined,
+    round: number
+  ): Promise<QueryReply | undefined> {
     const { runner } = this.#internals
     const known = partitions.map(one => this.#unanswered.get(one)!)
     const remainingMs = Math.ceil(this.#task.remainingMs())
-    const requests = known.reduce((min, { requests }) => Math.min(min, requests), Infinity)
-    const waitMs = WAITS_MS[requests] ?? WAITS_MS.at(-1)!
-    const query = { ...this.#task.request, partitions, waitMs, remainingMs }
+    const { catchUpMs, callMs } = WAITS[round] ?? WAITS[3]
+    // A leader waits for floors of its own, which rise with every round, so they are not worth a long wait.
+    const waits = { catchUpMs: replica === undefined ? WAITS[0].catchUpMs : catchUpMs, callMs }
+    const query = { ...this.#task.request, partitions, waits, remainingMs }
     const payload =
       replica === undefined ? { query } : { query: { ...query, floors: known.map(({ floor = 0 }) => floor) }, replica }
     const within = (share: number): CallOptions => ({
@@ -181,7 +192,6 @@ export class Coverage {
       if (this.#task.isPartial && replica === undefined && partitions.length > 1)
         await runner.perform({ kind: 'lookup' }, anchor, 0, within(1 / 2))
       const { reply } = await runner.perform({ kind: 'query', ...payload }, anchor, query.input.length, within(1))
-      for (const one of known) one.requests++
       this.#record(reply)
       return reply
     } catch (error) {

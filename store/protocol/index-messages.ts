@@ -15,6 +15,15 @@ const text = wire.text(WIRE_LIMITS.textMax)
 
 const fingerprint = wire.text(64)
 
+/** What a query waits for at one node, before its client tries another replica. */
+const QueryWaits = object({
+  /** For current partitions to reach their floors. */
+  catchUpMs: natural(),
+  /** For a call of the store, until that has run for this long. */
+  callMs: natural()
+})
+export type QueryWaits = wire.Infer<typeof QueryWaits>
+
 /**
  * Nodes of 0.8.0 ignore the fields from `tag` on, and leave out those that have been added to the reply. They never meet
  * a declared index, which needs level 7.
@@ -39,8 +48,7 @@ export const IndexQuery = refine(
     fingerprint: optional(fingerprint),
     /** Any built copy may answer, whatever the floors are. */
     stale: flag,
-    /** How long the node may wait for its index to catch up, before the client tries another replica. */
-    waitMs: optional(natural()),
+    waits: optional(QueryWaits),
     /** The time until the caller's deadline. */
     remainingMs: optional(natural())
   }),

@@ -210,12 +210,12 @@ export class IndexRun {
   /** Releases the waiting queries for which the loop's call takes too long. */
   #watchPatience(): void {
     if (this.#call === undefined || this.#queue.size === 0 || this.#ending.signal.aborted) return
-    const at = this.#call.since + this.#queue.patienceMs
+    const at = this.#queue.impatientAt(this.#call.since)
     if (this.#patience !== undefined && this.#patience.at <= at) return
     this.#patience?.cancel()
     const cancel = this.#components.environment.clock.setTimer(Math.ceil(Math.max(0, at - this.#now())), () => {
       this.#patience = undefined
-      this.#queue.releaseImpatient(this.busyMs)
+      if (this.#call !== undefined) this.#queue.releaseImpatient(this.#now(), this.#call.since)
       this.#watchPatience()
     })
     this.#patience = { at, cancel }

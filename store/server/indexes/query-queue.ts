@@ -3,7 +3,7 @@
  *
  * Pure: time is an argument.
  */
-import type { QueryFailure, QueryOutcome } from '../../protocol/index-messages.ts'
+import type { QueryFailure, QueryOutcome, QueryWaits } from '../../protocol/index-messages.ts'
 import type { PartitionFeed } from './partition-feed.ts'
 
 export interface Query {
@@ -13,11 +13,9 @@ export interface Query {
   readonly tag: string | undefined
   /** True if any built partition may answer. */
   readonly isStale: boolean
-  /**
-   * How long it waits for current partitions to reach their floors, and how long a call of the store may have run for it
-   * to wait for that call. Then the other replicas get their turn.
-   */
-  readonly waitMs: number
+  readonly waits: QueryWaits
+  /** From this time on it waits for no call, so that a store that hangs leaves time for the other replicas. */
+  readonly leavesAt: number
   /** The name of the caller's token. */
   readonly token: string | undefined
   /** Aborted when the caller has given up. */
@@ -43,6 +41,9 @@ const isReady = (feed: PartitionFeed, floor: number, { isStale }: Query): boolea
 export const mayBeServed = (query: Query, feedOf: Partitions): boolean =>
   query.floors.keys().some(partition => feedOf(partition)?.isBuilt === true || feedOf(partition)?.failure !== undefined)
 
+const endOfPatience = ({ waits, leavesAt }: Query, callSince: number): number =>
+  Math.min(callSince + waits.callMs, leavesAt)
+
 export class QueryQueue {
   /**
    * The queries in the order of their arrival, with the end of their wait. The wait begins with a query's first turn,
@@ -64,9 +65,9 @@ export class QueryQueue {
     return this.#waiting.values().reduce<number>((min, until = -Infinity) => Math.min(min, until), Infinity)
   }
 
-  /** The age of a call of the store at which `releaseImpatient` has work to do. */
-  get patienceMs(): number {
-    return this.#waiting.keys().reduce((min, { waitMs }) => Math.min(min, waitMs), Infinity)
+  /** The time at which `releaseImpatient` has work to do, if a call that began at this time still runs. */
+  impatientAt(callSince: number): number {
+    return this.#waiting.keys().reduce((min, query) => Math.min(min, endOfPatience(query, callSince)), Infinity)
   }
 
   add(query: Query): void {
@@ -80,7 +81,7 @@ export class QueryQueue {
   /** Removes a query if it has nothing more to wait for. */
   take(now: number, query: Query, feedOf: Partitions): DueQuery | undefined {
     if (!this.#waiting.has(query)) return undefined
-    const until = this.#waiting.get(query) ?? now + query.waitMs
+    const until = this.#waiting.get(query) ?? now + query.waits.catchUpMs
     const [ready, failed]: [PartitionFeed[], PartitionFeed[]] = [[], []]
     for (const [partition, floor] of query.floors) {
       const feed = feedOf(partition)
@@ -93,10 +94,10 @@ export class QueryQueue {
     return { query, ready, failed }
   }
 
-  /** Ends the queries that do not wait for a call of this age, so that they can try other replicas. */
-  releaseImpatient(callMs: number): void {
+  /** Ends the queries that have waited long enough for a call, so that they can try other replicas. */
+  releaseImpatient(now: number, callSince: number): void {
     for (const query of this.#waiting.keys())
-      if (callMs >= query.waitMs && this.#waiting.delete(query)) query.resolve({})
+      if (now >= endOfPatience(query, callSince) && this.#waiting.delete(query)) query.resolve({})
   }
 
   /** Ends every query without an answer. */

@@ -26,7 +26,7 @@ export interface QueryCaller {
 }
 
 /** A client of 0.8.0 does not say how long a query may wait. */
-const UNSTATED_WAIT_MS = 1000
+const UNSTATED_WAITS = Object.freeze({ catchUpMs: 100, callMs: 1000 })
 
 export async function serveQuery(
   components: QueryServiceComponents,
@@ -34,8 +34,9 @@ export async function serveQuery(
   { anchor, token, cancelling, calls }: QueryCaller
 ): Promise<ReplicaResponse> {
   const { clock, host, find } = components
-  const { partitions, input, tag, remainingMs, waitMs = UNSTATED_WAIT_MS } = query
+  const { partitions, input, tag, remainingMs, waits = UNSTATED_WAITS } = query
   const { signal } = cancelling
+  const leavesAt = clock.now() + (remainingMs ?? Infinity) / 2
   const cancelTimer = remainingMs === undefined ? undefined : clock.setTimer(remainingMs, () => cancelling.abort())
   try {
     const target = await find()
@@ -60,7 +61,8 @@ export async function serveQuery(
         input,
         tag,
         isStale: query.stale === true,
-        waitMs,
+        waits,
+        leavesAt,
         token,
         signal,
         resolve

@@ -160,7 +160,7 @@ test.each([
 
 test('a drain does not wait for a build that the writes outrun', async () => {
   const cluster = new IndexedWorld()
-  cluster.behaviour = name => (name === 'b' ? { changeMs: 40 } : {})
+  cluster.behaviour = name => (name === 'b' ? { changeMs: 40, batchSize: 1 } : {})
   const options = { replicas: 1, partitions: 2, replication: { logEntriesMax: 64 } }
   await cluster.world.run(async () => {
     const first = await cluster.start('a', options)

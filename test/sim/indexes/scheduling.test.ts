@@ -1,14 +1,17 @@
 /** How calls are sized and ordered, whatever they cost, and when a query ends. Times are virtual. */
 import { expect, test } from 'vitest'
 import { whenAborted } from '../../../membership/base/index.ts'
+import { SeededRandom } from '../../../membership/environment/index.ts'
 import type { IndexQueryContext, IndexUpdate } from '../../../store/index.ts'
+import { createTestWorld } from '../../../store/testing/index.ts'
+import { seedsToRun } from '../../effort.ts'
 import { COUNTING, IndexedWorld, rowsOf, totalOf } from './indexed-world.ts'
 
 const sizeOf = (updates: readonly IndexUpdate[]): number =>
   updates.reduce((sum, { changes }) => sum + changes.length, 0)
 
-/** Puts new keys at a steady rate, and queries twice a second with default options. */
-async function underWrites({ db, world }: IndexedWorld, perSecond: number): Promise<void> {
+/** Puts new keys at a steady rate, and queries with default options. */
+async function underWrites({ db, world }: IndexedWorld, perSecond: number, random: SeededRandom): Promise<void> {
   let [started, acknowledged] = [0, 0]
   const end = world.now + 20_000
   const write = async (): Promise<void> => {
@@ -23,7 +26,7 @@ async function underWrites({ db, world }: IndexedWorld, perSecond: number): Prom
     while (world.now < end) {
       const floor = acknowledged
       expect(totalOf(await db.query('search'))).toBeGreaterThanOrEqual(floor)
-      await world.sleep(500)
+      await world.sleep(random.between(0, 2000))
     }
   }
   await Promise.all([write(), query()])
@@ -34,13 +37,15 @@ test.each([
   ['2 s per call', 1, { callMs: 2000 }, 100],
   ['2 ms per change', 3, { changeMs: 2 }, 300]
 ])('a store that needs %s keeps up and answers on %i nodes', async (_, nodes, cost, perSecond) => {
-  const cluster = new IndexedWorld({ ...COUNTING, ...cost })
-  const work = async (): Promise<void> => {
-    await underWrites(cluster, perSecond)
-    expect(cluster.status('a')).toMatchObject({ state: 'current', builds: 16 })
-    expect(cluster.status('a').lagMs).toBeLessThan(8000)
+  for (const seed of seedsToRun(1)) {
+    const cluster = new IndexedWorld({ ...COUNTING, ...cost }, seed)
+    const work = async (): Promise<void> => {
+      await underWrites(cluster, perSecond, new SeededRandom(seed))
+      expect(cluster.status('a')).toMatchObject({ state: 'current', builds: 16 })
+      expect(cluster.status('a').lagMs).toBeLessThan(8000)
+    }
+    await (nodes === 1 ? cluster.runAlone({}, work) : cluster.run({}, work))
   }
-  await (nodes === 1 ? cluster.runAlone({}, work) : cluster.run({}, work))
 })
 
 test('empty partitions share their first call, so that a slow store is soon built', async () => {
@@ -168,5 +173,63 @@ test('a prefix with {*} has the keys of every tag, and a query must say which it
       expect(rowsOf(await db.query('search', null, { tag }))).toMatchObject({ 'a/{x}/b': 'x' })
     for (const options of [{}, { allTags: false }, { tag: 'x', allTags: true }, { tag: Buffer.from([255]) }])
       await expect(db.query('search', null, options)).rejects.toMatchObject({ code: 'STORE_INVALID_OPTIONS' })
+  })
+})
+
+test('a partition is built again if the log has dropped changes that it has not read', async () => {
+  const { promise: resumed, resolve: resume } = Promise.withResolvers<void>()
+  const cluster = new IndexedWorld({ ...COUNTING, duringApply: updates => sizeOf(updates) > 0 && resumed })
+  await cluster.runAlone({ partitions: 1, replication: { logEntriesMax: 64 } }, async () => {
+    for (let key = 0; key < 400; key++) await Promise.all([cluster.db.put(`docs/${key}`, ''), cluster.world.sleep(10)])
+    resume()
+    expect(totalOf(await cluster.db.query('search'))).toBe(400)
+    expect(cluster.status('a').builds).toBe(2)
+  })
+})
+
+test('a stale query is answered without a majority', async () => {
+  const world = createTestWorld(1)
+  await world.run(async () => {
+    await Promise.all(['a', 'b', 'c'].map(name => world.startNode(name, name === 'a' ? { expect: 3 } : {})))
+    const db = await world.connect()
+    await db.put('docs/1', '{}')
+    const index = await db.createIndex('docs', { prefix: 'docs/' })
+    await world.sleep(3000)
+    for (const name of ['a', 'b']) world.crash(name)
+    for (const pauseMs of [0, 20_000]) {
+      await world.sleep(pauseMs)
+      expect(await index.count({ consistency: 'stale' })).toBe(1)
+    }
+    await expect(index.count()).rejects.toMatchObject({ code: 'PARTITION_UNAVAILABLE' })
+  })
+})
+
+test('a query waits only for the writes before it, although the index stays behind', async () => {
+  const cluster = new IndexedWorld({ ...COUNTING, changeMs: 20, batchSize: 5 })
+  await cluster.runAlone({ partitions: 1 }, async () => {
+    const { db, world } = cluster
+    let puts = 0
+    const put = (): Promise<unknown> => db.put(`docs/${puts++}`, '')
+    // The index needs 3 s for these, and then gets as many changes as it can take.
+    await Promise.all(Array.from({ length: 150 }, put))
+    const startedAt = world.now
+    const answered = db.query('search').then(result => [totalOf(result), world.now - startedAt] as const)
+    while (puts < 500) await Promise.all([put(), world.sleep(20)])
+    const [total, tookMs] = await answered
+    expect(total).toBeGreaterThanOrEqual(150)
+    expect(tookMs).toBeLessThan(3500)
+  })
+})
+
+test('a store that hangs does not keep a query from replicas that are slow to catch up', async () => {
+  const cluster = new IndexedWorld()
+  const never = new Promise(() => {})
+  cluster.behaviour = name => ({
+    ...COUNTING,
+    ...(name === 'a' ? { duringApply: updates => sizeOf(updates) > 0 && never } : { changeMs: 20, batchSize: 2 })
+  })
+  await cluster.run({}, async () => {
+    await cluster.db.batch(Array.from({ length: 250 }, (_, key) => ({ type: 'put', key: `docs/${key}`, value: '' })))
+    expect(totalOf(await cluster.db.query('search'))).toBe(250)
   })
 })

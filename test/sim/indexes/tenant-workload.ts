@@ -65,11 +65,19 @@ export class TenantWorkload {
       }
     }
     await Promise.all([
-      repeat(tag => this.#write(client, tag), 150),
+      repeat(tag => this.#overtake(client, tag), 300),
       repeat(tag => this.#query(client, random.chance(0.5) ? { tag } : { allTags: true }), 200),
       repeat(tag => this.#offer(client, tag), 500),
       repeat(tag => client.query(TENANT_INDEX, 'endless', { tag, deadlineMs: SHORT_DEADLINE_MS }), 6000)
     ])
+  }
+
+  /** A second batch commits while the index is taking the first, which a query waits for. */
+  async #overtake(client: Client, tag: string): Promise<void> {
+    const { clock, random } = this.#components
+    await this.#write(client, tag)
+    const second = delay(clock, random.between(0, 5)).then(() => this.#write(client, tag))
+    await Promise.all([this.#query(client, { tag }), second])
   }
 
   #write(client: Client, tag: string): Promise<unknown> {

@@ -29,7 +29,7 @@ export const INDEX_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'floors rise with every round',
-    at('I3', 'client/index-coverage', FAILURES),
+    at('I3', 'client/index-coverage', SCHEDULING),
     'Math.min(known.floor ?? floor, floor)',
     'floor'
   ),
@@ -65,7 +65,7 @@ export const INDEX_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'compacted changes are skipped',
-    at('I1', 'server/indexes/change-reader', RANDOM),
+    at('I1', 'server/indexes/change-reader', SCHEDULING),
     'if (log.hasCompactedChangesAfter(seq)) return undefined',
     ''
   ),
@@ -172,10 +172,16 @@ export const INDEX_MUTANTS: readonly Mutant[] = [
     'false'
   ),
   mutant(
+    'a query stays queued until its deadline',
+    at('I11', 'server/indexes/query-service', SCHEDULING),
+    '(remainingMs ?? Infinity) / 2',
+    'Infinity'
+  ),
+  mutant(
     'a query never stays queued',
     at('I11', 'client/index-coverage', SCHEDULING),
-    'for (const one of known) one.requests++',
-    ''
+    'WAITS[round] ?? WAITS[3]',
+    'WAITS[0]'
   ),
   mutant(
     'an outage leaves the partitions apart',
