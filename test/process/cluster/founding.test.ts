@@ -9,7 +9,6 @@ import { expect, onTestFinished, test } from 'vitest'
 import { connect } from '../../../store/client/connect.ts'
 import { eventually, WAIT_TIMEOUT_MS, sleep } from '../../../store/testing/verify/eventually.ts'
 import { type NodeEvent, NodeProcess, runCli } from '../../../store/testing/verify/node-process.ts'
-import { extendedCases, extendedTest } from '../../extended.ts'
 import { freeAddresses } from '../../real-io.ts'
 
 /** Machines that run nodes with identical options, except for the listen address. */
@@ -72,23 +71,20 @@ async function writeAndRead(addresses: readonly string[], key: string): Promise<
   }
 }
 
-test.each([3, ...extendedCases(5)])(
-  '%i nodes that start one at a time bootstrap one cluster and serve requests',
-  async size => {
-    const addresses = await freeAddresses(size)
-    const all = new Machines(addresses, size)
-    onTestFinished(() => all.close())
-    const nodes: NodeProcess[] = []
-    for (const index of addresses.keys()) {
-      nodes.push(all.start(index))
-      await sleep(Math.random() * 700)
-    }
-    expect((await clustersOf(nodes)).size).toBe(1)
-    await writeAndRead(addresses, 'a')
+test.each([[3], [5]])('%i nodes that start one at a time bootstrap one cluster and serve requests', async size => {
+  const addresses = await freeAddresses(size)
+  const all = new Machines(addresses, size)
+  onTestFinished(() => all.close())
+  const nodes: NodeProcess[] = []
+  for (const index of addresses.keys()) {
+    nodes.push(all.start(index))
+    await sleep(Math.random() * 700)
   }
-)
+  expect((await clustersOf(nodes)).size).toBe(1)
+  await writeAndRead(addresses, 'a')
+})
 
-extendedTest('losing a disk during or after bootstrap does not create a second cluster', async () => {
+test('losing a disk during or after bootstrap does not create a second cluster', async () => {
   const all = new Machines(await freeAddresses(4), 3)
   onTestFinished(() => all.close())
   const [a, b, c, d] = [0, 1, 2, 3] as const

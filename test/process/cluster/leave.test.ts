@@ -3,7 +3,6 @@ import { once } from 'node:events'
 import { expect, onTestFinished, test } from 'vitest'
 import { WAIT_TIMEOUT_MS } from '../../../store/testing/verify/eventually.ts'
 import { runCli } from '../../../store/testing/verify/node-process.ts'
-import { extendedTest } from '../../extended.ts'
 import { POSIX } from '../../platform.ts'
 import { launchCli } from '../harness/cli.ts'
 import { connected, formCluster } from '../harness/cluster.ts'
@@ -48,7 +47,7 @@ test('a leaving node drains, leaves the cluster and exits with code 0', async ()
   expect(await cluster.node(0).exit(WAIT_TIMEOUT_MS)).toEqual({ code: 0, signal: null })
 })
 
-extendedTest('every command succeeds when all nodes leave at once', async () => {
+test('every command succeeds when all nodes leave at once', async () => {
   const cluster = await formCluster({ nodes: 3 })
   const answers = await Promise.all(
     [0, 1, 2].map(index => runCli(['leave', '--now', '--node', cluster.address(index)], { timeoutMs: WAIT_TIMEOUT_MS }))
@@ -56,7 +55,7 @@ extendedTest('every command succeeds when all nodes leave at once', async () => 
   for (const { code, stderr } of answers) expect(code, stderr).toBe(0)
 })
 
-extendedTest.runIf(POSIX)('the command fails if the node exits in the middle of its drain', async () => {
+test.runIf(POSIX)('the command fails if the node exits in the middle of its drain', async () => {
   // A missing node's replicas are not replaced during the grace period, so the data stays unsettled for the whole test.
   const cluster = await formCluster({ nodes: 5, partitions: 32, args: ['--rereplicate-after', '10m'] })
   const client = await connected([cluster.address(1)])
@@ -73,7 +72,7 @@ extendedTest.runIf(POSIX)('the command fails if the node exits in the middle of 
   })
 })
 
-extendedTest.runIf(POSIX).each([
+test.runIf(POSIX).each([
   ['restarted', 1, 'was restarted before it reported that it left: keep its directory'],
   ['replaced', 0, 'may have crashed while draining, but the other nodes have all its data']
 ])('the command says so if the node is killed in the middle of its drain, and %s', async (outcome, code, text) => {
@@ -98,7 +97,7 @@ extendedTest.runIf(POSIX).each([
   })
 })
 
-extendedTest('both the node and the command fail if the other members are gone', async () => {
+test('both the node and the command fail if the other members are gone', async () => {
   const cluster = await formCluster({ nodes: 2, partitions: 8, replicas: 2 })
   await cluster.node(1).kill()
   const result = await runCli(['leave', '--now', '--node', cluster.address(0), '--deadline', '2s'], {
