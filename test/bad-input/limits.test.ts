@@ -133,7 +133,7 @@ extendedDescribe('a transaction', () => {
 describe('a command', () => {
   const run = (name: string, input: unknown, tag = 'c'): Promise<unknown> => db.run(name, input, { tag })
 
-  test('has an input of 8 MiB, a million values or 64 levels', async () => {
+  extendedTest('has an input of 8 MiB, a million values or 64 levels', async () => {
     expect(await run('size', text(8 * MIB - OVERHEAD), text(4096))).toBe(8 * MIB - OVERHEAD)
     expect(await run('size', new Array(999_999).fill(0))).toBe(999_999)
     expect(await run('size', nested(64))).toBe(1)
@@ -238,7 +238,7 @@ describe('a queue', () => {
     await expectRefused(() => queue.work(() => {}, { concurrency: 4097 }), 'STORE_INVALID_OPTIONS')
   })
 
-  test('runs 256 jobs of one shard at once, with the longest IDs and errors', async () => {
+  extendedTest('runs 256 jobs of one shard at once, with the longest IDs and errors', async () => {
     const queue = db.queue(`${wide(127)}a`)
     // These IDs need a tag to be encoded, and so does an error that is cut within a surrogate pair.
     const ids = times(256, index => `\uFEFF{s}${String(index).padStart(3, '0')}${wide(193)}`)

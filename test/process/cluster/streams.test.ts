@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { beforeEach, expect, onTestFinished, test } from 'vitest'
 import { CLI, type Exit, NodeProcess, runCli as run } from '../../../store/testing/verify/node-process.ts'
+import { extendedTest } from '../../extended.ts'
 import { LINUX, POSIX } from '../../platform.ts'
 
 let folder: string
@@ -63,7 +64,7 @@ test.runIf(POSIX)('a node keeps running when its output is closed, and shuts dow
   expect(await exit).toEqual({ code: 0, signal: null })
 })
 
-test.runIf(POSIX)('a node serves with its standard streams closed from the start', async () => {
+extendedTest.runIf(POSIX)('a node serves with its standard streams closed from the start', async () => {
   const directory = join(folder, 'a')
   const first = new NodeProcess(founder().slice(2))
   const { address } = await first.event('ready')
@@ -78,7 +79,7 @@ test.runIf(POSIX)('a node serves with its standard streams closed from the start
   expect(await exit, 'SIGHUP triggers a graceful shutdown').toEqual({ code: 0, signal: null })
 })
 
-test.runIf(LINUX).each([
+extendedTest.runIf(LINUX).each([
   ['nohup', 'nohup "$@" & echo "$!"; wait'],
   ['a parent that ignores it', 'trap "" HUP; "$@" & echo "$!"; wait']
 ])('SIGHUP is ignored under %s', async (_name, line) => {
@@ -91,7 +92,7 @@ test.runIf(LINUX).each([
   expect(await exit).toMatchObject({ signal: null })
 })
 
-test.runIf(POSIX)("a test node keeps running when its parent's shell exits", async () => {
+extendedTest.runIf(POSIX)("a test node keeps running when its parent's shell exits", async () => {
   const node = new NodeProcess(founder().slice(2))
   try {
     const { address } = await node.event('ready')

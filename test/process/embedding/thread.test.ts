@@ -123,7 +123,7 @@ test('with a transport from the module, a client brings its own', async () => {
   await expect.poll(node.readiness).toMatchObject({ ok: true })
 })
 
-test("clients follow the rotation of the module's secret and certificate", async () => {
+extendedTest("clients follow the rotation of the module's secret and certificate", async () => {
   const { start, write, keep } = setUp()
   const credentials = [CLUSTER, STRANGER].map(pair => ({ tls: { ...pair, ca: pair.cert }, secret: createSecret() }))
   const module = write(
@@ -139,7 +139,7 @@ test("clients follow the rotation of the module's secret and certificate", async
   await expect.poll(async () => keep(await node.connect()).status).toBe('open')
 })
 
-test('emits the same events as a node on the main thread, and ends when an operator removes it', async () => {
+extendedTest('emits the same events as a node on the main thread, and ends when an operator removes it', async () => {
   const { start, keep, optionsOf, log } = setUp()
   const first = keep(await startNode(optionsOf('a'), { log }))
   const node = await start('b', { seeds: [first.address] })

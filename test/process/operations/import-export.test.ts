@@ -10,6 +10,7 @@ import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { silentLog } from '../../../membership/environment/system.ts'
 import { type Client, connect, type CoterieNode, startNode } from '../../../store/index.ts'
 import { CLI } from '../../../store/testing/verify/node-process.ts'
+import { extendedTest } from '../../extended.ts'
 import { POSIX } from '../../platform.ts'
 import { launchCli, type Result, resultOf } from '../harness/cli.ts'
 
@@ -105,7 +106,7 @@ test('a round trip preserves binary keys, binary values and remaining TTLs, and 
   }
 })
 
-test('--prefix is prepended on import and filters on export, and duplicates are reported', async () => {
+extendedTest('--prefix is prepended on import and filters on export, and duplicates are reported', async () => {
   await db.put(Buffer.from('other'), Buffer.from('x'))
   const imported = await run(
     ['import', '-', '--key', '${id}', '--prefix', 'p:', '--keep-last', '--json'],
@@ -183,16 +184,19 @@ test("export rejects a file name that implies another format, and import reports
   })
 })
 
-test('import strips the single quotes that cmd.exe passes on, and export rejects an empty file name', async () => {
-  expect(await run(['import', '--key', "'${id}'"], 'id,name\n7,Ada\n')).toMatchObject({ code: 0 })
-  expect((await db.keys().all()).map(String)).toEqual(['7'])
-  expect(await run(['export', ''])).toMatchObject({
-    code: 2,
-    stderr: expect.stringContaining('is not a file name') as string
-  })
-})
+extendedTest(
+  'import strips the single quotes that cmd.exe passes on, and export rejects an empty file name',
+  async () => {
+    expect(await run(['import', '--key', "'${id}'"], 'id,name\n7,Ada\n')).toMatchObject({ code: 0 })
+    expect((await db.keys().all()).map(String)).toEqual(['7'])
+    expect(await run(['export', ''])).toMatchObject({
+      code: 2,
+      stderr: expect.stringContaining('is not a file name') as string
+    })
+  }
+)
 
-test('the output of scan --json keeps TTLs through an import', async () => {
+extendedTest('the output of scan --json keeps TTLs through an import', async () => {
   await db.put(Buffer.from('expires'), Buffer.from('a'), { ttlMs: HOUR_MS })
   await db.put(Buffer.from('stays'), Buffer.from('b'))
   const { stdout } = await run(['scan', '--json'])
@@ -233,7 +237,7 @@ test.runIf(POSIX)('a directory as standard input is an error, not an empty input
   expect(await db.count()).toBe(0)
 })
 
-test('import counts short rows, and --quoting off keeps quotation marks', async () => {
+extendedTest('import counts short rows, and --quoting off keeps quotation marks', async () => {
   const { stdout, stderr } = await run(
     ['import', '--key', '${id}', '--quoting', 'off', '--json'],
     'id,a,b\n1,"x"\n2,y,z\n'

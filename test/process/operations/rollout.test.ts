@@ -12,6 +12,7 @@ import { membersOf } from '../../../store/health/fault-tolerance.ts'
 import { summarizeReplicas } from '../../../store/server/admin/own-status.ts'
 import type { NodeStatus } from '../../../store/health/status.ts'
 import { seedsToRun } from '../../effort.ts'
+import { extendedTest, ifExtended } from '../../extended.ts'
 import { POSIX } from '../../platform.ts'
 import { StoreCluster } from '../../sim/store/harness/cluster.ts'
 
@@ -120,14 +121,14 @@ describe.runIf(POSIX)('rollout.sh', () => {
     })
   })
 
-  test.each(['cpu', 'starved'] as const)('restarts a pod whose trouble is %s first', trouble => {
+  extendedTest.each(['cpu', 'starved'] as const)('restarts a pod whose trouble is %s first', trouble => {
     expect(rollOut([['none', 'none', trouble], HEALTHY, HEALTHY, HEALTHY])).toMatchObject({
       status: 0,
       evicted: [2, 0, 1]
     })
   })
 
-  test('finishes although all pods are short of CPU, and stay so', () => {
+  extendedTest('finishes although all pods are short of CPU, and stay so', () => {
     const slow: Troubles = ['cpu', 'cpu', 'cpu']
     expect(rollOut([slow, slow, slow, slow])).toMatchObject({ status: 0, evicted: [0, 1, 2] })
   })
@@ -152,7 +153,7 @@ describe.runIf(POSIX)('rollout.sh', () => {
     expect(rollOut([HEALTHY, HEALTHY], options)).toMatchObject({ status: 0, evicted: [0] })
   })
 
-  test.each(seedsToRun(12))('never evicts a pod that a majority needs, seed %i', seed => {
+  test.each(seedsToRun(ifExtended(12, 1)))('never evicts a pod that a majority needs, seed %i', seed => {
     const random = new SeededRandom(seed)
     const kinds: Troubles = ['none', 'none', 'cpu', 'cpu', 'cpu', 'behind', 'starved', 'hungWrite', 'down']
     const troubles = HEALTHY.map(() => random.pick(kinds))

@@ -6,61 +6,65 @@
  */
 import { describe, expect, test } from 'vitest'
 import { seedsToRun } from '../../effort.ts'
+import { ifExtended } from '../../extended.ts'
 import { addressOf, MembershipCluster } from './harness.ts'
 
 describe('a configuration is confirmed', () => {
-  // Twelve seeds cover every combination of size and jitter.
-  test.each(seedsToRun(48))('only while no later configuration has been decided: seed %i', async seed => {
-    const cluster = new MembershipCluster({
-      seed,
-      network: { jitterMs: seed % 3 === 0 ? 60 : 4, lossProbability: seed % 4 === 0 ? 0.1 : 0 }
-    })
-    const { simulation } = cluster
-    const {
-      random,
-      network: { faults }
-    } = simulation
-    const size = 3 + (seed % 4)
-    await cluster.form(size)
-    let confirmed = 0
-    const ask = (address: string): void => {
-      const process = cluster.processes.get(address)
-      if (process === undefined) return
-      const { clock } = simulation.host(address).environment
-      const known = cluster.epoch
-      const again = (): void => {
-        clock.setTimer(random.between(0, 5), () => {
-          ask(address)
-        })
+  // Twelve seeds cover every combination of size and jitter. In seed 30, responses from an earlier round arrive late.
+  test.each(ifExtended(seedsToRun(48), seedsToRun(12, 25)))(
+    'only while no later configuration has been decided: seed %i',
+    async seed => {
+      const cluster = new MembershipCluster({
+        seed,
+        network: { jitterMs: seed % 3 === 0 ? 60 : 4, lossProbability: seed % 4 === 0 ? 0.1 : 0 }
+      })
+      const { simulation } = cluster
+      const {
+        random,
+        network: { faults }
+      } = simulation
+      const size = 3 + (seed % 4)
+      await cluster.form(size)
+      let confirmed = 0
+      const ask = (address: string): void => {
+        const process = cluster.processes.get(address)
+        if (process === undefined) return
+        const { clock } = simulation.host(address).environment
+        const known = cluster.epoch
+        const again = (): void => {
+          clock.setTimer(random.between(0, 5), () => {
+            ask(address)
+          })
+        }
+        process.membership.confirm().then(configuration => {
+          if (configuration.epoch < known)
+            cluster.violations.push(`rule M16: epoch ${configuration.epoch} was confirmed after ${known} was decided`)
+          confirmed++
+          again()
+        }, again)
       }
-      process.membership.confirm().then(configuration => {
-        if (configuration.epoch < known)
-          cluster.violations.push(`rule M16: epoch ${configuration.epoch} was confirmed after ${known} was decided`)
-        confirmed++
-        again()
-      }, again)
+      for (const { address } of cluster.live) ask(address)
+      for (let change = 0; change < 25; change++) {
+        await simulation.runFor(random.between(50, 600))
+        const address = addressOf(random.below(size))
+        const choice = random.below(4)
+        if (choice === 0 && cluster.live.length > (size + 3) / 2) cluster.crash(address)
+        else if (choice === 1)
+          faults.partition(
+            [address],
+            cluster.live.map(process => process.address).filter(other => other !== address)
+          )
+        else if (choice === 2 && !cluster.processes.has(address)) cluster.start(address)
+        else faults.heal()
+        for (const { membership } of cluster.live)
+          if (random.chance(0.5)) membership.update({ weight: random.below(100) }).catch(() => {})
+      }
+      faults.heal()
+      cluster.finish()
+      // Each response takes up to 0.1 s, and some members are cut off most of the time.
+      expect(confirmed, 'answers').toBeGreaterThan(seed % 3 === 0 ? 20 : 100)
     }
-    for (const { address } of cluster.live) ask(address)
-    for (let change = 0; change < 25; change++) {
-      await simulation.runFor(random.between(50, 600))
-      const address = addressOf(random.below(size))
-      const choice = random.below(4)
-      if (choice === 0 && cluster.live.length > (size + 3) / 2) cluster.crash(address)
-      else if (choice === 1)
-        faults.partition(
-          [address],
-          cluster.live.map(process => process.address).filter(other => other !== address)
-        )
-      else if (choice === 2 && !cluster.processes.has(address)) cluster.start(address)
-      else faults.heal()
-      for (const { membership } of cluster.live)
-        if (random.chance(0.5)) membership.update({ weight: random.below(100) }).catch(() => {})
-    }
-    faults.heal()
-    cluster.finish()
-    // Each response takes up to 0.1 s, and some members are cut off most of the time.
-    expect(confirmed, 'answers').toBeGreaterThan(seed % 3 === 0 ? 20 : 100)
-  })
+  )
 
   test('not while the member is cut off, but in the next configuration once it reconnects', async () => {
     const cluster = new MembershipCluster({ seed: 1 })

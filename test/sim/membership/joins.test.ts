@@ -11,6 +11,7 @@ import { describe, expect, test } from 'vitest'
 import type { MembershipMessage } from '../../../membership/protocol/messages.ts'
 import type { MembershipOptions } from '../../../membership/model/options.ts'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
+import { extendedTest } from '../../extended.ts'
 import { addressOf, MembershipCluster, type Process } from './harness.ts'
 import type { Tampering } from '../store/scenarios/tampering.ts'
 import { WIRE_VERSIONS } from '../../../membership/base/versions.ts'
@@ -398,7 +399,7 @@ describe('many at once', () => {
     cluster.finish()
   })
 
-  test('200 processes join a cluster of 50 through many seeds in one view change', async () => {
+  extendedTest('200 processes join a cluster of 50 through many seeds in one view change', async () => {
     const cluster = await formed(50, 1)
     for (let index = 50; index < 250; index++) {
       cluster.start(addressOf(index), { seeds: [addressOf(index % 50), addressOf((index * 7 + 3) % 50)] })
@@ -414,7 +415,7 @@ describe('many at once', () => {
     cluster.finish()
   })
 
-  test('200 processes join a single member without `expect` in at most two view changes', async () => {
+  extendedTest('200 processes join a single member without `expect` in at most two view changes', async () => {
     const cluster = new MembershipCluster({ seed: 1 })
     cluster.start(addressOf(0), { found: true, seeds: [] })
     await cluster.simulation.runFor(1500)
@@ -429,7 +430,7 @@ describe('many at once', () => {
     cluster.finish()
   })
 
-  test('40 processes join a cluster of 20 despite 30 % loss, and no member is removed', async () => {
+  extendedTest('40 processes join a cluster of 20 despite 30 % loss, and no member is removed', async () => {
     const cluster = await formed(20, 1)
     cluster.simulation.network.faults.setEverywhere({ lossProbability: 0.3 })
     for (let index = 20; index < 60; index++)

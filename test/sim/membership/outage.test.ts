@@ -9,6 +9,7 @@ import { describe, expect, test } from 'vitest'
 import { phiAccrual } from '../../../membership/detection/phi-accrual.ts'
 import { windowedPing } from '../../../membership/detection/windowed-ping.ts'
 import { seedsToRun } from '../../effort.ts'
+import { extendedCases, extendedTest, ifExtended } from '../../extended.ts'
 import { type Outage, runOutage } from './outage-scenario.ts'
 
 /** The allowance for alerts and votes, on top of the detection time and the grace period. */
@@ -46,7 +47,7 @@ for (const [name, detector] of [
   ['windowedPing', windowedPing]
 ] as const) {
   describe(name, () => {
-    for (const durationMs of [1000, 4000, 13_000, 60_000, 2500, 7000]) {
+    for (const durationMs of [1000, 13_000, ...extendedCases(4000, 60_000, 2500, 7000)]) {
       test(`an outage of ${durationMs / 1000} s removes only the dead from clusters of 3, 4, 5 and 8`, async () => {
         const shapes = [3, 4, 5, 8].flatMap(size => [0, 1].map(deaths => ({ size, deaths })))
         for (const [index, shape] of shapes.entries()) {
@@ -57,7 +58,7 @@ for (const [name, detector] of [
     }
 
     test('an outage removes no live member when the transport waits for TCP to retransmit', async () => {
-      for (const seed of seedsToRun(12, 3)) {
+      for (const seed of seedsToRun(ifExtended(12, 3), 3)) {
         const deaths = seed % 3 === 0 ? 1 : 0
         await expectOnlyDeadRemoved({
           seed,
@@ -71,7 +72,7 @@ for (const [name, detector] of [
     })
 
     test('repeated outages, one-way recovery and some loss remove no live member', async () => {
-      for (const seed of seedsToRun(6)) {
+      for (const seed of seedsToRun(ifExtended(6, 2))) {
         const renewsConnections = seed % 2 === 0
         await expectOnlyDeadRemoved({
           seed,
@@ -121,14 +122,14 @@ for (const [name, detector] of [
     })
 
     test('an outage removes no live member from a cluster with agents', async () => {
-      for (const seed of seedsToRun(4))
+      for (const seed of seedsToRun(ifExtended(4, 1)))
         await expectOnlyDeadRemoved({ seed, size: 8, voters: 3, durationMs: 3000 + (seed % 5) * 2500, detector })
     })
   })
 }
 
 test('members that joined a second before the outage stay', async () => {
-  for (const seed of seedsToRun(6))
+  for (const seed of seedsToRun(ifExtended(6, 2)))
     await expectOnlyDeadRemoved({ seed, size: 3, joiners: 2, durationMs: 1000 + (seed % 7) * 1500 })
 })
 
@@ -137,6 +138,6 @@ test('with gossip: 3 of 30 members crash, or 28 split into two halves', async ()
   await expectOnlyDeadRemoved({ seed: 2, size: 28, parts: 2, durationMs: 12_000, watchMs: 20_000 })
 })
 
-test('with gossip: 10 of 100 members crash', async () => {
+extendedTest('with gossip: 10 of 100 members crash', async () => {
   await expectOnlyDeadRemoved({ seed: 1, size: 100, durationMs: 5000, deaths: 10, watchMs: 25_000 })
 })

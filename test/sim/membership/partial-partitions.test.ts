@@ -2,6 +2,7 @@
 import { describe, expect, test } from 'vitest'
 import { phiAccrual } from '../../../membership/index.ts'
 import { seedsToRun } from '../../effort.ts'
+import { extendedCases, extendedTest, ifExtended } from '../../extended.ts'
 import { addressOf, MembershipCluster } from './harness.ts'
 
 /** Forms a cluster, and returns the addresses of its three groups. */
@@ -25,55 +26,53 @@ async function form(seed: number, size: number, hasZones: boolean) {
   return { cluster, groups, removals, faults: cluster.simulation.network.faults }
 }
 
-describe.for([
-  [6, 3],
-  [9, 3],
-  [12, 2],
-  [30, 1]
-] as const)('M21: of %i members, two groups cannot reach each other', ([size, seeds]) => {
-  test.for(['both ways', 'one way'])('%s: one zone is removed, and returns after the repair', async ways => {
-    for (const seed of seedsToRun(seeds)) {
-      const { cluster, groups, removals, faults } = await form(seed, size, true)
-      const [a, , c] = groups
-      faults.block(a, c)
-      if (ways === 'both ways') faults.block(c, a)
-      await cluster.simulation.runFor(60_000)
-      const removed = removals().flat()
-      expect(c).toEqual(expect.arrayContaining(removed))
-      if (size <= 11) expect(removals()).toEqual([c.toSorted()])
-      else expect(removed.length).toBeGreaterThan(c.length / 2)
-      faults.heal()
-      await cluster.converge(size, 120_000)
-      cluster.finish()
-    }
-  })
+describe.for([[6, 3], ...extendedCases([9, 3], [12, 2], [30, 1])] as const)(
+  'M21: of %i members, two groups cannot reach each other',
+  ([size, seeds]) => {
+    test.for(['both ways', 'one way'])('%s: one zone is removed, and returns after the repair', async ways => {
+      for (const seed of seedsToRun(seeds)) {
+        const { cluster, groups, removals, faults } = await form(seed, size, true)
+        const [a, , c] = groups
+        faults.block(a, c)
+        if (ways === 'both ways') faults.block(c, a)
+        await cluster.simulation.runFor(60_000)
+        const removed = removals().flat()
+        expect(c).toEqual(expect.arrayContaining(removed))
+        if (size <= 11) expect(removals()).toEqual([c.toSorted()])
+        else expect(removed.length).toBeGreaterThan(c.length / 2)
+        faults.heal()
+        await cluster.converge(size, 120_000)
+        cluster.finish()
+      }
+    })
 
-  test('without zones, no member is removed until it fails, during the cut or after it', async () => {
-    for (const seed of seedsToRun(seeds)) {
-      const { cluster, groups, removals, faults } = await form(seed, size, false)
-      const [a, b, c] = groups
-      faults.partition(a, c)
-      await cluster.simulation.runFor(50_000)
-      expect(removals()).toEqual([])
-      // Each side needs a majority together with group b.
-      const failed = size === 6 ? [] : [[a, b, c][seed % 3]!.at(-1)!]
-      for (const address of failed) cluster.crash(address, true)
-      await cluster.simulation.runFor(15_000)
-      expect(removals().flat()).toEqual(failed)
-      faults.heal()
-      await cluster.simulation.runFor(40_000)
-      expect(removals().flat()).toEqual(failed)
-      const lost = c.filter(address => !failed.includes(address))
-      for (const address of lost) cluster.crash(address, true)
-      await cluster.simulation.runFor(10_000)
-      expect(removals().flat()).toEqual([...failed, ...lost.sort()])
-      cluster.finish()
-    }
-  })
-})
+    test('without zones, no member is removed until it fails, during the cut or after it', async () => {
+      for (const seed of seedsToRun(seeds)) {
+        const { cluster, groups, removals, faults } = await form(seed, size, false)
+        const [a, b, c] = groups
+        faults.partition(a, c)
+        await cluster.simulation.runFor(50_000)
+        expect(removals()).toEqual([])
+        // Each side needs a majority together with group b.
+        const failed = size === 6 ? [] : [[a, b, c][seed % 3]!.at(-1)!]
+        for (const address of failed) cluster.crash(address, true)
+        await cluster.simulation.runFor(15_000)
+        expect(removals().flat()).toEqual(failed)
+        faults.heal()
+        await cluster.simulation.runFor(40_000)
+        expect(removals().flat()).toEqual(failed)
+        const lost = c.filter(address => !failed.includes(address))
+        for (const address of lost) cluster.crash(address, true)
+        await cluster.simulation.runFor(10_000)
+        expect(removals().flat()).toEqual([...failed, ...lost.sort()])
+        cluster.finish()
+      }
+    })
+  }
+)
 
 test('M21: a spared side stays if it loses its majority for a moment', async () => {
-  for (const seed of seedsToRun(3)) {
+  for (const seed of seedsToRun(ifExtended(3, 1))) {
     const { cluster, groups, removals, faults } = await form(seed, 7, false)
     const [a, b, c] = groups
     faults.partition(a, c)
@@ -88,7 +87,7 @@ test('M21: a spared side stays if it loses its majority for a moment', async () 
   }
 })
 
-test.for([6, 9, 15])(
+extendedTest.for([6, 9, 15])(
   'M7: two of %i members with heavy loss are usually removed in one cut, and no others',
   async size => {
     const seeds = seedsToRun(6)
@@ -107,7 +106,7 @@ test.for([6, 9, 15])(
 )
 
 test('M7: an overdue removal does not take along a silent member that the detector still tolerates', async () => {
-  for (const seed of seedsToRun(3)) {
+  for (const seed of seedsToRun(ifExtended(3, 1))) {
     const cluster = new MembershipCluster({ seed }, { detector: phiAccrual({ acceptablePauseMs: 15_000 }) })
     await cluster.form(9)
     await cluster.simulation.runFor(20_000)
@@ -122,7 +121,7 @@ test('M7: an overdue removal does not take along a silent member that the detect
   }
 })
 
-test('M14: the loss of a third of 99 members takes one view change, as soon as for one machine', async () => {
+extendedTest('M14: the loss of a third of 99 members takes one view change, as soon as for one machine', async () => {
   for (const seed of seedsToRun(2)) {
     const { cluster, groups, removals } = await form(seed, 99, true)
     for (const address of groups[2]) cluster.crash(address, true)

@@ -2,6 +2,7 @@
 import { expect, test } from 'vitest'
 import { DECISIONS_KEPT_MAX } from '../../../membership/view-change/history.ts'
 import { seedsToRun } from '../../effort.ts'
+import { ifExtended } from '../../extended.ts'
 import { addressOf, MembershipCluster } from './harness.ts'
 import { cutOff, reconnect } from './outage-sequences.ts'
 
@@ -31,7 +32,7 @@ async function formed(seed: number, size: number, seeds: () => readonly string[]
 }
 
 // Two members that are cut off together still probe each other.
-test.each(seedsToRun(12))('all other members have been replaced, seed %i', async seed => {
+test.each(seedsToRun(ifExtended(12, 3)))('all other members have been replaced, seed %i', async seed => {
   const [size, isolated] = seed % 3 === 0 ? [5, range(3, 2)] : [3, range(2, 1)]
   let seeds = range(0, 2)
   const cluster = await formed(seed, size, () => seeds)

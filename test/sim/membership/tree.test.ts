@@ -9,6 +9,7 @@ import { spanningTree } from '../../../membership/dissemination/spanning-tree.ts
 import { LAN } from '../../../membership/model/options.ts'
 import { View } from '../../../membership/model/view.ts'
 import { seedsToRun } from '../../effort.ts'
+import { extendedTest } from '../../extended.ts'
 import { addressOf, MembershipCluster } from './harness.ts'
 
 /** A broadcaster plugin that knows nothing of the tree. */
@@ -73,33 +74,37 @@ const FAULTS = {
 
 for (const place of ['root', 'inner'] as const) {
   for (const [fault, inject] of Object.entries(FAULTS)) {
-    test.each(seedsToRun(1))(`seed %i: a join finishes if the ${place} node ${fault} at any step`, async seed => {
-      const rehearsal = await formed(seed, SIZE)
-      const steps = [0]
-      let wasVictim = false
-      // A step begins whenever messages start or stop arriving at the victim.
-      rehearsal.traffic.onMessage = to => {
-        const isVictim = to === rehearsal.places[place]
-        if (isVictim !== wasVictim) steps.push(rehearsal.traffic.count)
-        wasVictim = isVictim
+    const testOfFault = place === 'root' && fault === 'loses power' ? test : extendedTest
+    testOfFault.each(seedsToRun(1))(
+      `seed %i: a join finishes if the ${place} node ${fault} at any step`,
+      async seed => {
+        const rehearsal = await formed(seed, SIZE)
+        const steps = [0]
+        let wasVictim = false
+        // A step begins whenever messages start or stop arriving at the victim.
+        rehearsal.traffic.onMessage = to => {
+          const isVictim = to === rehearsal.places[place]
+          if (isVictim !== wasVictim) steps.push(rehearsal.traffic.count)
+          wasVictim = isVictim
+        }
+        rehearsal.join(JOINERS)
+        await rehearsal.cluster.converge()
+        expect(steps.length).toBeGreaterThan(4)
+        for (const step of steps) {
+          const { cluster, traffic, places, join, epoch } = await formed(seed, SIZE)
+          const { simulation } = cluster
+          const strike = (): unknown => simulation.schedule(0, undefined, () => inject(cluster, places[place]))
+          traffic.onMessage = () => traffic.count === step && strike()
+          if (step === 0) strike()
+          join(JOINERS)
+          await simulation.run({ until: () => traffic.count >= step, everyMs: 0 })
+          await simulation.runFor(1)
+          await cluster.converge(SIZE + JOINERS - (fault === 'stalls' ? 0 : 1), 15_000)
+          expect(cluster.epoch - epoch, `step ${step}`).toBeLessThanOrEqual(fault === 'stalls' ? 3 : 2)
+          cluster.finish()
+        }
       }
-      rehearsal.join(JOINERS)
-      await rehearsal.cluster.converge()
-      expect(steps.length).toBeGreaterThan(4)
-      for (const step of steps) {
-        const { cluster, traffic, places, join, epoch } = await formed(seed, SIZE)
-        const { simulation } = cluster
-        const strike = (): unknown => simulation.schedule(0, undefined, () => inject(cluster, places[place]))
-        traffic.onMessage = () => traffic.count === step && strike()
-        if (step === 0) strike()
-        join(JOINERS)
-        await simulation.run({ until: () => traffic.count >= step, everyMs: 0 })
-        await simulation.runFor(1)
-        await cluster.converge(SIZE + JOINERS - (fault === 'stalls' ? 0 : 1), 15_000)
-        expect(cluster.epoch - epoch, `step ${step}`).toBeLessThanOrEqual(fault === 'stalls' ? 3 : 2)
-        cluster.finish()
-      }
-    })
+    )
   }
 }
 

@@ -5,6 +5,7 @@
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import { seedsToRun } from '../../effort.ts'
+import { extendedCases, ifExtended } from '../../extended.ts'
 import { addressOf, MembershipCluster, type Process } from './harness.ts'
 import {
   allSequences,
@@ -75,13 +76,15 @@ async function run(seed: number, steps: readonly Step<Fault>[], gapMs: () => num
   cluster.finish()
 }
 
-test('after every sequence of up to four steps, the two that are up become members', async () => {
-  for (const [index, steps] of allSequences(FAULTS, 4).entries())
+const STEPS_MAX = ifExtended(4, 3)
+
+test(`after every sequence of up to ${STEPS_MAX} steps, the two that are up become members`, async () => {
+  for (const [index, steps] of allSequences(FAULTS, STEPS_MAX).entries())
     for (const seed of seedsToRun(1, index + 1)) await run(seed, steps, () => SETTLED_MS)
 })
 
 test('so they do after long sequences with random timing', async () => {
-  for (const seed of seedsToRun(200)) {
+  for (const seed of seedsToRun(ifExtended(200, 20))) {
     const random = new SeededRandom(seed)
     await run(seed, randomSequence(FAULTS, 4 + random.below(16), random), () => randomGapMs(random))
   }
@@ -105,7 +108,7 @@ test('two members still decide in the fast round and confirm, without their abse
 })
 
 test('an absent voter joins members that are cut off from each other, and they do not take turns', async () => {
-  for (const seed of seedsToRun(5)) {
+  for (const seed of seedsToRun(ifExtended(5, 2))) {
     const cluster = await formed(seed)
     await crashInTurn(cluster, [A])
     const { epoch, simulation } = cluster
@@ -227,7 +230,7 @@ test('an absent voter votes at a new address', async () => {
   cluster.finish()
 })
 
-test.each([3, 30])(
+test.each([3, ...extendedCases(30)])(
   'a voter that leaves a cluster of %i keeps no vote, and ends the role of a failed one',
   async size => {
     for (const seed of seedsToRun(3)) {

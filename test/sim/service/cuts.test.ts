@@ -6,6 +6,7 @@
 import { describe, expect, test } from 'vitest'
 import type { TestWorld } from '../../../store/testing/test-world.ts'
 import { seedsToRun } from '../../effort.ts'
+import { ifExtended } from '../../extended.ts'
 import { keysOf } from './hosts.ts'
 import { distinct, inScene, namesOf, type Outcome, PARTITIONS, type Scene } from './scene.ts'
 
@@ -37,7 +38,7 @@ async function traffic(scene: Scene, ms: number): Promise<Outcome[]> {
 
 const memberCount = (scene: Scene, name: string): number => scene.nodes.get(name)!.status().members
 
-describe.each(seedsToRun(2))('seed %i', seed => {
+describe.each(seedsToRun(ifExtended(2, 1)))('seed %i', seed => {
   describe.each(CUTS)('while between two nodes %s', (_what, cut) => {
     test.each([
       ['all nodes', NAMES],
@@ -162,26 +163,29 @@ describe.each(seedsToRun(2))('seed %i', seed => {
   })
 })
 
-test.each(seedsToRun(8))('random cuts never give two owners, or run a call twice: seed %i', async seed => {
-  const names = namesOf(4 + (seed % 3))
-  await inScene(seed, names, async (scene, world) => {
-    const pick = (): string => names[Math.floor(world.random() * names.length)]!
-    await scene.serve(names.slice(0, 2 + (seed % 4)))
-    const outcomes = traffic(scene, 30_000)
-    for (const until = world.now + 30_000; world.now < until; await world.sleep(1500 * world.random())) {
-      const [one, other, choice] = [pick(), pick(), world.random()]
-      const fault = world.random() < 0.5 ? { cut: true } : { blocked: true }
-      if (choice < 0.1) world.heal()
-      else if (choice < 0.2) await scene.pause(one, 3000 * world.random())
-      else if (choice < 0.25) world.disturb({ resetProbability: 0.02, lossProbability: 0.05 }, one)
-      else if (one !== other) {
-        world.disturb(fault, one, other)
-        if (choice < 0.7) world.disturb(fault, other, one)
+test.each(seedsToRun(ifExtended(8, 1)))(
+  'random cuts never give two owners, or run a call twice: seed %i',
+  async seed => {
+    const names = namesOf(4 + (seed % 3))
+    await inScene(seed, names, async (scene, world) => {
+      const pick = (): string => names[Math.floor(world.random() * names.length)]!
+      await scene.serve(names.slice(0, 2 + (seed % 4)))
+      const outcomes = traffic(scene, 30_000)
+      for (const until = world.now + 30_000; world.now < until; await world.sleep(1500 * world.random())) {
+        const [one, other, choice] = [pick(), pick(), world.random()]
+        const fault = world.random() < 0.5 ? { cut: true } : { blocked: true }
+        if (choice < 0.1) world.heal()
+        else if (choice < 0.2) await scene.pause(one, 3000 * world.random())
+        else if (choice < 0.25) world.disturb({ resetProbability: 0.02, lossProbability: 0.05 }, one)
+        else if (one !== other) {
+          world.disturb(fault, one, other)
+          if (choice < 0.7) world.disturb(fault, other, one)
+        }
       }
-    }
-    world.heal()
-    expect(await outcomes).toContain('done')
-    await world.sleep(40_000)
-    expect(await traffic(scene, 2000)).toEqual(['done'])
-  })
-})
+      world.heal()
+      expect(await outcomes).toContain('done')
+      await world.sleep(40_000)
+      expect(await traffic(scene, 2000)).toEqual(['done'])
+    })
+  }
+)

@@ -1,6 +1,7 @@
 /** Planned changes lose no state, even if they overlap or the network is slow. Any lost state is logged. */
 import { expect, test } from 'vitest'
 import type { ServiceOptions } from '../../../store/service/options.ts'
+import { extendedTest } from '../../extended.ts'
 import { addressOf } from '../membership/harness.ts'
 import { addToAll, type Count, counting, keysOf, lossesIn, ServiceHosts } from './hosts.ts'
 
@@ -114,30 +115,34 @@ test('logs lost states after a crash, and when the last process closes without a
   expect(lossesIn(log)).toEqual([expect.stringContaining('could not be saved in a store')])
 })
 
-test('with 100 processes, 30 close at once without loss, and a crash loses only its own states', async () => {
-  const partitions = 256
-  const hosts = await ServiceHosts.form(6, 100)
-  const { cluster, simulation } = hosts
-  const services = await hosts.openAll(100, counting(partitions))
-  const first = services[0]!
-  expect(await addToAll(simulation, first, partitions, 1)).toEqual([1])
-  expect(new Set(services.map(({ owned }) => owned.size))).toEqual(new Set([2, 3]))
-  await simulation.settle(
-    Promise.all(
-      services.slice(70).map(async (service, index) => {
-        await hosts.sleep(index * 10)
-        await service.close()
-      })
+extendedTest(
+  'with 100 processes, 30 close at once without loss, and a crash loses only its own states',
+  async () => {
+    const partitions = 256
+    const hosts = await ServiceHosts.form(6, 100)
+    const { cluster, simulation } = hosts
+    const services = await hosts.openAll(100, counting(partitions))
+    const first = services[0]!
+    expect(await addToAll(simulation, first, partitions, 1)).toEqual([1])
+    expect(new Set(services.map(({ owned }) => owned.size))).toEqual(new Set([2, 3]))
+    await simulation.settle(
+      Promise.all(
+        services.slice(70).map(async (service, index) => {
+          await hosts.sleep(index * 10)
+          await service.close()
+        })
+      )
     )
-  )
-  expect(await addToAll(simulation, first, partitions, 0)).toEqual([1])
-  expect(hosts.log).toEqual([])
-  await simulation.runFor(2200)
-  const { size } = services[1]!.owned
-  cluster.crash(addressOf(1))
-  await cluster.converge()
-  const counts = await simulation.settle(
-    Promise.all(keysOf(first, partitions).map(key => first.call(key, 0, { deadlineMs: 500 })))
-  )
-  expect(counts.filter(count => count === 0)).toHaveLength(size)
-}, 600_000)
+    expect(await addToAll(simulation, first, partitions, 0)).toEqual([1])
+    expect(hosts.log).toEqual([])
+    await simulation.runFor(2200)
+    const { size } = services[1]!.owned
+    cluster.crash(addressOf(1))
+    await cluster.converge()
+    const counts = await simulation.settle(
+      Promise.all(keysOf(first, partitions).map(key => first.call(key, 0, { deadlineMs: 500 })))
+    )
+    expect(counts.filter(count => count === 0)).toHaveLength(size)
+  },
+  600_000
+)

@@ -6,6 +6,7 @@ import type { CoterieNode } from '../../../store/launch/start.ts'
 import { SERVICE_LIMITS } from '../../../store/protocol/service/service-limits.ts'
 import type { ServiceMessage } from '../../../store/protocol/service/service-messages.ts'
 import { seedsToRun } from '../../effort.ts'
+import { extendedTest, ifExtended } from '../../extended.ts'
 import { lossesIn } from './hosts.ts'
 import { bytesOf, MIB, onMemberships, onNodes, type Site } from './states.ts'
 
@@ -34,39 +35,41 @@ describe.each([
   ['on nodes', onNodes],
   ['without a store', onMemberships]
 ])('%s', (_where, inSite) => {
-  test.each(seedsToRun(2))('no call is forgotten through joins, closes, faults and refusals, seed %i', seed =>
-    inSite(seed, async site => {
-      const { random, sleep, disturb, pause } = site.ground
-      const pick = (count: number): number => Math.floor(random() * count)
-      await begin(site, () => null)
-      for (let step = 0; step < 10; step++) {
-        // The sizes lie around the ends of pieces.
-        const sized = (): unknown => bytesOf(4 * MIB * (1 + pick(2)) - pick(200), pick(1000))
-        site.setLoads(() => [sized, sized, () => null, () => UNSENDABLE][pick(4)]!())
-        site.onPiece = index => {
-          if (random() > 0.2) return
-          site.onPiece = () => {}
-          const isPause = random() < 0.5
-          if (isPause) pause(index, true)
-          else disturb(unreliable(0.3))
-          void sleep(700).then(() => (isPause ? pause(index, false) : disturb(unreliable(0))))
+  test.each(seedsToRun(ifExtended(2, 1)))(
+    'no call is forgotten through joins, closes, faults and refusals, seed %i',
+    seed =>
+      inSite(seed, async site => {
+        const { random, sleep, disturb, pause } = site.ground
+        const pick = (count: number): number => Math.floor(random() * count)
+        await begin(site, () => null)
+        for (let step = 0; step < 10; step++) {
+          // The sizes lie around the ends of pieces.
+          const sized = (): unknown => bytesOf(4 * MIB * (1 + pick(2)) - pick(200), pick(1000))
+          site.setLoads(() => [sized, sized, () => null, () => UNSENDABLE][pick(4)]!())
+          site.onPiece = index => {
+            if (random() > 0.2) return
+            site.onPiece = () => {}
+            const isPause = random() < 0.5
+            if (isPause) pause(index, true)
+            else disturb(unreliable(0.3))
+            void sleep(700).then(() => (isPause ? pause(index, false) : disturb(unreliable(0))))
+          }
+          const change = async (index: number): Promise<void> => {
+            await sleep(pick(300))
+            if (!site.services.has(index)) await site.open(index)
+            else
+              await site.close(index).catch((error: unknown) => {
+                expect(error).toMatchObject({ code: 'STORE_INVALID_VALUE' })
+              })
+          }
+          // One process stays open, and two others change at once.
+          const stays = [...site.services.keys()][pick(site.services.size)]!
+          const spared = (stays + 1 + pick(3)) % 4
+          await Promise.all([0, 1, 2, 3].filter(index => index !== stays && index !== spared).map(change))
+          await sleep(5000)
+          await site.check()
         }
-        const change = async (index: number): Promise<void> => {
-          await sleep(pick(300))
-          if (!site.services.has(index)) await site.open(index)
-          else
-            await site.close(index).catch((error: unknown) => {
-              expect(error).toMatchObject({ code: 'STORE_INVALID_VALUE' })
-            })
-        }
-        // One process stays open, and two others change at once.
-        const stays = [...site.services.keys()][pick(site.services.size)]!
-        const spared = (stays + 1 + pick(3)) % 4
-        await Promise.all([0, 1, 2, 3].filter(index => index !== stays && index !== spared).map(change))
-        await sleep(5000)
-        await site.check()
-      }
-    })
+      })
   )
 
   test('a small state takes one message, and changes no tag', () =>
@@ -194,7 +197,7 @@ describe('on nodes', () => {
       expect(await pieces()).toBe(0)
     }))
 
-  test('T15: a state survives the crash of a later owner while it is being relayed', () =>
+  extendedTest('T15: a state survives the crash of a later owner while it is being relayed', () =>
     onNodes(3, async site => {
       await begin(site, partition => bytesOf(8 * MIB + 1000, partition))
       site.ground.disturb({ bandwidthBytesPerMs: 1024 })
@@ -208,7 +211,8 @@ describe('on nodes', () => {
       site.crash(2)
       await closed
       await site.check()
-    }))
+    })
+  )
 
   test.each([0, 1])('T14: if the store refuses large state %i, all states stay until a later close', large =>
     onNodes(14, async site => {

@@ -7,10 +7,11 @@ import { CHANNELS } from '../../../membership/environment/environment.ts'
 import { createService } from '../../../store/service/create-service.ts'
 import type { Service } from '../../../store/service/service.ts'
 import { seedsToRun } from '../../effort.ts'
+import { ifExtended } from '../../extended.ts'
 import { addressOf } from '../membership/harness.ts'
 import { MEMBER_PARTITIONS, MemberServiceCluster, runMemberServiceScenario } from './member-service-scenario.ts'
 
-test.each(seedsToRun(16))(
+test.each(seedsToRun(ifExtended(16, 3)))(
   'processes hang, crash, join, leave and are cut off: seed %i',
   async seed => {
     const result = await runMemberServiceScenario(seed)
@@ -74,7 +75,7 @@ describe('without faults', () => {
   })
 
   test('processes that open and close their services, and leave at once, lose no state', async () => {
-    for (const seed of seedsToRun(30)) {
+    for (const seed of seedsToRun(ifExtended(30, 6))) {
       const world = new MemberServiceCluster(seed, 3)
       const { cluster, runs } = world
       const { simulation } = cluster

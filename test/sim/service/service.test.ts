@@ -8,13 +8,14 @@ import { createService } from '../../../store/service/create-service.ts'
 import type { ServiceOptions } from '../../../store/service/options.ts'
 import type { Simulation } from '../../../store/testing/world/simulation.ts'
 import { seedsToRun } from '../../effort.ts'
+import { ifExtended } from '../../extended.ts'
 import { addToAll, type Count, type Counter, counting, logOf, lossesIn } from './hosts.ts'
 import { runServiceScenario } from './scenario.ts'
 import { StoreCluster } from '../store/harness/cluster.ts'
 import { LEVELS, levelTags } from '../../../store/protocol/cluster/levels.ts'
 
 // member-service.test.ts and ownership.test.ts run the same protocol with many more seeds, without the cost of a store.
-test.each(seedsToRun(8))(
+test.each(seedsToRun(ifExtended(8, 1)))(
   'nodes hang, crash, join and are cut off: seed %i',
   async seed => {
     const result = await runServiceScenario(seed, 12_000)

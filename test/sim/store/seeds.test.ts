@@ -1,5 +1,6 @@
 /** More seeds of the scenario that store.test.ts runs. */
-import { describe, expect, test } from 'vitest'
+import { expect, test } from 'vitest'
+import { extendedDescribe } from '../../extended.ts'
 import { levelPlanOf } from './scenarios/level-plan.ts'
 import { clusterOptionsOf, SIZE_LARGE } from './scenarios/scenario-options.ts'
 import { runStoreScenario } from './scenarios/scenario.ts'
@@ -8,7 +9,7 @@ import { testSeeds } from './scenarios/seeds.ts'
 const COUNT = 15
 const FIRST = 2
 
-describe('the store keeps its invariants', () => {
+extendedDescribe('the store keeps its invariants', () => {
   testSeeds(COUNT, FIRST)
 })
 

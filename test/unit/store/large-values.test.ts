@@ -20,6 +20,7 @@ import { type Packet, unpack } from '../../../store/server/peers/packets.ts'
 import type { GroupMessage } from '../../../store/server/replication/protocol/messages.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../../store/testing/verify/eventually.ts'
 import { decodeRequest } from '../../../store/protocol/client-codec.ts'
+import { extendedTest } from '../../extended.ts'
 
 const PARTITIONS = 16
 const LONG = 8 * 1024 * 1024
@@ -176,7 +177,7 @@ describe('a value of 8 MiB', () => {
     expect(large).toHaveLength(LONG)
   })
 
-  test('is split across responses in a multi-key read, with at most two values per response', async () => {
+  extendedTest('is split across responses in a multi-key read, with at most two values per response', async () => {
     const names = Array.from({ length: 6 }, (_, index) => `{${keys.large}}${index}`)
     for (const [index, name] of names.entries())
       await client.put(name, new Uint8Array(index % 2 === 0 ? LONG : 10).fill(index))

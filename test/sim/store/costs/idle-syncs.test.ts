@@ -4,6 +4,7 @@ import { partitionOf } from '../../../../ring/index.ts'
 import { isStamp } from '../../../../store/server/log/entries.ts'
 import { REPLICATION_DEFAULTS } from '../../../../store/server/node/setup/options.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
 
 const { expiryStampMs, tickMs } = REPLICATION_DEFAULTS
@@ -24,6 +25,9 @@ const SHAPES: readonly Shape[] = [
   { size: 30, partitions: 16, hasHub: true },
   { size: 1, partitions: 16, replicas: 1 }
 ]
+
+/** CI omits 12 nodes, which are slow and differ from 5 only in their number. */
+const isAffordable = (seed: number): boolean => ifExtended(true, SHAPES[seed % SHAPES.length]!.size !== 12)
 
 function keyIn(partition: number, partitions: number): string {
   for (let number = 0; ; number++)
@@ -79,20 +83,23 @@ async function expectIdle(cluster: StoreCluster, when: string): Promise<void> {
   expect(unlogged, `time at risk ${when}`).toBeLessThanOrEqual(expiryStampMs + TICK_DELAY_MS)
 }
 
-test.each(seedsToRun(SHAPES.length))('seed %i: an idle node syncs at most once a second', async seed => {
-  const shape = SHAPES[seed % SHAPES.length]!
-  const { cluster, client, start } = await clusterWithTtls(seed, { ...shape, replication: { rereplicateAfterMs: 0 } })
-  await cluster.simulation.settle(client.close())
-  await expectIdle(cluster, 'at first')
-  const victim = cluster.simulation.random.pick([...cluster.nodes.keys()])
-  cluster.crash(victim)
-  if (shape.size > 3) await expectIdle(cluster, 'after a failover')
-  start(victim)
-  await cluster.simulation.settle(cluster.starts.get(victim)!)
-  start(shape.size)
-  await expectIdle(cluster, 'after a restart and a join')
-  await cluster.compareData()
-})
+test.each(seedsToRun(SHAPES.length).filter(isAffordable))(
+  'seed %i: an idle node syncs at most once a second',
+  async seed => {
+    const shape = SHAPES[seed % SHAPES.length]!
+    const { cluster, client, start } = await clusterWithTtls(seed, { ...shape, replication: { rereplicateAfterMs: 0 } })
+    await cluster.simulation.settle(client.close())
+    await expectIdle(cluster, 'at first')
+    const victim = cluster.simulation.random.pick([...cluster.nodes.keys()])
+    cluster.crash(victim)
+    if (shape.size > 3) await expectIdle(cluster, 'after a failover')
+    start(victim)
+    await cluster.simulation.settle(cluster.starts.get(victim)!)
+    start(shape.size)
+    await expectIdle(cluster, 'after a restart and a join')
+    await cluster.compareData()
+  }
+)
 
 test('neither a request nor a close waits for the round of a stamp', async () => {
   const { cluster, client } = await clusterWithTtls(1, { size: 3, partitions: 2 })

@@ -9,6 +9,7 @@ import type { BodyStream } from '../../../../store/http/base/body-stream.ts'
 import type { Client } from '../../../../store/index.ts'
 import { createTestWorld, type TestWorld } from '../../../../store/testing/index.ts'
 import { SimulatedNetwork } from '../../../../store/testing/world/network.ts'
+import { extendedTest } from '../../../extended.ts'
 import { ManualClock } from '../../../unit/store/client/fixture.ts'
 import { NEW, UpgradingCluster } from '../scenarios/upgrading.ts'
 
@@ -81,30 +82,33 @@ test('flooded limiters on several servers count each hit once, although the lead
     expect(totals.sort((a, b) => a - b)).toEqual(range(300).map(index => index + 1))
   }))
 
-test('100 watchers lag at most 20 ms at 100 puts a second, and cost at most 7.5 messages per put at 2,000', () =>
-  inCluster(async ({ world, db, traffic }) => {
-    const lags: number[] = []
-    const follow = async (watch: AsyncIterable<{ type: string; value?: string | undefined }>): Promise<void> => {
-      for await (const { value } of watch) lags.push(world.now - Number(value))
-    }
-    const followers = []
-    for (const _ of range(100)) followers.push(follow(await db.watch('w/').ready()))
-    const write = async (perSecond: number, puts: number): Promise<void> => {
-      lags.length = 0
-      const writes = []
-      for (const index of range(puts)) {
-        writes.push(db.put(`w/${index}`, String(world.now)))
-        await world.sleep((-Math.log(1 - world.random()) * 1000) / perSecond)
+extendedTest(
+  '100 watchers lag at most 20 ms at 100 puts a second, and cost at most 7.5 messages per put at 2,000',
+  () =>
+    inCluster(async ({ world, db, traffic }) => {
+      const lags: number[] = []
+      const follow = async (watch: AsyncIterable<{ type: string; value?: string | undefined }>): Promise<void> => {
+        for await (const { value } of watch) lags.push(world.now - Number(value))
       }
-      await Promise.all(writes)
-      await world.sleep(300)
-      expect(lags).toHaveLength(100 * puts)
-    }
-    await write(100, 150)
-    expect(lags.sort((a, b) => a - b)[lags.length / 2]).toBeLessThanOrEqual(20)
-    expect((await traffic(() => write(2000, 3000))).messages / 3000).toBeLessThanOrEqual(7.5)
-    await Promise.allSettled([...followers, db.close()])
-  }))
+      const followers = []
+      for (const _ of range(100)) followers.push(follow(await db.watch('w/').ready()))
+      const write = async (perSecond: number, puts: number): Promise<void> => {
+        lags.length = 0
+        const writes = []
+        for (const index of range(puts)) {
+          writes.push(db.put(`w/${index}`, String(world.now)))
+          await world.sleep((-Math.log(1 - world.random()) * 1000) / perSecond)
+        }
+        await Promise.all(writes)
+        await world.sleep(300)
+        expect(lags).toHaveLength(100 * puts)
+      }
+      await write(100, 150)
+      expect(lags.sort((a, b) => a - b)[lags.length / 2]).toBeLessThanOrEqual(20)
+      expect((await traffic(() => write(2000, 3000))).messages / 3000).toBeLessThanOrEqual(7.5)
+      await Promise.allSettled([...followers, db.close()])
+    })
+)
 
 /** Serves a request for the key `large` as a node does, and returns what it responds. */
 async function serve(routes: KeyRoutes, method: string): Promise<{ status: number; headers: object; bytes: number }> {

@@ -10,6 +10,7 @@ import { Client } from '../../../../store/client/client.ts'
 import type { Transaction } from '../../../../store/client/transactions/transaction.ts'
 import { WIRE_LIMITS } from '../../../../store/protocol/records/wire-limits.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { extendedTest } from '../../../extended.ts'
 import { StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
 
 const PARTITIONS = 4
@@ -290,7 +291,7 @@ describe('a transaction that only reads finishes beside writers', () => {
   })
 })
 
-test.each(seedsToRun(2))('many readers and writers all advance, and no total is wrong: seed %i', async seed => {
+extendedTest.each(seedsToRun(2))('many readers and writers all advance, and no total is wrong: seed %i', async seed => {
   const { cluster, reader, writer, settle, sleep, beside } = await formed({ seed })
   const { random } = cluster.simulation
   const accounts = range(8).map(number => `account ${number}`)

@@ -7,6 +7,7 @@ import { partitionOf } from '../../../../ring/index.ts'
 import type { Client } from '../../../../store/client/client.ts'
 import { StoreError } from '../../../../store/base/errors.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 import { StoreFaults } from '../scenarios/faults.ts'
 
@@ -14,8 +15,8 @@ const PARTITIONS = 16
 const KEYS = Array.from({ length: 24 }, (_, index) => `key ${index}`)
 
 const RUNS = [
-  ...seedsToRun(10).map(seed => [seed, false] as const),
-  ...seedsToRun(4).map(seed => [seed, true] as const)
+  ...seedsToRun(ifExtended(10, 2)).map(seed => [seed, false] as const),
+  ...seedsToRun(ifExtended(4, 1)).map(seed => [seed, true] as const)
 ]
 
 test.each(RUNS)(

@@ -14,6 +14,7 @@ import { LeaderRun } from '../../../../store/server/replication/leader/pending-r
 import { checkHistory } from '../../../../store/testing/verify/checker.ts'
 import { runWorkload } from '../../../../store/testing/verify/workload.ts'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../../effort.ts'
+import { extendedCases } from '../../../extended.ts'
 import { meterBlocks } from '../harness/block-meter.ts'
 import { StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
 import { Victims } from '../scenarios/victims.ts'
@@ -154,10 +155,7 @@ test('a node without room for a block checks the space for each run, as for an a
 describe.each([
   [3, 'sync', 8],
   [3, 'os', 8],
-  [5, 'sync', 16],
-  [5, 'os', 16],
-  [12, 'sync', 32],
-  [12, 'os', 32]
+  ...extendedCases([5, 'sync', 16], [5, 'os', 16], [12, 'sync', 32], [12, 'os', 32])
 ] as const)("%i nodes with durability '%s'", (size, durability, partitions) => {
   test.each(seedsToRun(1, durability === 'sync' ? 1 : 2))(
     'lose no write of a block to elections, handovers or view changes: seed %i',

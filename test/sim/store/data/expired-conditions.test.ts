@@ -9,6 +9,7 @@ import type { Client } from '../../../../store/client/client.ts'
 import { LEVELS } from '../../../../store/protocol/cluster/levels.ts'
 import type { Simulation } from '../../../../store/testing/world/simulation.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { extendedCases } from '../../../extended.ts'
 import { BACKLOG, backlogged, holds, PARTITIONS } from '../scenarios/expiry-backlog.ts'
 
 const TTL_MS = Object.freeze({ short: 1500, long: 600_000, new: 6_000_000 })
@@ -102,7 +103,7 @@ async function play(client: Client, scene: Case, isInSublevel: boolean, expired:
 
 const isApartFrom = (key: string) => (other: string) => partitionOf(other, PARTITIONS) !== partitionOf(key, PARTITIONS)
 
-test.each([6, 7].flatMap(level => seedsToRun(1).map(seed => [level, seed] as const)))(
+test.each([...extendedCases(6), 7].flatMap(level => seedsToRun(1).map(seed => [level, seed] as const)))(
   'conditions hold by the TTL alone, behind a backlog (level %i, seed %i)',
   async (level, seed) => {
     const { cluster, client } = await backlogged(seed, 'backlog/', { min: LEVELS.min, max: level })

@@ -9,6 +9,7 @@ import { partitionOf } from '../../../../ring/index.ts'
 import type { Client } from '../../../../store/client/client.ts'
 import type { Simulation } from '../../../../store/testing/world/simulation.ts'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../../effort.ts'
+import { extendedTest } from '../../../extended.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 import { BACKLOG, backlogged, holds, PARTITIONS } from '../scenarios/expiry-backlog.ts'
 
@@ -152,45 +153,48 @@ class Model {
   }
 }
 
-test.each(seedsToRun(2))('keys expire on time and for good, behind a backlog and failovers (seed %i)', async seed => {
-  const { cluster, client } = await backlogged(seed, 'backlog/')
-  const { simulation } = cluster
-  const { faults } = simulation.network
-  const events = new Map<string, number>()
-  const watch = await simulation.settle(client.watch('code/').ready())
-  const watched = (async (): Promise<void> => {
-    for await (const { key, reason } of watch) if (reason === 'expired') events.set(key, (events.get(key) ?? 0) + 1)
-  })()
-  const model = new Model(cluster)
-  const workers = Promise.all(Array.from({ length: WRITERS }, () => model.work(cluster.client(60_000))))
-  for (const fault of ['isolation', 'crash']) {
-    await simulation.runFor(6000)
-    const partition = partitionOf(`${seed} ${fault}`, PARTITIONS)
-    const [leader] = [...cluster.nodes].find(([, node]) => node.replicas.get(partition)?.leader?.serving === true)!
-    const others = [0, 1, 2].filter(index => index !== leader).map(index => cluster.addressOf(index))
-    model.stableSince = Infinity
-    // An isolated leader keeps its lease for a while, and its clock runs ahead of the next leader's.
-    if (fault === 'isolation') faults.partition([cluster.addressOf(leader)], others)
-    else cluster.crash(leader)
+extendedTest.each(seedsToRun(2))(
+  'keys expire on time and for good, behind a backlog and failovers (seed %i)',
+  async seed => {
+    const { cluster, client } = await backlogged(seed, 'backlog/')
+    const { simulation } = cluster
+    const { faults } = simulation.network
+    const events = new Map<string, number>()
+    const watch = await simulation.settle(client.watch('code/').ready())
+    const watched = (async (): Promise<void> => {
+      for await (const { key, reason } of watch) if (reason === 'expired') events.set(key, (events.get(key) ?? 0) + 1)
+    })()
+    const model = new Model(cluster)
+    const workers = Promise.all(Array.from({ length: WRITERS }, () => model.work(cluster.client(60_000))))
+    for (const fault of ['isolation', 'crash']) {
+      await simulation.runFor(6000)
+      const partition = partitionOf(`${seed} ${fault}`, PARTITIONS)
+      const [leader] = [...cluster.nodes].find(([, node]) => node.replicas.get(partition)?.leader?.serving === true)!
+      const others = [0, 1, 2].filter(index => index !== leader).map(index => cluster.addressOf(index))
+      model.stableSince = Infinity
+      // An isolated leader keeps its lease for a while, and its clock runs ahead of the next leader's.
+      if (fault === 'isolation') faults.partition([cluster.addressOf(leader)], others)
+      else cluster.crash(leader)
+      await simulation.runFor(3000)
+      if (fault === 'isolation') faults.heal()
+      else cluster.start(leader)
+      await simulation.runFor(4000)
+      model.stableSince = simulation.nowMs
+    }
     await simulation.runFor(3000)
-    if (fault === 'isolation') faults.heal()
-    else cluster.start(leader)
-    await simulation.runFor(4000)
-    model.stableSince = simulation.nowMs
-  }
-  await simulation.runFor(3000)
-  model.isOver = true
-  await simulation.settle(workers)
-  await simulation.runFor(2000)
+    model.isOver = true
+    await simulation.settle(workers)
+    await simulation.runFor(2000)
 
-  expect(model.problems).toEqual([])
-  const lasting = [...model.endings].filter(([, { lasts }]) => lasts).map(([key]) => key)
-  expect(await simulation.settle(client.keys({ prefix: 'code/' }).all())).toEqual(lasting.sort())
-  for (const [key, ending] of model.endings) expect(ending.events, key).toContain(events.get(key) ?? 0)
-  expect(cluster.oracle.expiring, 'the backlog has lasted').toBeGreaterThan(BACKLOG / 4)
-  if (HAS_USUAL_SEEDS) expect(model.firstToMiss.size, 'kinds of requests').toBeGreaterThan(12)
-  await simulation.settle(Promise.all([watch.return(), watched]))
-})
+    expect(model.problems).toEqual([])
+    const lasting = [...model.endings].filter(([, { lasts }]) => lasts).map(([key]) => key)
+    expect(await simulation.settle(client.keys({ prefix: 'code/' }).all())).toEqual(lasting.sort())
+    for (const [key, ending] of model.endings) expect(ending.events, key).toContain(events.get(key) ?? 0)
+    expect(cluster.oracle.expiring, 'the backlog has lasted').toBeGreaterThan(BACKLOG / 4)
+    if (HAS_USUAL_SEEDS) expect(model.firstToMiss.size, 'kinds of requests').toBeGreaterThan(12)
+    await simulation.settle(Promise.all([watch.return(), watched]))
+  }
+)
 
 test.each<[string, (client: Client) => Promise<unknown>, unknown]>([
   ['a count', client => client.count({ prefix: 'cache/' }), 1],

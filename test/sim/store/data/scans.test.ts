@@ -8,6 +8,7 @@ import { expect, test } from 'vitest'
 import type { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import type { Client } from '../../../../store/client/client.ts'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { addressOf, StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
 
 const keyOf = (number: number): string => `key ${String(number).padStart(3, '0')}`
@@ -78,40 +79,43 @@ async function step(client: Client, model: Level, random: SeededRandom): Promise
   expect(await client.count(range)).toBe(expected.length)
 }
 
-test.each(seedsToRun(3))('seed %i: scans match memory-level while nodes join, crash, restart and drain', async seed => {
-  const replication = { rereplicateAfterMs: 60_000, chunkBytes: 256, leaseMs: seed % 3 === 0 ? 0 : 750 }
-  const { cluster, client } = await filled({
-    seed,
-    size: 3,
-    partitions: 8,
-    segmentFiles: seed % 2 === 1,
-    replication
-  })
-  const { simulation } = cluster
-  const { clock } = simulation.client('pauses')
-  const model = new MemoryLevel() as unknown as Level
-  await model.batch(KEYS.map(key => ({ type: 'put', key, value: 'first' })))
-  const random = simulation.random.fork('scans')
-  const churn = { isOver: false }
-  const scanning = (async () => {
-    while (!churn.isOver) {
-      await step(client, model, random)
-      await new Promise<void>(resolve => clock.setTimer(100, resolve))
+test.each(seedsToRun(ifExtended(3, 1)))(
+  'seed %i: scans match memory-level while nodes join, crash, restart and drain',
+  async seed => {
+    const replication = { rereplicateAfterMs: 60_000, chunkBytes: 256, leaseMs: seed % 3 === 0 ? 0 : 750 }
+    const { cluster, client } = await filled({
+      seed,
+      size: 3,
+      partitions: 8,
+      segmentFiles: seed % 2 === 1,
+      replication
+    })
+    const { simulation } = cluster
+    const { clock } = simulation.client('pauses')
+    const model = new MemoryLevel() as unknown as Level
+    await model.batch(KEYS.map(key => ({ type: 'put', key, value: 'first' })))
+    const random = simulation.random.fork('scans')
+    const churn = { isOver: false }
+    const scanning = (async () => {
+      while (!churn.isOver) {
+        await step(client, model, random)
+        await new Promise<void>(resolve => clock.setTimer(100, resolve))
+      }
+    })()
+    const changing = async (): Promise<void> => {
+      for (const index of [3, 4]) cluster.start(index)
+      await simulation.settle(Promise.all(cluster.starts.values()))
+      await cluster.rest()
+      cluster.crash(1)
+      await simulation.runFor(1500)
+      cluster.start(1)
+      await simulation.settle(cluster.starts.get(1)!)
+      await simulation.settle(cluster.nodes.get(2)!.drain())
+      churn.isOver = true
+      await simulation.settle(scanning)
     }
-  })()
-  const changing = async (): Promise<void> => {
-    for (const index of [3, 4]) cluster.start(index)
-    await simulation.settle(Promise.all(cluster.starts.values()))
-    await cluster.rest()
-    cluster.crash(1)
-    await simulation.runFor(1500)
-    cluster.start(1)
-    await simulation.settle(cluster.starts.get(1)!)
-    await simulation.settle(cluster.nodes.get(2)!.drain())
-    churn.isOver = true
-    await simulation.settle(scanning)
+    await Promise.all([scanning, changing()])
+    if (HAS_USUAL_SEEDS) expect(cluster.pages.counts.partial, 'pages that left out a partition').toBeGreaterThan(0)
+    await cluster.compareData()
   }
-  await Promise.all([scanning, changing()])
-  if (HAS_USUAL_SEEDS) expect(cluster.pages.counts.partial, 'pages that left out a partition').toBeGreaterThan(0)
-  await cluster.compareData()
-})
+)

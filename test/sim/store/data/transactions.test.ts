@@ -8,6 +8,7 @@ import { planForce } from '../../../../store/server/admin/force.ts'
 import type { Client } from '../../../../store/client/client.ts'
 import { StoreError } from '../../../../store/base/errors.ts'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
 import { runTransactionScenario } from '../scenarios/transaction-scenario.ts'
 
@@ -43,13 +44,16 @@ const lockCount = ({ nodes }: StoreCluster): number =>
     .flatMap(({ replicas }) => [...replicas.values()])
     .reduce((sum, { leader }) => sum + (leader?.locks.held.size ?? 0), 0)
 
-test.each(seedsToRun(6, 3))('every result fits the true state, under all faults: seed %i', async seed => {
-  const result = await runTransactionScenario(seed, 8000, seed % 2 === 0 ? 'os' : 'sync')
-  // The faults of another seed may leave little time for work.
-  if (!HAS_USUAL_SEEDS) return
-  expect(result.transactions).toBeGreaterThan(0)
-  expect(result.snapshotReads).toBeGreaterThan(0)
-})
+test.each(seedsToRun(ifExtended(6, 1), 3))(
+  'every result fits the true state, under all faults: seed %i',
+  async seed => {
+    const result = await runTransactionScenario(seed, 8000, seed % 2 === 0 ? 'os' : 'sync')
+    // The faults of another seed may leave little time for work.
+    if (!HAS_USUAL_SEEDS) return
+    expect(result.transactions).toBeGreaterThan(0)
+    expect(result.snapshotReads).toBeGreaterThan(0)
+  }
+)
 
 test('a transaction commits although its leaders cannot reach each other', async () => {
   const [cluster, client] = await formed({ size: 5 })
@@ -68,7 +72,7 @@ test('a transaction commits although its leaders cannot reach each other', async
   expect([dropped > 0, cluster.nodes.get(home)!.status().epoch]).toEqual([true, epoch])
 })
 
-test.each(seedsToRun(3))(
+test.each(seedsToRun(ifExtended(3, 1)))(
   "no transaction is torn when all nodes lose power with durability 'os': seed %i",
   async seed => {
     const [cluster, client] = await formed({ seed, durability: 'os' })

@@ -8,6 +8,7 @@ import { INTERNALS } from '../../../../store/client/internals.ts'
 import type { Client, StoreError } from '../../../../store/index.ts'
 import { createTestWorld, type TestWorld } from '../../../../store/testing/index.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import {
   COMMANDS,
   contestedKey,
@@ -133,5 +134,5 @@ async function runSeed(seed: number, setting: Setting): Promise<void> {
 }
 
 describe.each(SETTINGS)('writes that are not awaited take effect in order $name', setting => {
-  test.each(seedsToRun(8, 1))('seed %i', seed => runSeed(seed, setting))
+  test.each(seedsToRun(ifExtended(8, 1)))('seed %i', seed => runSeed(seed, setting))
 })

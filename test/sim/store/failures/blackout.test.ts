@@ -15,6 +15,7 @@ import { StoreError } from '../../../../store/base/errors.ts'
 import type { RebalanceCounter } from '../../../../store/protocol/cluster/status-parts.ts'
 import type { NodeOptions } from '../../../../store/server/node/setup/options.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 
 const SEEDS_PER_TEST = 2
@@ -200,7 +201,7 @@ async function recover(seed: number, durability: NonNullable<NodeOptions['durabi
 describe('a blackout of the whole cluster', () => {
   for (const durability of ['sync', 'os'] as const) {
     for (const [number, how] of returns.entries()) {
-      const seeds = seedsToRun(4, 1 + 4 * number)
+      const seeds = seedsToRun(ifExtended(4, 1), 1 + 4 * number)
       for (let first = 0; first < seeds.length; first += SEEDS_PER_TEST) {
         const some = seeds.slice(first, first + SEEDS_PER_TEST)
         test(`${durability}, addresses ${how.addresses} (${number}): seeds ${some[0]} to ${some.at(-1)}`, async () => {

@@ -4,6 +4,7 @@
  */
 import { expect, test } from 'vitest'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 import { TrueState } from '../oracles/true-state.ts'
 import { type ClockScenarioResult, runClockScenario } from '../scenarios/clock-scenario.ts'
@@ -12,7 +13,8 @@ const HOUR_MS = 3_600_000
 
 test('every key expires on time, however the wall clocks are set', async () => {
   const results: ClockScenarioResult[] = []
-  for (const seed of seedsToRun(20)) results.push(await runClockScenario(seed))
+  // Seed 11 has an outage between a prepare and its finish, for a put that keeps a longer TTL.
+  for (const seed of ifExtended(seedsToRun(20), [4, 7, 11])) results.push(await runClockScenario(seed))
   if (!HAS_USUAL_SEEDS) return
   const reached = results.flatMap(({ faults }) => Object.keys(faults).filter(name => faults[name]! > 0))
   expect(reached).toEqual(expect.arrayContaining(['join', 'SIGTERM', 'outage with reboots']))

@@ -1,6 +1,7 @@
 /** When a silent leader is replaced before the view change (rule S28), and when it is not. All times are virtual. */
 import { describe, expect, test } from 'vitest'
 import { seedsToRun } from '../../../effort.ts'
+import { extendedCases, ifExtended } from '../../../extended.ts'
 import { ObservedCluster } from '../harness/observed-cluster.ts'
 import { type Past, PAST_EVENTS } from '../oracles/past.ts'
 
@@ -31,22 +32,24 @@ describe.each(seedsToRun(2))('seed %i', seed => {
   })
 })
 
-const PASTS: readonly Past[] = [[], ...PAST_EVENTS.map(event => [event]), PAST_EVENTS]
+const PASTS: readonly Past[] = ifExtended([[], ...PAST_EVENTS.map(event => [event]), PAST_EVENTS], [PAST_EVENTS])
 
 describe.each(PASTS.map(past => [past.join(', ') || 'none', past] as const))('with the past: %s', (_name, past) => {
   test.each([
-    ['one of 3 machines', 3, 3],
     ['one of 5 machines', 5, 5],
-    ['one of 3 zones', 9, 3]
-  ])('when %s vanishes, puts wait less than 2 s, and transactions less than 3.5 s', async (_what, size, zones) => {
-    for (const seed of seedsToRun(3)) {
-      const run = await ObservedCluster.start({ seed, size, zones, past, partitions: 16 }, 0)
-      for (let index = seed % zones; index < size; index += zones) run.cluster.crash(index, true)
-      // A run has one kind of operation, because each would help the other to find the silent nodes.
-      if (seed % 3 === 0) expect(await transact(run), `seed ${seed}`).toBeLessThan(3500)
-      else expect(await put(run), `seed ${seed}`).toBeLessThan(2000)
+    ...extendedCases(['one of 3 machines', 3, 3], ['one of 3 zones', 9, 3])
+  ] as const)(
+    'when %s vanishes, puts wait less than 2 s, and transactions less than 3.5 s',
+    async (_what, size, zones) => {
+      for (const seed of seedsToRun(3)) {
+        const run = await ObservedCluster.start({ seed, size, zones, past, partitions: 16 }, 0)
+        for (let index = seed % zones; index < size; index += zones) run.cluster.crash(index, true)
+        // A run has one kind of operation, because each would help the other to find the silent nodes.
+        if (seed % 3 === 0) expect(await transact(run), `seed ${seed}`).toBeLessThan(3500)
+        else expect(await put(run), `seed ${seed}`).toBeLessThan(2000)
+      }
     }
-  })
+  )
 })
 
 test('one report of a silent leader reaches all of its successors', async () => {

@@ -9,6 +9,7 @@ import type { Client } from '../../../../store/client/client.ts'
 import type { StoreNode } from '../../../../store/server/node/node.ts'
 import { createTestWorld, type TestWorld } from '../../../../store/testing/index.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { extendedCases, extendedTest } from '../../../extended.ts'
 
 const PARTITIONS = 16
 const NAMES = ['a0', 'a1', 'a2', 'b0', 'b1', 'b2', 'c0', 'c1', 'c2']
@@ -67,10 +68,8 @@ const linkNote = async (db: Client): Promise<string | undefined> =>
 
 test.each([
   ['two-way', 'without'],
-  ['one-way', 'without'],
-  ['two-way', 'with'],
-  ['one-way', 'with']
-])('a %s cut between groups %s zones costs no key', async (cut, zones) => {
+  ...extendedCases(['one-way', 'without'], ['two-way', 'with'], ['one-way', 'with'])
+] as const)('a %s cut between groups %s zones costs no key', async (cut, zones) => {
   for (const seed of seedsToRun(1)) {
     const world = createTestWorld(seed)
     await world.run(async () => {
@@ -112,7 +111,7 @@ test.each([
   }
 })
 
-test('with five replicas, calls cross the cut although two replicas are stranded together', async () => {
+extendedTest('with five replicas, calls cross the cut although two replicas are stranded together', async () => {
   for (const seed of seedsToRun(2)) {
     const world = createTestWorld(seed)
     await world.run(async () => {

@@ -1,6 +1,7 @@
 /** Moves and large values on thin links: each byte crosses once (rule S24), and every move ends (rule S25). */
 import { describe, expect, test } from 'vitest'
 import { createTestWorld } from '../../../../store/testing/index.ts'
+import { extendedCases, ifExtended } from '../../../extended.ts'
 import { fill, linkSites, OLD, PUT, startLoad } from '../../../bench/network/sites.ts'
 import { catchUp, largeGet, largePut, rebalance } from '../../../bench/network/thin-links.ts'
 import { seedsToRun } from '../../../effort.ts'
@@ -8,7 +9,7 @@ import { runLinkScenario } from '../scenarios/link-scenario.ts'
 
 const SLOW = { timeout: 2_400_000 }
 
-test.each(seedsToRun(13))('a random move between sites: seed %i', SLOW, async seed => {
+test.each(seedsToRun(ifExtended(13, 1)))('a random move between sites: seed %i', SLOW, async seed => {
   const { payloadBytes, operations } = await runLinkScenario(seed)
   expect(payloadBytes).toBeGreaterThan(0)
   expect(operations).toBeGreaterThan(0)
@@ -16,8 +17,17 @@ test.each(seedsToRun(13))('a random move between sites: seed %i', SLOW, async se
 
 test.each([
   { name: 'a catch-up', run: catchUp, megabits: 20, partitions: 16, bytes: 20e6, ratioMax: 1.1 },
-  { name: 'a catch-up of many partitions', run: catchUp, megabits: 5, partitions: 256, bytes: 12e6, ratioMax: 1.2 },
-  { name: 'a rebalance', run: rebalance, megabits: 10, partitions: 64, bytes: 20e6, ratioMax: 1.2 },
+  ...extendedCases(
+    {
+      name: 'a catch-up of many partitions',
+      run: catchUp,
+      megabits: 5,
+      partitions: 256,
+      bytes: 12e6,
+      ratioMax: 1.2
+    },
+    { name: 'a rebalance', run: rebalance, megabits: 10, partitions: 64, bytes: 20e6, ratioMax: 1.2 }
+  ),
   { name: 'a large put', run: largePut, megabits: 20, partitions: 16, bytes: 8e6, ratioMax: 1.05 },
   { name: 'a large get', run: largeGet, megabits: 20, partitions: 16, bytes: 8e6, ratioMax: 1.05 }
 ])('$name crosses the link once, and no small put fails meanwhile', SLOW, async ({ run, ratioMax, ...size }) => {

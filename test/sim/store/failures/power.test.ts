@@ -8,6 +8,7 @@ import type { SeededRandom } from '../../../../membership/environment/seeded-ran
 import type { Client } from '../../../../store/client/client.ts'
 import { StoreError } from '../../../../store/base/errors.ts'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../../effort.ts'
+import { extendedDescribe, ifExtended } from '../../../extended.ts'
 import { addressOf, StoreCluster } from '../harness/cluster.ts'
 import { runStoreScenario } from '../scenarios/scenario.ts'
 
@@ -25,7 +26,7 @@ function inGroups(count: number, run: (seeds: readonly number[]) => Promise<void
   }
 }
 
-describe('the store keeps its invariants under all faults while a minority loses power', () => {
+extendedDescribe('the store keeps its invariants under all faults while a minority loses power', () => {
   inGroups(10, async seeds => {
     let losses = 0
     for (const seed of seeds)
@@ -104,7 +105,7 @@ async function loseAll(seed: number): Promise<number> {
 }
 
 describe('after a total power loss, each group continues with one history once all its stores are back', () => {
-  inGroups(20, async seeds => {
+  inGroups(ifExtended(20, 5), async seeds => {
     let lost = 0
     for (const seed of seeds) lost += await loseAll(seed)
     if (HAS_USUAL_SEEDS) expect(lost, 'something was lost').toBeGreaterThan(0)

@@ -9,6 +9,7 @@ import type { Client } from '../../../../store/client/client.ts'
 import type { StoreError } from '../../../../store/base/errors.ts'
 import { readiness } from '../../../../store/http/reports/health.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { addressOf, StoreCluster } from '../harness/cluster.ts'
 
 const SIZE = 6
@@ -53,7 +54,7 @@ async function started({ cluster }: Running, nodes: readonly number[]): Promise<
 }
 
 describe('a cluster that lost its power', () => {
-  for (const seed of seedsToRun(4)) {
+  for (const seed of seedsToRun(ifExtended(4, 1))) {
     test(`serves everything while one node is missing, and copies nothing when it is back: seed ${seed}`, async () => {
       const running = await formed(seed)
       const { cluster } = running
@@ -74,7 +75,7 @@ describe('a cluster that lost its power', () => {
 })
 
 describe('groups that lost their majority', () => {
-  for (const seed of seedsToRun(4)) {
+  for (const seed of seedsToRun(ifExtended(4, 1))) {
     test(`name the stores that they wait for, and continue once the stores are back: seed ${seed}`, async () => {
       const running = await formed(seed)
       const { cluster, client } = running

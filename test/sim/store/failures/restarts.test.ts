@@ -4,6 +4,7 @@ import { SeededRandom } from '../../../../membership/environment/seeded-random.t
 import { foldPlacement, plan } from '../../../../ring/index.ts'
 import { previewChange } from '../../../../store/health/preview.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
 
 const GRACE_MS = 60_000
@@ -32,38 +33,41 @@ const LAYOUTS = [
   { size: 9 }
 ]
 
-test.each(seedsToRun(12))('any nodes that return in time, in any order, cost no copy, seed %i', async seed => {
-  const random = new SeededRandom(seed).fork('restarts')
-  const layout = LAYOUTS[seed % LAYOUTS.length]!
-  const { cluster, simulation, copies } = await formed({ seed, ...layout })
-  const client = await cluster.connect()
-  if (seed % 4 === 0 && layout.size > 5) {
-    cluster.crash(layout.size - 1)
-    await simulation.runFor(GRACE_MS)
-    await cluster.rest()
-    copies.clear()
-  }
-  for (let wave = 0; wave < 2; wave++) {
-    const running = [...cluster.nodes.keys()]
-    const zone = running.filter(index => index % (layout.zones ?? 3) === (seed + wave) % 3)
-    const away = wave === 0 ? zone : running.filter(() => random.chance(0.5))
-    for (const index of away) {
-      cluster.crash(index, random.chance(0.3))
-      await simulation.runFor(random.pick([0, 0, 2500]))
+test.each(seedsToRun(ifExtended(12, 2)))(
+  'any nodes that return in time, in any order, cost no copy, seed %i',
+  async seed => {
+    const random = new SeededRandom(seed).fork('restarts')
+    const layout = LAYOUTS[seed % LAYOUTS.length]!
+    const { cluster, simulation, copies } = await formed({ seed, ...layout })
+    const client = await cluster.connect()
+    if (seed % 4 === 0 && layout.size > 5) {
+      cluster.crash(layout.size - 1)
+      await simulation.runFor(GRACE_MS)
+      await cluster.rest()
+      copies.clear()
     }
-    // Without a majority, some of these writes fail.
-    const writes = Promise.allSettled(range(16).map(key => client.put(`key ${key}`, `wave ${wave}`)))
-    await simulation.runFor(random.between(1000, 9000))
-    for (const index of away.toSorted((a, b) => ((a * 7 + seed) % 5) - ((b * 7 + seed) % 5))) {
-      cluster.start(index)
-      await simulation.runFor(random.pick([0, 2500]))
+    for (let wave = 0; wave < 2; wave++) {
+      const running = [...cluster.nodes.keys()]
+      const zone = running.filter(index => index % (layout.zones ?? 3) === (seed + wave) % 3)
+      const away = wave === 0 ? zone : running.filter(() => random.chance(0.5))
+      for (const index of away) {
+        cluster.crash(index, random.chance(0.3))
+        await simulation.runFor(random.pick([0, 0, 2500]))
+      }
+      // Without a majority, some of these writes fail.
+      const writes = Promise.allSettled(range(16).map(key => client.put(`key ${key}`, `wave ${wave}`)))
+      await simulation.runFor(random.between(1000, 9000))
+      for (const index of away.toSorted((a, b) => ((a * 7 + seed) % 5) - ((b * 7 + seed) % 5))) {
+        cluster.start(index)
+        await simulation.runFor(random.pick([0, 2500]))
+      }
+      await simulation.settle(writes)
+      await cluster.rest()
     }
-    await simulation.settle(writes)
-    await cluster.rest()
+    expect([...copies]).toEqual([])
+    await cluster.compareData()
   }
-  expect([...copies]).toEqual([])
-  await cluster.compareData()
-})
+)
 
 test('a substitute waits although the group has lost its majority', async () => {
   const { cluster, simulation, copies, restart } = await formed({ seed: 1, size: 9 })

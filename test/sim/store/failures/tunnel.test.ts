@@ -7,6 +7,7 @@ import { WAIT_GOALS } from '../../../../store/health/wait.ts'
 import { Client } from '../../../../store/client/client.ts'
 import type { ByteClient } from '../../../../store/http/data/keys.ts'
 import { fetchReports } from '../../../../store/http/reports/members.ts'
+import { ifExtended } from '../../../extended.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 import { indexes } from '../scenarios/stopping.ts'
 
@@ -26,7 +27,7 @@ async function behindTunnel(seed: number, size: number, hidden = indexes(size).s
   return { cluster, simulation, db, fetchReport }
 }
 
-describe.each(seedsToRun(3))('seed %i', seed => {
+describe.each(seedsToRun(ifExtended(3, 1)))('seed %i', seed => {
   test.each([2, 3, 7])('every goal is met with %i nodes, also after a join', async size => {
     const { cluster, simulation, db } = await behindTunnel(seed, size)
     simulation.network.faults.block(['outside'], [cluster.addressOf(size)])

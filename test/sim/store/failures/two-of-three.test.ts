@@ -10,6 +10,7 @@ import type { NodeStatus } from '../../../../store/health/status.ts'
 import { StoreError } from '../../../../store/base/errors.ts'
 import type { Client } from '../../../../store/client/client.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { extendedDescribe, ifExtended } from '../../../extended.ts'
 import {
   allSequences,
   cutOff,
@@ -100,7 +101,7 @@ class Trio {
   }
 }
 
-describe('every short sequence', () => {
+extendedDescribe('every short sequence', () => {
   test.each(allSequences(FAULTS, 3).map((steps, index) => [describeSteps(steps), steps, index] as const))(
     '%s',
     async (_, steps, index) => {
@@ -113,7 +114,7 @@ describe('every short sequence', () => {
   )
 })
 
-test.each(seedsToRun(24))('a long sequence with random timing, seed %i', async seed => {
+test.each(seedsToRun(ifExtended(24, 4)))('a long sequence with random timing, seed %i', async seed => {
   const random = new SeededRandom(seed)
   // With durability 'os', a power loss on two nodes may lose writes.
   const durability = seed % 4 === 0 ? 'os' : 'sync'

@@ -4,13 +4,16 @@
  */
 import { expect, test } from 'vitest'
 import { seedsToRun } from '../../../effort.ts'
+import { extendedTest, ifExtended } from '../../../extended.ts'
 import { LASTING_FAULTS } from '../scenarios/lasting-faults.ts'
 import { runLivenessScenario } from '../scenarios/liveness-scenario.ts'
 
 /** Enough for every kind of operation to run twice. */
 const OPERATIONS_MIN = 30
 
-test.each(LASTING_FAULTS)('two sound nodes serve everything while the third has the fault %s', async fault => {
+const FAULTS = ifExtended(LASTING_FAULTS, ['disk-hung', 'freezes-briefly', 'loses-outbound'])
+
+test.each(FAULTS)('two sound nodes serve everything while the third has the fault %s', async fault => {
   for (const seed of seedsToRun(1)) {
     const { operations } = await runLivenessScenario(seed, { fault, brief: true })
     expect(operations).toBeGreaterThanOrEqual(OPERATIONS_MIN)
@@ -18,7 +21,7 @@ test.each(LASTING_FAULTS)('two sound nodes serve everything while the third has 
 })
 
 // Odd seeds have zones.
-test.each([
+extendedTest.each([
   ['groups-cut', 1],
   ['groups-one-way', 2]
 ] as const)('every operation is served under the fault %s', async (fault, first) => {
@@ -29,7 +32,10 @@ test.each([
 })
 
 // These seeds start with 12, 3 and 5 nodes.
-test.each(seedsToRun(3, 2))('a sound core serves everything after random faults, seed %i', async seed => {
-  const { operations } = await runLivenessScenario(seed, { durationMs: 8000, brief: true })
-  expect(operations).toBeGreaterThanOrEqual(OPERATIONS_MIN)
-})
+test.each(ifExtended(seedsToRun(3, 2), seedsToRun(1, 3)))(
+  'a sound core serves everything after random faults, seed %i',
+  async seed => {
+    const { operations } = await runLivenessScenario(seed, { durationMs: 8000, brief: true })
+    expect(operations).toBeGreaterThanOrEqual(OPERATIONS_MIN)
+  }
+)

@@ -5,6 +5,7 @@ import { Subscriptions } from '../../../../store/client/watch/subscriptions.ts'
 import { Detours } from '../../../../store/server/liveness/detours.ts'
 import type { SimulatedHost } from '../../../../store/testing/world/host.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { ObservedCluster } from '../harness/observed-cluster.ts'
 
 const PAUSES = 8
@@ -60,7 +61,7 @@ async function blameAfterPauses(run: ObservedCluster, hosts: readonly SimulatedH
 
 const NO_BLAME = { detours: 0, silentNodes: 0, streams: 0, elections: 0, errors: [] }
 
-test.each(seedsToRun(2))(
+test.each(seedsToRun(ifExtended(2, 1)))(
   'processes that are paused together, as on one machine, blame no peer, seed %i',
   async seed => {
     const run = await ObservedCluster.start({ seed, network: { latencyMs: 20 } })

@@ -2,6 +2,7 @@
 import { describe, expect, test } from 'vitest'
 import { createTestWorld } from '../../../../store/testing/index.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 
 const NODES = ['a', 'b', 'c']
 const CLIENT = 'client-1'
@@ -46,7 +47,7 @@ async function setUp(seed: number, roundTripsMs: readonly number[], jitterMs = 0
   return { world, db, place, read }
 }
 
-describe.each(seedsToRun(2))('seed %i', seed => {
+describe.each(seedsToRun(ifExtended(2, 1)))('seed %i', seed => {
   test.each([
     { roundTripsMs: [1, 80, 150], pauseMs: 10, consistency: 'stale' },
     { roundTripsMs: [1, 12, 12], pauseMs: 0, consistency: 'session' },

@@ -3,6 +3,7 @@ import { expect, test } from 'vitest'
 import { ranges } from '../../../../store/server/storage/base/layout.ts'
 import type { Disk } from '../../../../store/testing/world/disk.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 import { memoryBackup, restoreOf } from '../harness/memory-backup.ts'
 import { inflict, LASTING_FAULTS, type LastingFault } from '../scenarios/lasting-faults.ts'
@@ -40,7 +41,14 @@ const RUNS = FAULTS.flatMap((fault, index) =>
   (['start', 'middle'] as const).flatMap(from => seedsToRun(1, 1 + index).map(seed => [fault, from, seed] as const))
 )
 
-test.each(RUNS)('a restore finishes beside the fault %s, from its %s (seed %i)', async (fault, from, seed) => {
+const FAULTS_IN_CI: readonly Fault[] = ['killed', 'engine-slow', 'engine-stalls', 'engine-hung']
+
+test.each(
+  ifExtended(
+    RUNS,
+    RUNS.filter(([fault]) => FAULTS_IN_CI.includes(fault))
+  )
+)('a restore finishes beside the fault %s, from its %s (seed %i)', async (fault, from, seed) => {
   const cluster = await formed(seed)
   const client = await cluster.connect(RECOVERY_MS)
   let isSick = false
@@ -61,22 +69,25 @@ test.each(RUNS)('a restore finishes beside the fault %s, from its %s (seed %i)',
   if (fault === 'engine-hung') await cluster.simulation.settle(client.waitFor('available', { deadlineMs: RECOVERY_MS }))
 })
 
-test.each(seedsToRun(2))('the records of its progress do not excuse a slow disk (seed %i)', async seed => {
-  const cluster = await StoreCluster.formed({ seed, size: NODES.length, partitions: 16 })
-  const { simulation } = cluster
-  await cluster.rest()
-  // Many small partitions keep the disks busy for 90 s.
-  const entries = Array.from({ length: 1000 }, (_, index) => [`key ${index}`, VALUE] as const)
-  const backup = memoryBackup(entries, { partitionCount: 2048 })
-  const restored = restoreOf(await cluster.connect(), backup, { bytesPerSecond: 1200 }).intoEmptyCluster(0)
-  await simulation.runFor(25_000)
-  // No write is slow enough to count as a stall.
-  diskOf(cluster, seed % NODES.length).slowness = 150
-  await simulation.runFor(RECOVERY_MS)
-  const { replicas } = cluster.nodes.get(seed % NODES.length)!
-  expect([...replicas.values()].filter(({ leader }) => leader !== undefined).length).toBe(0)
-  expect(await simulation.settle(restored)).toMatchObject({ keys: entries.length })
-})
+test.each(seedsToRun(ifExtended(2, 1)))(
+  'the records of its progress do not excuse a slow disk (seed %i)',
+  async seed => {
+    const cluster = await StoreCluster.formed({ seed, size: NODES.length, partitions: 16 })
+    const { simulation } = cluster
+    await cluster.rest()
+    // Many small partitions keep the disks busy for 90 s.
+    const entries = Array.from({ length: 1000 }, (_, index) => [`key ${index}`, VALUE] as const)
+    const backup = memoryBackup(entries, { partitionCount: 2048 })
+    const restored = restoreOf(await cluster.connect(), backup, { bytesPerSecond: 1200 }).intoEmptyCluster(0)
+    await simulation.runFor(25_000)
+    // No write is slow enough to count as a stall.
+    diskOf(cluster, seed % NODES.length).slowness = 150
+    await simulation.runFor(RECOVERY_MS)
+    const { replicas } = cluster.nodes.get(seed % NODES.length)!
+    expect([...replicas.values()].filter(({ leader }) => leader !== undefined).length).toBe(0)
+    expect(await simulation.settle(restored)).toMatchObject({ keys: entries.length })
+  }
+)
 
 test('a node with an old view does not refuse the next step of a restore', async () => {
   const cluster = await formed(1)

@@ -9,6 +9,7 @@
 import { expect, test } from 'vitest'
 import type { StoreNode } from '../../../../store/server/node/node.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { addressOf, StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
 
 const PARTITIONS = 16
@@ -213,7 +214,7 @@ test('a drain survives leader crashes', async () => {
 })
 
 test('a store that is drained while receiving snapshots keeps no partial snapshot', async () => {
-  for (const seed of seedsToRun(8)) {
+  for (const seed of seedsToRun(ifExtended(8, 2))) {
     const cluster = await StoreCluster.formed({
       seed,
       size: 4,

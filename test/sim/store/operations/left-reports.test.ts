@@ -6,6 +6,7 @@ import { SeededRandom } from '../../../../membership/environment/seeded-random.t
 import { MembershipError } from '../../../../membership/index.ts'
 import { NodeLog } from '../../../../store/cli/cluster/node-log.ts'
 import type { StoreNode } from '../../../../store/server/node/node.ts'
+import { ifExtended } from '../../../extended.ts'
 import type { StoreCluster } from '../harness/cluster.ts'
 import { stoppable } from '../scenarios/stopping.ts'
 
@@ -25,7 +26,7 @@ const listed = ({ nodes }: StoreCluster, field: 'missing' | 'dead'): string[] =>
   ...new Set([...nodes.values()].flatMap(node => node.status()[field].map(({ address }) => address)))
 ]
 
-describe.each(seedsToRun(3))('seed %i', seed => {
+describe.each(seedsToRun(ifExtended(3, 1)))('seed %i', seed => {
   const random = new SeededRandom(seed)
 
   test.each(['closing', 'closed', 'failed'])('a node that is %s does not leave', async state => {

@@ -4,6 +4,7 @@ import { plan } from '../../../../ring/index.ts'
 import { burstOf } from '../../../../store/health/burst.ts'
 import type { ClusterChange } from '../../../../store/protocol/cluster/cluster-change.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { extendedTest } from '../../../extended.ts'
 import { StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
 import { runStoreScenario } from '../scenarios/scenario.ts'
 
@@ -201,24 +202,27 @@ test("the cluster's rate overrides the option of every node, including later one
   expect(limits()).toEqual([10])
 })
 
-test('overlapping rebalances are reported as one burst, with the replicas that were copied in vain', async () => {
-  const replication = { transferBytesPerSecondMax: 2000, chunkBytes: 1000 }
-  const { cluster, simulation, nodes, join, statuses, copies } = await formed(3, { replication }, 1000)
-  await join(3)
-  const since = statuses()[0]!.epoch
-  const hasMost = (): boolean => nodes.get(3)!.status().rebalanceTotals.done >= 10
-  await simulation.run({ untilMs: simulation.nowMs + 60_000, until: hasMost, everyMs: 10 })
-  for (const index of [4, 5]) await join(index)
-  await cluster.rest()
-  const burst = burstOf(statuses())!
-  expect(burst).toMatchObject({ since, epoch: since + 2, lowerBound: 24 })
-  expect(burst.planned).toBe(burst.done + burst.superseded)
-  expect(burst.movedOn).toBeGreaterThan(0)
-  expect(burst.lowerBound + burst.movedOn).toBeGreaterThanOrEqual(burst.done)
-  expect(burst.lowerBound + burst.movedOn).toBeLessThanOrEqual(copies())
-  await join(6)
-  expect(burstOf(statuses())).toBeUndefined()
-})
+extendedTest(
+  'overlapping rebalances are reported as one burst, with the replicas that were copied in vain',
+  async () => {
+    const replication = { transferBytesPerSecondMax: 2000, chunkBytes: 1000 }
+    const { cluster, simulation, nodes, join, statuses, copies } = await formed(3, { replication }, 1000)
+    await join(3)
+    const since = statuses()[0]!.epoch
+    const hasMost = (): boolean => nodes.get(3)!.status().rebalanceTotals.done >= 10
+    await simulation.run({ untilMs: simulation.nowMs + 60_000, until: hasMost, everyMs: 10 })
+    for (const index of [4, 5]) await join(index)
+    await cluster.rest()
+    const burst = burstOf(statuses())!
+    expect(burst).toMatchObject({ since, epoch: since + 2, lowerBound: 24 })
+    expect(burst.planned).toBe(burst.done + burst.superseded)
+    expect(burst.movedOn).toBeGreaterThan(0)
+    expect(burst.lowerBound + burst.movedOn).toBeGreaterThanOrEqual(burst.done)
+    expect(burst.lowerBound + burst.movedOn).toBeLessThanOrEqual(copies())
+    await join(6)
+    expect(burstOf(statuses())).toBeUndefined()
+  }
+)
 
 /** Proposes a change on some member, again and again until one has agreed. */
 function insist(cluster: StoreCluster, change: ClusterChange, attempts = 200): void {
@@ -237,18 +241,21 @@ function insist(cluster: StoreCluster, change: ClusterChange, attempts = 200): v
   if (attempts > 1) simulation.clock.setTimer(1000, () => void (isDone || insist(cluster, change, attempts - 1)))
 }
 
-test.each(seedsToRun(3))('random announcements and pauses keep every invariant under faults: seed %i', async seed => {
-  const beforeFault = (cluster: StoreCluster): void => {
-    const { random, clock } = cluster.simulation
-    if (random.chance(0.3)) insist(cluster, { kind: 'announce', nodes: cluster.nodes.size + 2, timeoutMs: 3000 }, 1)
-    if (!random.chance(0.3)) return
-    insist(cluster, { kind: 'pauseRebalance' }, 1)
-    // A proposal may take effect long after it was made, so one resumption is not enough.
-    for (const afterMs of [3000, 30_000]) clock.setTimer(afterMs, () => insist(cluster, { kind: 'resumeRebalance' }))
+extendedTest.each(seedsToRun(3))(
+  'random announcements and pauses keep every invariant under faults: seed %i',
+  async seed => {
+    const beforeFault = (cluster: StoreCluster): void => {
+      const { random, clock } = cluster.simulation
+      if (random.chance(0.3)) insist(cluster, { kind: 'announce', nodes: cluster.nodes.size + 2, timeoutMs: 3000 }, 1)
+      if (!random.chance(0.3)) return
+      insist(cluster, { kind: 'pauseRebalance' }, 1)
+      // A proposal may take effect long after it was made, so one resumption is not enough.
+      for (const afterMs of [3000, 30_000]) clock.setTimer(afterMs, () => insist(cluster, { kind: 'resumeRebalance' }))
+    }
+    const { operations } = await runStoreScenario(seed, 12_000, 'sync', { beforeFault })
+    expect(operations).toBeGreaterThan(0)
   }
-  const { operations } = await runStoreScenario(seed, 12_000, 'sync', { beforeFault })
-  expect(operations).toBeGreaterThan(0)
-})
+)
 
 describe('a change that undoes another', () => {
   const isPaused = ({ rebalancePaused }: { rebalancePaused?: true }): boolean => rebalancePaused === true

@@ -14,6 +14,7 @@ import {
 } from '../../../../store/protocol/queue/queue-records.ts'
 import type { SimulatedHost } from '../../../../store/testing/world/host.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { extendedTest } from '../../../extended.ts'
 import { list, range } from '../../../unit/store/client/queue/world.ts'
 import { StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
 
@@ -252,7 +253,7 @@ async function step(scene: Scene, model: Model): Promise<void> {
   }
 }
 
-test.each(seedsToRun(4))('runs, lists and counts follow a model through crashes, seed %i', async seed => {
+extendedTest.each(seedsToRun(4))('runs, lists and counts follow a model through crashes, seed %i', async seed => {
   const [scene, model] = [await Scene.start({ seed }), new Model()]
   for (let steps = 0; steps < 100; steps++) {
     await step(scene, model)
@@ -270,6 +271,17 @@ test.each(WAYS)('%s: the order of properties does not make another value', async
   await scene.add(way, 'a', [{ value: { y: [{ q: 2, p: 1 }], x: 1 } }])
   await scene.end('a')
   expect(scene.starts).toHaveLength(1)
+})
+
+test('the running value runs again if it replaces a value that waits', async () => {
+  const scene = await Scene.start()
+  await scene.startWorker()
+  for (const value of [1, 2, 1]) {
+    await scene.add('add', 'a', [{ value }])
+    await scene.sleep(1000)
+  }
+  await scene.end('a')
+  expect(scene.starts.map(([, value]) => value)).toEqual([1, 1])
 })
 
 test.each(WAYS)('%s: the delay of a value that waits for a run counts from its add', async way => {

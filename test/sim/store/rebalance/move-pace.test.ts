@@ -4,6 +4,7 @@ import { expect, test } from 'vitest'
 import { CHANNELS } from '../../../../membership/environment/index.ts'
 import type { Client } from '../../../../store/index.ts'
 import { createTestWorld, type TestWorld, type TestWorldOptions } from '../../../../store/testing/index.ts'
+import { extendedCases } from '../../../extended.ts'
 import { coarsenTimers, WINDOWS_TICK_MS } from '../../coarse-timers.ts'
 
 const [OLD, NEW] = [
@@ -60,16 +61,24 @@ function grow(
   })
 }
 
-test.each<Scene & { name: string; request: Request }>([
-  { name: 'reads across regions', request: get, options: { network: { latencyMs: 20 } } },
-  { name: 'writes with distant joiners', request: put, prepare: world => void world.link(OLD, NEW, { latencyMs: 50 }) },
-  {
-    name: 'reads on Windows',
-    request: get,
-    rate: 2 ** 26,
-    tickMs: WINDOWS_TICK_MS,
-    options: { network: { latencyMs: 15 } }
-  },
+type LoadedScene = Scene & { name: string; request: Request }
+
+test.each<LoadedScene>([
+  ...extendedCases<LoadedScene[]>(
+    { name: 'reads across regions', request: get, options: { network: { latencyMs: 20 } } },
+    {
+      name: 'writes with distant joiners',
+      request: put,
+      prepare: world => void world.link(OLD, NEW, { latencyMs: 50 })
+    },
+    {
+      name: 'reads on Windows',
+      request: get,
+      rate: 2 ** 26,
+      tickMs: WINDOWS_TICK_MS,
+      options: { network: { latencyMs: 15 } }
+    }
+  ),
   { name: 'writes on slow disks', request: put, options: { disk: { syncMs: 20 } } }
 ])('beside light $name, a move takes at most 1.5 times as long as alone', async scene => {
   const [alone, loaded] = [await grow(scene), await grow(scene, scene.request)]
@@ -99,12 +108,11 @@ function chargeChunks(world: TestWorld, resource: string, ms: number): void {
   }
 }
 
-test.each([
-  ['CPU', undefined],
-  ['CPU', WINDOWS_TICK_MS],
-  ['disk', undefined]
-])('clients are protected from a move that saturates the %s (timer resolution: %s)', async (resource, tickMs) => {
-  const CHUNK_MS = 60
-  const scene: Scene = { rate: 262_144, tickMs, prepare: world => chargeChunks(world, resource, CHUNK_MS) }
-  expect((await grow(scene, put)).latencyMs).toBeLessThan(CHUNK_MS / 4)
-})
+test.each([...extendedCases(['CPU', undefined], ['CPU', WINDOWS_TICK_MS]), ['disk', undefined]] as const)(
+  'clients are protected from a move that saturates the %s (timer resolution: %s)',
+  async (resource, tickMs) => {
+    const CHUNK_MS = 60
+    const scene: Scene = { rate: 262_144, tickMs, prepare: world => chargeChunks(world, resource, CHUNK_MS) }
+    expect((await grow(scene, put)).latencyMs).toBeLessThan(CHUNK_MS / 4)
+  }
+)

@@ -8,6 +8,7 @@ import { createAgreedStateFold } from '../../../../store/protocol/agreed-state.t
 import { CHANGE_TAG, encodeProposal } from '../../../../store/protocol/cluster/cluster-change.ts'
 import { DiskQuotaTracker } from '../../../../store/server/replication/state/disk-quotas.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { extendedTest } from '../../../extended.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 import { expectHealthy } from '../oracles/health-check.ts'
 import { runStoreScenario } from '../scenarios/scenario.ts'
@@ -112,7 +113,7 @@ test('a number that the placement plugin cannot place is refused, and stops no n
   expect(node.membership.state).toMatchObject({ replicas: 3, controls: { revision: revision + 1, replicas: 3 } })
 })
 
-test.each(seedsToRun(1))(
+extendedTest.each(seedsToRun(1))(
   'seed %i: changes under faults lose no write, repeat no transfer and raise no false alarm',
   async seed => {
     await runStoreScenario(seed, 6000, 'sync', {
@@ -140,29 +141,32 @@ test.each(seedsToRun(1))(
   }
 )
 
-test.each(seedsToRun(1))('seed %i: interim groups under faults lose no write, and do not outrun epochs', async seed => {
-  const starts = vi.spyOn(SpaceManager.prototype, 'start')
-  // The workload expects its writes to be accepted, so a full store only gets no new replicas.
-  vi.spyOn(DiskQuotaTracker.prototype, 'admit').mockReturnValue(undefined)
-  onTestFinished(() => void vi.restoreAllMocks())
-  await runStoreScenario(seed, 6000, seed % 2 === 0 ? 'os' : 'sync', {
-    beforeFault: ({ nodes, simulation: { random } }) => {
-      const running = [...nodes.values()].filter(node => node.status().state === 'ready')
-      if (running.length === 0) return
-      // The report expires after 10 s.
-      const { storeId } = random.pick(running)
-      for (const space of starts.mock.contexts as SpaceManager[]) space.peerReported(storeId, 0)
-      random
-        .pick(running)
-        .configure({ kind: 'replicas', replicas: random.pick([3, 5]) })
-        .catch(() => {})
-    },
-    atRest: async cluster => {
-      await cluster.simulation.settle([...cluster.nodes.values()][0]!.configure({ kind: 'replicas', replicas: 3 }))
-      await cluster.rest()
-    }
-  })
-})
+extendedTest.each(seedsToRun(1))(
+  'seed %i: interim groups under faults lose no write, and do not outrun epochs',
+  async seed => {
+    const starts = vi.spyOn(SpaceManager.prototype, 'start')
+    // The workload expects its writes to be accepted, so a full store only gets no new replicas.
+    vi.spyOn(DiskQuotaTracker.prototype, 'admit').mockReturnValue(undefined)
+    onTestFinished(() => void vi.restoreAllMocks())
+    await runStoreScenario(seed, 6000, seed % 2 === 0 ? 'os' : 'sync', {
+      beforeFault: ({ nodes, simulation: { random } }) => {
+        const running = [...nodes.values()].filter(node => node.status().state === 'ready')
+        if (running.length === 0) return
+        // The report expires after 10 s.
+        const { storeId } = random.pick(running)
+        for (const space of starts.mock.contexts as SpaceManager[]) space.peerReported(storeId, 0)
+        random
+          .pick(running)
+          .configure({ kind: 'replicas', replicas: random.pick([3, 5]) })
+          .catch(() => {})
+      },
+      atRest: async cluster => {
+        await cluster.simulation.settle([...cluster.nodes.values()][0]!.configure({ kind: 'replicas', replicas: 3 }))
+        await cluster.rest()
+      }
+    })
+  }
+)
 
 test('a raised count waits for the work limit, and the repair of a lost replica does not', async () => {
   const cluster = await formed(6)

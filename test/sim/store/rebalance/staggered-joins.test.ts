@@ -3,6 +3,7 @@ import { expect, test } from 'vitest'
 import { foldPlacement, plan } from '../../../../ring/index.ts'
 import { keepOrder } from '../../../../ring/keep-order.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { extendedTest } from '../../../extended.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 
 const PARTITIONS = 128
@@ -63,7 +64,7 @@ test('a fast sender waits with the replicas that the joiner is least likely to k
   expect(lastReceived).toBeLessThan(order.length / 2)
 })
 
-test('staggered joins copy at most a tenth more, and 4 % more on average', { timeout: 2_400_000 }, async () => {
+extendedTest('staggered joins copy at most a tenth more, and 4 % more on average', { timeout: 2_400_000 }, async () => {
   const seeds = seedsToRun(6)
   let sum = 0
   for (const seed of seeds) {

@@ -1,7 +1,7 @@
 /**
  * Runs the conformance suite on the built-in broadcasters, and tests the suite with deliberately broken broadcasters.
  */
-import { describe, expect, test } from 'vitest'
+import { expect, test } from 'vitest'
 import {
   UnicastBroadcaster,
   unicastToAll,
@@ -20,6 +20,7 @@ import {
   broadcasterSetting
 } from '../../../../store/testing/plugins/broadcaster.ts'
 import { problemsOf } from '../../../../store/testing/plugins/check.ts'
+import { extendedDescribe } from '../../../extended.ts'
 import { broadcasterConformance } from '../../conformance.ts'
 
 const framesOfUnicast = (members: number, origins: number): number => origins * (members - 1)
@@ -35,7 +36,9 @@ broadcasterConformance('gossip, which is unicast in small clusters', gossip, {
   framesMax: (members, ...rest) =>
     (members <= LAN.unicastMembersMax ? framesOfUnicast : framesOfGossip)(members, ...rest)
 })
-broadcasterConformance('gossip at any size', gossipAtAnySize, { framesMax: framesOfGossip })
+extendedDescribe('without the switch to unicast', () => {
+  broadcasterConformance('gossip at any size', gossipAtAnySize, { framesMax: framesOfGossip })
+})
 
 /** A gossip broadcaster for subclasses to break. */
 class Flawed implements Broadcaster {
@@ -412,7 +415,7 @@ const FLAWS: readonly Flaw[] = [
   ]
 ]
 
-describe('the suite rejects broken broadcasters', () => {
+extendedDescribe('the suite rejects broken broadcasters', () => {
   const expectations: BroadcasterExpectations = { framesMax: framesOfGossip }
 
   test.each(FLAWS)('a broadcaster that %s', async (_what, rejectedBy, make) => {

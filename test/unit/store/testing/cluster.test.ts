@@ -9,6 +9,7 @@ import { startCounters } from '../../../../examples/counters/counters.ts'
 import { choosingPlacement } from '../../../../ring/index.ts'
 import { seedsToRun } from '../../../effort.ts'
 import { createTestWorld, startTestCluster, type TestWorld } from '../../../../store/testing/index.ts'
+import { ifExtended } from '../../../extended.ts'
 
 test('starts an in-memory node and a client with one call', async () => {
   await using cluster = await startTestCluster()
@@ -92,10 +93,13 @@ test("runs a user's service in a world, reproducibly for a given seed", async ()
   expect(digests[0]).not.toBe(digests[2])
 })
 
-test.each(seedsToRun(50, 3))("keeps a service's acknowledged state through faults (seed %i)", async seed => {
-  const world = createTestWorld(seed, { network: { lossProbability: 0.01 } })
-  expect(await world.run(() => life(world))).toEqual([5, 5])
-})
+test.each(seedsToRun(ifExtended(50, 5), 3))(
+  "keeps a service's acknowledged state through faults (seed %i)",
+  async seed => {
+    const world = createTestWorld(seed, { network: { lossProbability: 0.01 } })
+    expect(await world.run(() => life(world))).toEqual([5, 5])
+  }
+)
 
 test('injects the requested faults, and fails the run on errors', async () => {
   const world = createTestWorld(3)

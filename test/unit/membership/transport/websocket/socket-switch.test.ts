@@ -15,6 +15,7 @@ import {
 } from '../../../../../membership/transport/websocket/transport.ts'
 import type { WebSocketTransportOptions } from '../../../../../membership/transport/websocket/options.ts'
 import { seedsToRun } from '../../../../effort.ts'
+import { ifExtended } from '../../../../extended.ts'
 import { freePort, until } from '../../../../real-io.ts'
 import { Relay } from './relay.ts'
 
@@ -188,7 +189,7 @@ describe('a stalled connection', () => {
     timeout: 120_000
   }, async () => {
     let switches = 0
-    for (const seed of seedsToRun(6)) {
+    for (const seed of seedsToRun(ifExtended(6, 1))) {
       const random = new SeededRandom(seed)
       const [a, b] = [await side(), await side()]
       const user = await client()

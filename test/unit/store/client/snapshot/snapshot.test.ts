@@ -17,6 +17,7 @@ import { compactable } from '../../../../../store/server/storage/database/compac
 import { BINARY, ranges } from '../../../../../store/server/storage/base/layout.ts'
 import { levelStorage } from '../../../../../store/server/storage/leveldb/level-storage.ts'
 import { UNDO_MEMORY_BYTES } from '../../../../../store/server/storage/reads/undo-log.ts'
+import { extendedTest } from '../../../../extended.ts'
 import { memoryDatabase } from '../../server/storage/store-harness.ts'
 
 const withCode = (code: string): Error => expect.objectContaining({ code }) as Error
@@ -63,46 +64,49 @@ test.each(Object.keys(ENGINES))('keeps old values after the database has changed
   expect(await db.count()).toBe(501)
 })
 
-test.each(['LevelDB', 'SQLite', 'LMDB'])('keeps old values on the disk only while it is open, with %s', async name => {
-  const directory = await mkdtemp(join(tmpdir(), 'coterie-snapshot-'))
-  let database!: Database
-  const node = await startNode(
-    { directory, found: true, partitions: 4, replicas: 1 },
-    { log: silentLog, storage: usingDirectory(path => (database = ENGINES[name]!(path))) }
-  )
-  const db = await connect([node.address], { deadlineMs: 60_000 })
-  onTestFinished(async () => {
-    await db.close()
-    await node.close()
-    await rm(directory, { recursive: true })
-  })
-  // Random keys do not compress, and keys are never moved into segments.
-  const random = new SeededRandom(1)
-  const keyOf = (): string => Array.from({ length: 100 }, () => random.id()).join('')
-  const keys = Array.from({ length: Math.ceil((1.25 * UNDO_MEMORY_BYTES) / keyOf().length) }, keyOf).sort()
-  // One batch of all keys could exceed its deadline on a busy machine.
-  const write = async (value: string): Promise<void> => {
-    for (let at = 0; at < keys.length; at += 500)
-      await db.batch(
-        keys.slice(at, at + 500).map(key => ({ type: 'put', key, value })),
-        { atomic: false }
-      )
+extendedTest.each(['LevelDB', 'SQLite', 'LMDB'])(
+  'keeps old values on the disk only while it is open, with %s',
+  async name => {
+    const directory = await mkdtemp(join(tmpdir(), 'coterie-snapshot-'))
+    let database!: Database
+    const node = await startNode(
+      { directory, found: true, partitions: 4, replicas: 1 },
+      { log: silentLog, storage: usingDirectory(path => (database = ENGINES[name]!(path))) }
+    )
+    const db = await connect([node.address], { deadlineMs: 60_000 })
+    onTestFinished(async () => {
+      await db.close()
+      await node.close()
+      await rm(directory, { recursive: true })
+    })
+    // Random keys do not compress, and keys are never moved into segments.
+    const random = new SeededRandom(1)
+    const keyOf = (): string => Array.from({ length: 100 }, () => random.id()).join('')
+    const keys = Array.from({ length: Math.ceil((1.25 * UNDO_MEMORY_BYTES) / keyOf().length) }, keyOf).sort()
+    // One batch of all keys could exceed its deadline on a busy machine.
+    const write = async (value: string): Promise<void> => {
+      for (let at = 0; at < keys.length; at += 500)
+        await db.batch(
+          keys.slice(at, at + 500).map(key => ({ type: 'put', key, value })),
+          { atomic: false }
+        )
+    }
+    await write('old')
+    const snapshot = db.snapshot()
+    await write('new')
+    const stored = async (): Promise<number> => (await database.keys({ ...ranges.undo, ...BINARY }).all()).length
+    const patience = { timeout: 60_000, interval: 200 }
+    await expect.poll(stored, patience).toBeGreaterThan(keys.length / 8)
+    expect(await db.values({ snapshot }).all()).toEqual(keys.map(() => 'old'))
+    await snapshot.close()
+    await expect.poll(stored, patience).toBe(0)
+    const tables = compactable(database)
+    if (tables !== undefined) {
+      const { gte, lt } = ranges.undo
+      await expect.poll(() => tables.approximateSize(gte, lt, BINARY), patience).toBeLessThan(UNDO_MEMORY_BYTES / 10)
+    }
   }
-  await write('old')
-  const snapshot = db.snapshot()
-  await write('new')
-  const stored = async (): Promise<number> => (await database.keys({ ...ranges.undo, ...BINARY }).all()).length
-  const patience = { timeout: 60_000, interval: 200 }
-  await expect.poll(stored, patience).toBeGreaterThan(keys.length / 8)
-  expect(await db.values({ snapshot }).all()).toEqual(keys.map(() => 'old'))
-  await snapshot.close()
-  await expect.poll(stored, patience).toBe(0)
-  const tables = compactable(database)
-  if (tables !== undefined) {
-    const { gte, lt } = ranges.undo
-    await expect.poll(() => tables.approximateSize(gte, lt, BINARY), patience).toBeLessThan(UNDO_MEMORY_BYTES / 10)
-  }
-})
+)
 
 describe('a snapshot', () => {
   let node: CoterieNode

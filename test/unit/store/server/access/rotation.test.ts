@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, onTestFinished, test } from 'vitest'
 import { type Client, createSecret, type NodeOptions } from '../../../../../store/index.ts'
+import { extendedTest } from '../../../../extended.ts'
 import { eventually, SecuredCluster } from './cluster.ts'
 
 /** The pause between writes, except while a test waits for them. Without it, the writer would fill a core. */
@@ -122,7 +123,7 @@ test('an expired token ends its connection, and a client with a function continu
   await traffic.stop()
 })
 
-test('turns access control on with two rolling restarts, without a failed operation', async () => {
+extendedTest('turns access control on with two rolling restarts, without a failed operation', async () => {
   const cluster = createCluster()
   await cluster.form(3, { secretFile: undefined })
   const restartAll = async (options: Partial<NodeOptions>, traffic: { progress(): Promise<void> }): Promise<void> => {

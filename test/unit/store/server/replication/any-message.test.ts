@@ -25,6 +25,7 @@ import { entryOf, readSummaries, storedForm, SummaryWriter } from '../../../../.
 import { Journal } from '../../../../../store/server/storage/wal/journal.ts'
 import { rebalanceStatsKey } from '../../../../../store/server/storage/base/layout.ts'
 import { expectMarks } from '../../../../expect-marks.ts'
+import { ifExtended } from '../../../../extended.ts'
 import { ballot as ballotOf, of, type ReplicaNet } from './replica-harness.ts'
 import { createNet, test } from './routes.ts'
 import { commit, memoryDatabase, opened } from '../storage/store-harness.ts'
@@ -284,7 +285,7 @@ describe('a message', () => {
         }
         checkWrites(net)
       }),
-      { numRuns: 500 }
+      { numRuns: ifExtended(500, 100) }
     )
   }, 60_000)
 
@@ -386,7 +387,7 @@ describe('a message', () => {
         ).not.toThrow()
         outcomes.stored++
       }),
-      { numRuns: 500 }
+      { numRuns: ifExtended(500, 100) }
     )
     for (const count of Object.values(outcomes)) expect(count, JSON.stringify(outcomes)).toBeGreaterThan(10)
   })

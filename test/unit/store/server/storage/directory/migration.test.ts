@@ -30,6 +30,7 @@ import {
   userKeyLength
 } from '../../../../../../store/server/storage/base/layout.ts'
 import { levelStorage } from '../../../../../../store/server/storage/leveldb/level-storage.ts'
+import { extendedTest } from '../../../../../extended.ts'
 import { unpackLayout2 } from '../../../../../process/harness/layout-2-contents.ts'
 import { EngineHost, PLACES, type SegmentPlace } from '../engine-host.ts'
 import { keyIndexProblem } from '../reads/page-harness.ts'
@@ -147,20 +148,25 @@ test('the fixture has layout 2, and unapplied entries', () => {
 })
 
 describe.each(PLACES)('with segments in %s', place => {
-  test('the migration survives a fault at every point, and changes nothing of layout 2 before it commits', async () => {
-    const versions = new Set<number>()
-    for (const event of await pointsOfFailure(hostWithLayout2(place))) {
-      for (const fault of FAULTS) {
-        const host = hostWithLayout2(place)
-        await interrupt(host, event, fault)
-        const { version } = decodeIdentity(host.disk.content.get(identityKey)!)
-        versions.add(version)
-        if (version === 2) expectUnchanged(host, ['states', 'data', 'expiries', 'rebalanceStats', 'oldLogs'])
-        await expectMigrated(host)
+  // In the database, the fixture has many more points of failure.
+  const testOfPlace = place === 'files' ? test : extendedTest
+  testOfPlace(
+    'the migration survives a fault at every point, and changes nothing of layout 2 before it commits',
+    async () => {
+      const versions = new Set<number>()
+      for (const event of await pointsOfFailure(hostWithLayout2(place))) {
+        for (const fault of FAULTS) {
+          const host = hostWithLayout2(place)
+          await interrupt(host, event, fault)
+          const { version } = decodeIdentity(host.disk.content.get(identityKey)!)
+          versions.add(version)
+          if (version === 2) expectUnchanged(host, ['states', 'data', 'expiries', 'rebalanceStats', 'oldLogs'])
+          await expectMigrated(host)
+        }
       }
+      expect([...versions]).toEqual([2, 5])
     }
-    expect([...versions]).toEqual([2, 5])
-  })
+  )
 
   test('the migration from layout 3 survives a fault after every write, and indexes what only the log has', async () => {
     const versions = new Set<number>()
