@@ -176,9 +176,8 @@ export class Coverage {
     const { runner } = this.#internals
     const known = partitions.map(one => this.#unanswered.get(one)!)
     const remainingMs = Math.ceil(this.#task.remainingMs())
-    const { catchUpMs, callMs } = WAITS[round] ?? WAITS[3]
     // A leader waits for floors of its own, which rise with every round, so they are not worth a long wait.
-    const waits = { catchUpMs: replica === undefined ? WAITS[0].catchUpMs : catchUpMs, callMs }
+    const waits = replica === undefined ? WAITS[0] : (WAITS[round] ?? WAITS[3])
     const query = { ...this.#task.request, partitions, waits, remainingMs }
     const payload =
       replica === undefined ? { query } : { query: { ...query, floors: known.map(({ floor = 0 }) => floor) }, replica }

@@ -229,7 +229,7 @@ test('an index serves after a reindex, also if a slow query has outlasted the ol
 })
 
 test('queries are answered although the index is always behind the writes', async () => {
-  const cluster = new IndexedWorld({ ...COUNTING, changeMs: 20 })
+  const cluster = new IndexedWorld({ ...COUNTING, changeMs: 20, batchSize: 5 })
   await cluster.run({ partitions: 4 }, async () => {
     let [puts, isDone] = [0, false]
     const writing = (async () => {
