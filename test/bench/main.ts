@@ -343,8 +343,10 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     partitions: PARTITIONS,
     summary:
       'CPU, wait and memory of a declared index, beside PostgreSQL (--n RECORDS, or --file with the output of apt-cache dumpavail, --postgres DIRECTORY_OF_PROGRAMS)',
-    run: ({ file, postgres, ...values }) =>
-      declaredIndexesBench({ file, postgres, count: integerOption(values, 'n', undefined), progress })
+    run: ({ file, postgres, ...values }) => {
+      exitOnSignals()
+      return declaredIndexesBench({ file, postgres, count: integerOption(values, 'n', undefined), progress })
+    }
   },
   engines: {
     partitions: PARTITIONS,

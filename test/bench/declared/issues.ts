@@ -74,35 +74,35 @@ const searchSql = (words: string): string =>
 
 const LIST: IssueQuery = {
   name: 'list 20 by status',
-  runs: 3000,
+  runs: 1200,
   sql: `SELECT key, value FROM issues WHERE tenant = '${tag}' AND status = 'open' ORDER BY updated DESC LIMIT 20;`,
   run: page({ tag, where: { status: 'open' }, orderBy: '-updated', limit: 20 })
 }
 
 export const QUERIES: readonly IssueQuery[] = [
   LIST,
-  { ...LIST, name: 'the same, 32 at once', runs: 200, concurrency: 32 },
+  { ...LIST, name: 'the same, 32 at once', runs: 100, concurrency: 32 },
   {
     name: 'list 20 without a by',
-    runs: 40,
+    runs: 20,
     sql: `SELECT key, value FROM issues WHERE tenant = '${tag}' ORDER BY size DESC, key DESC LIMIT 20;`,
     run: page({ tag, orderBy: '-size', limit: 20 })
   },
   {
     name: 'search, rare words',
-    runs: 1000,
+    runs: 400,
     sql: searchSql('XML parser'),
     run: page({ tag, search: 'XML parser', limit: 10 })
   },
   {
     name: 'search, common word',
-    runs: 40,
+    runs: 20,
     sql: searchSql('library'),
     run: page({ tag, search: 'library', limit: 10 })
   },
   {
     name: 'report of a tenant',
-    runs: 40,
+    runs: 20,
     sql: `SELECT status, count(*), sum(size) FROM issues WHERE tenant = '${tag}' GROUP BY 1;`,
     run: async index => ({ returned: (await index.aggregate({ tag, groupBy: 'status', sum: 'size' })).length })
   },

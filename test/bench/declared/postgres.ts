@@ -1,7 +1,7 @@
 /**
  * A temporary PostgreSQL server with its default settings, on a Unix socket, and one session of `psql`. Linux only.
  *
- * Owns both processes and their directory, until `close`.
+ * Owns both processes until it is disposed of, and their directory until this process exits.
  */
 import {
   type ChildProcess,
@@ -23,7 +23,6 @@ const NOBODY = 65_534
 const END = 'end of the output'
 
 export class Postgres {
-  readonly #directory: string
   readonly #server: ChildProcess
   readonly #psql: ChildProcessWithoutNullStreams
   readonly #lines: AsyncIterator<string>
@@ -38,17 +37,19 @@ export class Postgres {
     execFileSync(join(programs, 'initdb'), ['-D', 'data', ...settings], user)
     const listening = ['-k', directory, '-c', 'listen_addresses=', '-p', '5432']
     const server = spawn(join(programs, 'postgres'), ['-D', 'data', ...listening], { ...user, stdio: 'ignore' })
-    process.once('exit', () => server.kill('SIGQUIT'))
+    process.once('exit', () => {
+      server.kill('SIGQUIT')
+      rmSync(directory, { recursive: true, force: true, maxRetries: 10 })
+    })
     const psql = join(programs, 'psql')
     const session = ['-XAtq', '-v', 'ON_ERROR_STOP=1', '-h', directory, '-p', '5432', '-U', 'bench', 'postgres']
     await eventually(WAIT_TIMEOUT_MS, async () =>
       spawnSync(psql, [...session, '-c', 'SELECT 1']).status === 0 ? undefined : 'PostgreSQL has not started'
     )
-    return new Postgres(directory, server, spawn(psql, session))
+    return new Postgres(server, spawn(psql, session))
   }
 
-  private constructor(directory: string, server: ChildProcess, psql: ChildProcessWithoutNullStreams) {
-    this.#directory = directory
+  private constructor(server: ChildProcess, psql: ChildProcessWithoutNullStreams) {
     this.#server = server
     this.#psql = psql
     this.#lines = createInterface(psql.stdout)[Symbol.asyncIterator]()
@@ -78,6 +79,5 @@ export class Postgres {
     this.#psql.stdin.end()
     this.#server.kill('SIGINT')
     await once(this.#server, 'exit')
-    rmSync(this.#directory, { recursive: true })
   }
 }
