@@ -14,7 +14,6 @@ const path = (relative: string): string => fileURLToPath(new URL(relative, impor
 const V8_FLAGS = [
   '--max-semi-space-size=64',
   '--heap-growing-percent=300',
-  '--single-threaded-gc',
   '--no-flush-bytecode',
   '--invocation-count-for-turbofan=30000'
 ]
