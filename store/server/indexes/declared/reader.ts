@@ -32,9 +32,9 @@ interface Matches extends Omit<FindPart, 'entries'> {
   readonly matches: readonly Match[]
 }
 
-/** Estimates of the memory of a match and of a group, besides their texts. */
+/** Estimates of the memory of a match and of a group, besides their texts. The latter includes the heap's slack. */
 const MATCH_BYTES = 64
-const GROUP_BYTES = 256
+const GROUP_BYTES = 1024
 
 /** @throws {StoreError} QUERY_FAILED if the answer is too large */
 export function* answer(scope: Scope, query: Query): Steps<string> {
