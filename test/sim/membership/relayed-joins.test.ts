@@ -1,6 +1,7 @@
 /** A process joins beside one broken link, and the member that it cannot reach keeps its veto (rule M22). */
 import { describe, expect, test } from 'vitest'
 import { seedsToRun } from '../../effort.ts'
+import { ifExtended } from '../../extended.ts'
 import type { Tampering } from '../store/scenarios/tampering.ts'
 import { addressOf } from './harness.ts'
 import { LinkCluster } from './link-cluster.ts'
@@ -200,7 +201,7 @@ test('a flaky member repeats a report that the others lack when they relay the r
  * The model is the graph of broken links. It changes only at nodes that are down, so every broken link between members
  * is the result of a join. No member may ever have two, and none may be removed without having been stopped.
  */
-test.each(seedsToRun(8))('random links and restarts follow the model, seed %i', async seed => {
+test.each(seedsToRun(ifExtended(8, 1)))('random links and restarts follow the model, seed %i', async seed => {
   const size = 5 + (seed % 5)
   const cluster = await formed(seed, size)
   const { simulation } = cluster

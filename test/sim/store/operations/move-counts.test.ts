@@ -14,6 +14,7 @@ import type { ClusterChange } from '../../../../store/protocol/cluster/cluster-c
 import { summarizeReplicas } from '../../../../store/server/admin/own-status.ts'
 import type { StoreNode } from '../../../../store/server/node/node.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 
 const PARTITIONS = 16
@@ -181,7 +182,9 @@ const PREVIEWS: Readonly<Record<string, readonly [size: number, prepare: (scene:
 }
 
 const rowsOf = (situations: object): (readonly [string, number])[] =>
-  Object.keys(situations).flatMap((name, at) => seedsToRun(2, 1 + 2 * at).map(seed => [name, seed] as const))
+  Object.keys(situations).flatMap((name, at) =>
+    seedsToRun(ifExtended(2, 1), 1 + 2 * at).map(seed => [name, seed] as const)
+  )
 
 test.each(rowsOf(PREVIEWS))('the preview of %s counts the transfers: seed %i', async (name, seed) => {
   const [size, prepare] = PREVIEWS[name]!
@@ -246,18 +249,21 @@ test.each(rowsOf(REPAIRS))('the repairs that wait for %s are then made: seed %i'
   expect(await scene.repairs()).toBe(0)
 })
 
-test.each(seedsToRun(2))('no partition is said to move after a restart, which transfers none: seed %i', async seed => {
-  const scene = await Scene.create(seed, 3)
-  const { cluster } = scene
-  const [victim] = scene.pick(1) as [number]
-  await scene.crash([victim])
-  const moving = new Set<number>()
-  cluster.onMessage = index => {
-    for (const partition of cluster.nodes.get(index)?.status().transfers.handovers ?? []) moving.add(partition)
+test.each(seedsToRun(ifExtended(2, 1)))(
+  'no partition is said to move after a restart, which transfers none: seed %i',
+  async seed => {
+    const scene = await Scene.create(seed, 3)
+    const { cluster } = scene
+    const [victim] = scene.pick(1) as [number]
+    await scene.crash([victim])
+    const moving = new Set<number>()
+    cluster.onMessage = index => {
+      for (const partition of cluster.nodes.get(index)?.status().transfers.handovers ?? []) moving.add(partition)
+    }
+    expect(await scene.transfersAfter(() => Promise.resolve(cluster.start(victim)))).toEqual([])
+    expect([cluster.unrest(), [...moving]]).toEqual([undefined, []])
   }
-  expect(await scene.transfersAfter(() => Promise.resolve(cluster.start(victim)))).toEqual([])
-  expect([cluster.unrest(), [...moving]]).toEqual([undefined, []])
-})
+)
 
 test('a report that overlaps the return of a node does not ask for another node', async () => {
   const { cluster } = await Scene.create(1, 3)

@@ -4,6 +4,7 @@ import { Slots } from '../../../../store/client/queue/slots.ts'
 import { type Job, type JobOptions, type Queue, RetryLaterError } from '../../../../store/index.ts'
 import { Dispatcher } from '../../../../store/server/node/watch/dispatcher.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 
 afterEach(() => void vi.restoreAllMocks())
@@ -115,7 +116,7 @@ const FAULTS: readonly (readonly [name: string, decide: (job: number) => Ending]
 ]
 
 // Each fault runs with both backoffs and both releases. The seed draws the rest.
-const SCENARIOS = seedsToRun(16).map(seed => {
+const SCENARIOS = seedsToRun(ifExtended(16, 8)).map(seed => {
   const [fault, decide] = FAULTS[seed % 4]!
   return { seed, fault, decide, backoffMs: seed & 4 ? 0 : 1000, release: seed & 8 ? '0.6.0' : 'this release' }
 })
@@ -202,15 +203,18 @@ describe('the converse', () => {
     }
   })
 
-  test.each(seedsToRun(2))('workers that each fail some jobs do not wait for each other, seed %i', async seed => {
-    const crew = await Crew.of(seed)
-    const { random } = crew.cluster.simulation
-    await crew.hire(2, 1, () => (random.chance(0.3) ? 'fail' : { runMs: 10 }))
-    await crew.add(150, { gapMs: 15, tag: '{tenant}', backoffMs: 0, attempts: 100 })
-    expect(await crew.finish()).toBe(0)
-    const waits = crew.addedAtMs.map((atMs, job) => crew.runsOf(job)[0]!.atMs - atMs)
-    expect(Math.max(...waits)).toBeLessThan(WITHHELD_MS / 2)
-  })
+  test.each(seedsToRun(ifExtended(2, 1)))(
+    'workers that each fail some jobs do not wait for each other, seed %i',
+    async seed => {
+      const crew = await Crew.of(seed)
+      const { random } = crew.cluster.simulation
+      await crew.hire(2, 1, () => (random.chance(0.3) ? 'fail' : { runMs: 10 }))
+      await crew.add(150, { gapMs: 15, tag: '{tenant}', backoffMs: 0, attempts: 100 })
+      expect(await crew.finish()).toBe(0)
+      const waits = crew.addedAtMs.map((atMs, job) => crew.runsOf(job)[0]!.atMs - atMs)
+      expect(Math.max(...waits)).toBeLessThan(WITHHELD_MS / 2)
+    }
+  )
 
   /** One worker runs an endless job, and the other decides about the rest. */
   async function besideBusyWorker(decide: (job: number) => Ending): Promise<Crew> {

@@ -12,6 +12,7 @@ import { StoreError } from '../../../../store/base/errors.ts'
 import { seedsToRun } from '../../../effort.ts'
 import type { SimulatedHost } from '../../../../store/testing/world/host.ts'
 import type { Simulation } from '../../../../store/testing/world/simulation.ts'
+import { extendedTest } from '../../../extended.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 
 const NAME = 'printer'
@@ -261,7 +262,7 @@ test('waiters keep waiting, and their order, through an outage that is longer th
   expect(world.served).toEqual([0, 1, 2, 'late', 'late'])
 })
 
-test.each(seedsToRun(2))(
+extendedTest.each(seedsToRun(2))(
   'seed %i: under faults one caller holds the lock at a time, and afterwards all are served',
   async seed => {
     const world = await World.form(3, seed)

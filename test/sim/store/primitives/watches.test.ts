@@ -8,6 +8,7 @@ import { partitionOf } from '../../../../ring/index.ts'
 import type { Client } from '../../../../store/client/client.ts'
 import { NodeStream } from '../../../../store/server/node/watch/stream.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { addressOf, StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
 import { SimulatedMirror } from '../scenarios/simulated-mirror.ts'
 
@@ -138,47 +139,50 @@ test.each(['full', 'minimal'])('an entry may take longer to arrive than a heartb
   expect((await simulation.settle(watch.next())).value?.value).toHaveLength(600_000)
 })
 
-test.each(seedsToRun(3))('a mirror equals memory-level after churn and resynchronizations, seed %i', async seed => {
-  const { cluster, simulation, watcher, writer } = await formed({
-    seed,
-    partitions: 4,
-    replication: { logEntriesMax: 8 }
-  })
-  const random = simulation.random.fork('mirror')
-  const model = new MemoryLevel()
-  await model.open()
-  const operations: ({ type: 'put'; key: string; value: string } | { type: 'del'; key: string })[] = []
-  let isWriting = true
-  let counter = 0
-  // Each writer has its own keys, so the order of its acknowledged writes is their order in the store.
-  const write = async (name: number): Promise<void> => {
-    while (isWriting) {
-      const key = `${random.pick(['a', 'm/', 'm/', 'm/', 'z'])}${random.below(5)}-${name}`
-      const value = `${++counter} ${'x'.repeat(random.below(3000))}`
-      const operation = random.chance(0.25) ? ({ type: 'del', key } as const) : ({ type: 'put', key, value } as const)
-      await writer.batch([operation])
-      operations.push(operation)
-      await sleep(cluster, random.below(250))
+test.each(seedsToRun(ifExtended(3, 1)))(
+  'a mirror equals memory-level after churn and resynchronizations, seed %i',
+  async seed => {
+    const { cluster, simulation, watcher, writer } = await formed({
+      seed,
+      partitions: 4,
+      replication: { logEntriesMax: 8 }
+    })
+    const random = simulation.random.fork('mirror')
+    const model = new MemoryLevel()
+    await model.open()
+    const operations: ({ type: 'put'; key: string; value: string } | { type: 'del'; key: string })[] = []
+    let isWriting = true
+    let counter = 0
+    // Each writer has its own keys, so the order of its acknowledged writes is their order in the store.
+    const write = async (name: number): Promise<void> => {
+      while (isWriting) {
+        const key = `${random.pick(['a', 'm/', 'm/', 'm/', 'z'])}${random.below(5)}-${name}`
+        const value = `${++counter} ${'x'.repeat(random.below(3000))}`
+        const operation = random.chance(0.25) ? ({ type: 'del', key } as const) : ({ type: 'put', key, value } as const)
+        await writer.batch([operation])
+        operations.push(operation)
+        await sleep(cluster, random.below(250))
+      }
     }
+    const writing = Promise.all([0, 1, 2].map(write))
+    await simulation.runFor(1000)
+    const mirror = new SimulatedMirror(cluster, watcher, 'm/', random.fork('consumer'))
+    const mirroring = mirror.run()
+    const churn = [() => cluster.start(3), () => cluster.crash(seed % 3), () => cluster.start(seed % 3)]
+    for (const step of churn) {
+      await simulation.runFor(500)
+      mirror.stall(6000)
+      step()
+      await simulation.runFor(6000)
+    }
+    isWriting = false
+    await simulation.settle(writing)
+    await simulation.runFor(5000)
+    mirror.stop()
+    await simulation.settle(mirroring)
+    mirror.check()
+    await model.batch(operations)
+    expect(mirror.contents).toEqual(new Map(await model.iterator({ gte: 'm/', lt: 'm0' }).all()))
+    expect(mirror.resets).toBeGreaterThan(1)
   }
-  const writing = Promise.all([0, 1, 2].map(write))
-  await simulation.runFor(1000)
-  const mirror = new SimulatedMirror(cluster, watcher, 'm/', random.fork('consumer'))
-  const mirroring = mirror.run()
-  const churn = [() => cluster.start(3), () => cluster.crash(seed % 3), () => cluster.start(seed % 3)]
-  for (const step of churn) {
-    await simulation.runFor(500)
-    mirror.stall(6000)
-    step()
-    await simulation.runFor(6000)
-  }
-  isWriting = false
-  await simulation.settle(writing)
-  await simulation.runFor(5000)
-  mirror.stop()
-  await simulation.settle(mirroring)
-  mirror.check()
-  await model.batch(operations)
-  expect(mirror.contents).toEqual(new Map(await model.iterator({ gte: 'm/', lt: 'm0' }).all()))
-  expect(mirror.resets).toBeGreaterThan(1)
-})
+)
