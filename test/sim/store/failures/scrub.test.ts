@@ -25,6 +25,7 @@ import {
 } from '../../../../store/server/storage/base/layout.ts'
 import { expectMarks } from '../../../expect-marks.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { extendedTest, ifExtended } from '../../../extended.ts'
 import { StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
 import { runStoreScenario } from '../scenarios/scenario.ts'
 
@@ -587,7 +588,7 @@ describe('a handover never lowers the number of intact replicas', () => {
     await scene.expectIntact()
   })
 
-  test.each(seedsToRun(3))('seed %i: under writes, only one witness is read', async seed => {
+  test.each(seedsToRun(ifExtended(3, 1)))('seed %i: under writes, only one witness is read', async seed => {
     const replication = { chunkBytes: 4096, transferBytesPerSecondMax: 6000 }
     const scene = await Scene.create({ seed, size: 5, replication })
     const { cluster, client } = scene
@@ -672,7 +673,7 @@ test('background scrubbing repairs cold data, although nodes restart more often 
 })
 
 // Odd seeds sync every write, and even seeds do not.
-test.each(seedsToRun(2))('seed %i: rebuilds under faults lose no write', async seed => {
+extendedTest.each(seedsToRun(2))('seed %i: rebuilds under faults lose no write', async seed => {
   const replicasOf = ({ nodes }: StoreCluster): Replica[] =>
     [...nodes.values()].flatMap(node => [...node.replicas.values()])
   await runStoreScenario(seed, 6000, seed % 2 === 0 ? 'os' : 'sync', {
