@@ -55,6 +55,8 @@ export function describeUpdate(member: Member, previous: Configuration | undefin
   const before = previous.members.find(({ id }) => id === member.id)?.metadata.tags ?? {}
   const { tags } = member.metadata
   const change = tags[CHANGE_TAG] === before[CHANGE_TAG] ? undefined : decodeProposal(tags[CHANGE_TAG])?.change
+  // The catalog has changed by now, and the member only passes that on.
+  if (change?.kind === 'catalog') return 'reported that the declared indexes changed'
   if (change !== undefined) {
     const address = 'store' in change && previous.members.find(({ storeId }) => storeId === change.store)?.address
     const words = CHANGES[change.kind]
@@ -90,5 +92,5 @@ export const CHANGES: Readonly<Record<ClusterChange['kind'], string>> = Object.f
   forget: 'forget a store',
   setAside: 'set a store aside',
   takeBack: 'take a store back',
-  catalog: 'read the catalog of indexes'
+  catalog: 'reload the declared indexes'
 })

@@ -17,8 +17,10 @@ const SERVICE = `${NODE_SERVICE_TAGS}users`
 const proposal = (store: string) => ({
   [CHANGE_TAG]: encodeProposal({ revision: 0, change: { kind: 'setAside', store } })
 })
+const CATALOG = { [CHANGE_TAG]: encodeProposal({ revision: 0, change: { kind: 'catalog', digest: 'abc' } }) }
 
 test.each([
+  [{}, [CATALOG], 'a:1 reported that the declared indexes changed'],
   [{}, [proposal('store-b')], 'a:1 asked to set b:1 aside'],
   [{}, [{ [SERVICE]: '4 1000 x' }, { [SERVICE]: '4 1000 y' }], 'a:1 and b:1 opened the service users'],
   [{ [SERVICE]: '4 1000 x' }, [{ [SERVICE]: '4 1000 x closing' }], 'a:1 began to close the service users'],
