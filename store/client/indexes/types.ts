@@ -43,16 +43,19 @@ type TypeName<V> = V extends string
           : never
 
 type Field<T> = Path<T> | '$key' | '$tag'
-type Ordered<T> = Field<T> | `-${Field<T>}`
+/** The fields that can have a value of the type `V`. */
+type FieldOf<T, V> = { [P in Field<T>]: [Extract<At<T, P>, V>] extends [never] ? never : P }[Field<T>]
+type ScalarField<T> = FieldOf<T, string | number | boolean>
+type Ordered<F extends string> = F | `-${F}`
 type OneOrMore<V> = V | readonly V[]
 
 type Where<T> = unknown extends T
   ? Readonly<Record<string, OneOrMore<string | number | boolean | null>>>
   : { readonly [P in Field<T> as P | `${P} !=`]?: Element<At<T, P>> | null } & {
-      readonly [P in Field<T> as `${P} ${'<' | '<=' | '>' | '>='}`]?: At<T, P>
-    } & { readonly [P in Field<T> as `${P} ${'in' | 'all'}`]?: readonly (Element<At<T, P>> | null)[] } & {
-      readonly [P in Field<T> as `${P} prefix`]?: string
-    }
+      readonly [P in ScalarField<T> as `${P} ${'<' | '<=' | '>' | '>='}`]?: At<T, P>
+    } & { readonly [P in Field<T> as `${P} in`]?: readonly (Element<At<T, P>> | null)[] } & {
+      readonly [P in FieldOf<T, readonly unknown[]> as `${P} all`]?: readonly Element<At<T, P>>[]
+    } & { readonly [P in FieldOf<T, string> as `${P} prefix`]?: string }
 
 /** What `createIndex` indexes. `T` is the type of the stored values, which are JSON objects. */
 export interface IndexDeclaration<T = unknown> {
@@ -70,7 +73,7 @@ export interface IndexDeclaration<T = unknown> {
    * Up to 16 lists of 1 to 4 fields, which change only the speed. Each serves equality on its first fields, and then a
    * range and the order of the rest, forwards or backwards. With `{*}`, the tag comes first.
    */
-  readonly by?: readonly (readonly Ordered<T>[])[] | undefined
+  readonly by?: readonly (readonly Ordered<Field<T>>[])[] | undefined
   /** Up to 8 paths of strings or arrays of strings, whose words `search` finds. The first weighs most. */
   readonly search?: readonly Path<T>[] | undefined
 }
@@ -101,7 +104,7 @@ export interface FindOptions<T = unknown> extends IndexFilter<T> {
    * One field or several, each reversed by a leading `-`. The key breaks ties, in the direction of the last field.
    * @default the best match first for a search, and otherwise the key
    */
-  readonly orderBy?: OneOrMore<Ordered<T>> | undefined
+  readonly orderBy?: OneOrMore<Ordered<ScalarField<T>>> | undefined
   /** The number of entries of a page, from 1 to 1,000. */
   readonly limit: number
   /** The `cursor` of the previous page. */
@@ -109,7 +112,7 @@ export interface FindOptions<T = unknown> extends IndexFilter<T> {
 }
 
 /** The options of `Index.aggregate`. */
-export interface AggregateOptions<T = unknown, G = Field<T>, S = Path<T>> extends IndexFilter<T> {
+export interface AggregateOptions<T = unknown, G = Field<T>, S = FieldOf<T, number>> extends IndexFilter<T> {
   /** The fields whose values form a group. One may be an array, and a record then counts once for each element. */
   readonly groupBy?: OneOrMore<G> | undefined
   /** The numbers to add up in each group. */
@@ -176,7 +179,7 @@ export interface Index<T = unknown> {
    * Returns the groups of the matching records, ordered by their values. Without `groupBy`, there is always one.
    * @throws {StoreError} QUERY_FAILED if there are more than 10,000
    */
-  aggregate<G extends Field<T> = never, S extends Path<T> = never>(
+  aggregate<G extends Field<T> = never, S extends FieldOf<T, number> = never>(
     options?: AggregateOptions<T, G, S>
   ): Promise<IndexGroup<T, G, S>[]>
   /** Counts the keys of all tags, and names those that do not fit the declaration. */

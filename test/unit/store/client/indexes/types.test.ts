@@ -33,6 +33,17 @@ export async function calls(issues: Index<Issue>, untyped: Index, after: string 
   await issues.count({ where: { size: { gt: 1 } } })
   // @ts-expect-error an unknown field
   await issues.find({ orderBy: '-sise', limit: 1 })
+  // @ts-expect-error the order of an array
+  await issues.find({ orderBy: 'labels', limit: 1 })
+  // @ts-expect-error a range of an array
+  await issues.count({ where: { 'labels >': ['a'] } })
+  // @ts-expect-error a prefix of a number
+  await issues.count({ where: { 'size prefix': '1' } })
+  // @ts-expect-error all of a string
+  await issues.count({ where: { 'title all': ['a'] } })
+  // @ts-expect-error the sum of a string
+  await issues.aggregate({ sum: 'title' })
+  await untyped.aggregate({ groupBy: 'any', sum: 'other' })
 }
 
 test('a declaration names the fields of its type, with their types', () => {
