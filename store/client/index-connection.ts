@@ -19,12 +19,14 @@ import type { AskOptions, IndexConnection } from './indexes/handle.ts'
 export class RevivingConnection implements IndexConnection {
   readonly #internals: () => ClientInternals
   readonly #version: DeclaredVersion
+  readonly #onBehalfOf: string | undefined
   #isFinishing = false
 
   /** @param internals called for each query, because a client can be closed and opened again */
-  constructor(internals: () => ClientInternals, version: DeclaredVersion) {
+  constructor(internals: () => ClientInternals, version: DeclaredVersion, onBehalfOf: string | undefined) {
     this.#internals = internals
     this.#version = version
+    this.#onBehalfOf = onBehalfOf
   }
 
   countdown(options: CallOptions | undefined): () => number {
@@ -34,7 +36,7 @@ export class RevivingConnection implements IndexConnection {
   async ask(input: Uint8Array, options: AskOptions): Promise<Uint8Array[]> {
     const internals = this.#internals()
     const remainingMs = internals.runner.countdown(options)
-    const call = (): AskOptions => ({ ...options, deadlineMs: remainingMs() })
+    const call = (): AskOptions => ({ ...options, onBehalfOf: this.#onBehalfOf, deadlineMs: remainingMs() })
     for (let attempt = 0; ; attempt++) {
       try {
         return await connectionTo(internals, this.#version).ask(input, call())

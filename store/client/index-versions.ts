@@ -100,9 +100,12 @@ export async function listIndexVersions(client: IndexClient, options?: CallOptio
   return liveVersions(await readCatalog(runner, call()))
 }
 
-/** Returns the handle of a version that has been ready. */
-export const indexOf = <T>(client: IndexClient, version: DeclaredVersion): IndexHandle<T> =>
-  new IndexHandle(version, new RevivingConnection(() => client[INTERNALS](), version))
+/**
+ * Returns the handle of a version that has been ready.
+ * @param onBehalfOf for a node's own client, the name of the token to report its queries under
+ */
+export const indexOf = <T>(client: IndexClient, version: DeclaredVersion, onBehalfOf?: string): IndexHandle<T> =>
+  new IndexHandle(version, new RevivingConnection(() => client[INTERNALS](), version, onBehalfOf))
 
 function checkName(name: unknown): void {
   if (!isIndexName(name)) optionChecks.fail(`the name of an index is ${INDEX_NAME_RULE}, not ${describeValue(name)}`)

@@ -50,7 +50,9 @@ export const IndexQuery = refine(
     stale: flag,
     waits: optional(QueryWaits),
     /** The time until the caller's deadline. */
-    remainingMs: optional(natural())
+    remainingMs: optional(natural()),
+    /** The name of the token that a node asks for, in an HTTP request. It is only reported, and grants nothing. */
+    onBehalfOf: optional(text)
   }),
   ({ partitions, floors = partitions }) => floors.length === partitions.length,
   'the partitions and the floors of a query differ in number'

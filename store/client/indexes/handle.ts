@@ -44,6 +44,8 @@ export interface AskOptions {
   /** Absent for all tags, and for an index without `{*}`. */
   readonly tag?: string
   readonly stale?: boolean
+  /** The name of the token that a node's own client asks for. */
+  readonly onBehalfOf?: string | undefined
   readonly signal?: AbortSignal | undefined
   readonly deadlineMs?: number | undefined
 }

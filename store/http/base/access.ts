@@ -34,6 +34,8 @@ export interface Admission {
   readonly requireAccess: RequireAccess
   /** For leaving out what the sender may not see, which is no refusal. */
   readonly grants: Grants
+  /** The name of the sender's token, if it has one. */
+  readonly tokenName?: string | undefined
 }
 
 export interface HttpGateComponents {
@@ -121,7 +123,8 @@ export class HttpGate {
       const { code, message } = refusal
       throw code === 'STORE_FORBIDDEN' ? new HttpError(403, code, message, INSUFFICIENT_SCOPE) : withoutToken(message)
     }
-    return { requireAccess, grants: grantsOf(result.principal) }
+    const tokenName = result.principal.kind === 'token' ? result.principal.name : undefined
+    return { requireAccess, grants: grantsOf(result.principal), tokenName }
   }
 
   /** Adds a challenge without an error code to a 403 that has a cause other than the token. */

@@ -160,7 +160,7 @@ export class IndexRoutes {
       throw new StoreError('INDEX_UNKNOWN', `there is no declared index '${name}' that is ready`, { definite: true })
     const { prefix } = version.declaration
     admission.requireAccess({ kind: 'httpFind', prefix, ...(typeof tag === 'string' && { tag }) })
-    return indexOf(await this.#connect(), version)
+    return indexOf(await this.#connect(), version, admission.tokenName)
   }
 
   async #visibleVersions(signal: AbortSignal, { grants }: Admission): Promise<LiveVersion[]> {

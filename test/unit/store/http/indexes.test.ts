@@ -1,7 +1,9 @@
 /** Tests the routes and the metrics of declared indexes, on a real node with a secret. */
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest'
+import { indexOf, listIndexVersions } from '../../../../store/client/index-versions.ts'
 import { IndexHandle } from '../../../../store/client/indexes/handle.ts'
 import { type Client, connect } from '../../../../store/index.ts'
+import { NodeIndexes } from '../../../../store/server/indexes/node-indexes.ts'
 import { SecuredCluster } from '../server/access/cluster.ts'
 
 const ISSUES = { prefix: 'issue/{*}/', fields: { status: 'string', size: 'number' } }
@@ -131,6 +133,19 @@ test('a token needs what it needs in a client', async () => {
   expect(await statuses({ read: ['issue/'], index: ['mine'] })).toEqual([200, 200, 200, 200, 200, 200, 204])
   expect(await statuses({ read: ['other/'], index: ['mine'] })).toEqual([404, 404, 404, 404, 403, 403, 204])
   expect(await statuses({ monitor: true, run: ['*'] })).toEqual([403, 403, 403, 403, 403, 403, 403])
+})
+
+test("a query is reported under its caller's token, which only a node can name", async () => {
+  const queries = vi.spyOn(NodeIndexes.prototype, 'query')
+  onTestFinished(() => queries.mockRestore())
+  const reportedTokens = (): Set<unknown> => new Set(queries.mock.calls.splice(0).map(([, caller]) => caller.token))
+  const token = cluster.token('acme-app', { read: ['issue/{acme}/'] })
+  expect(await json('POST /index/issues/count', { tag: 'acme' }, { token })).toEqual({ count: 2 })
+  expect(reportedTokens()).toEqual(new Set(['acme-app']))
+
+  const [version] = await listIndexVersions(db)
+  expect(await indexOf(db, version!, 'acme-app').count({ tag: 'acme' })).toBe(2)
+  expect(reportedTokens()).toEqual(new Set(['admin']))
 })
 
 test('a caller that hangs up aborts its query', async () => {
