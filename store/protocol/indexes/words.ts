@@ -14,20 +14,33 @@ import { INDEX_LIMITS } from './limits.ts'
 const WORD_LENGTH_MAX = 64
 const DIGEST_SIGN = '¤'
 
-const LETTER = String.raw`[\p{L}\p{N}\p{M}]`
+/** Unicode counts some apostrophes as letters, such as the Ukrainian one. They end a word, as the one on a keyboard does. */
+const LETTER = String.raw`[[\p{L}\p{N}\p{M}]--[\u02b9-\u02bf]]`
+/** The soft hyphen and the joiners are invisible, so they do not end a word. */
+const INVISIBLE = String.raw`[\u00ad\u200d\u2060]`
 /** The voicing marks of half-width kana are letters, although they decompose to marks. */
 const MARK = String.raw`[\p{M}\uff9e\uff9f]`
 const UNSPACED = String.raw`[[\p{sc=Han}\p{sc=Hiragana}\p{sc=Katakana}\u30fc\uff70\p{sc=Thai}\p{sc=Lao}\p{sc=Khmer}\p{sc=Myanmar}]&&${LETTER}]`
 /** One character of a script without spaces, or a piece of a word. */
-const PIECE = new RegExp(`(${UNSPACED}${MARK}{0,30})|[${LETTER}--${UNSPACED}]{1,256}`, 'gv')
+const PIECE = new RegExp(`(${UNSPACED}${MARK}{0,30})|[[${LETTER}${INVISIBLE}]--${UNSPACED}]{1,256}`, 'gv')
 
 /** The general combining marks and variation selectors. The marks of particular scripts are often vowels, and stay. */
 const ACCENTS = String.raw`[\u0300-\u036f\u1ab0-\u1aff\u1dc0-\u1dff\u20d0-\u20ff\ufe00-\ufe0f\ufe20-\ufe2f\u{e0100}-\u{e01ef}]`
+/** Hebrew and Arabic are mostly written without their marks, and without the tatweel, which only stretches a word. */
+const OPTIONAL_MARKS = String.raw`[[\p{M}&&[\u0590-\u06ff\u0870-\u08ff]]\u0640]`
 /** A decomposition can also yield punctuation, as that of ½ does. */
-const IGNORED = new RegExp(`[${ACCENTS}[^${LETTER}]]`, 'gv')
+const IGNORED = new RegExp(`[${ACCENTS}${OPTIONAL_MARKS}[^${LETTER}]]`, 'gv')
 
-/** Unicode does not decompose letters with a stroke, and only the end of a word has the final sigma. */
-const BASE_LETTERS: Readonly<Record<string, string>> = Object.freeze({ ø: 'o', ł: 'l', đ: 'd', ħ: 'h', ς: 'σ' })
+/** Unicode does not decompose æ, œ and letters with a stroke, and only the end of a word has the final sigma. */
+const BASE_LETTERS: Readonly<Record<string, string>> = Object.freeze({
+  æ: 'ae',
+  œ: 'oe',
+  ø: 'o',
+  ł: 'l',
+  đ: 'd',
+  ħ: 'h',
+  ς: 'σ'
+})
 
 const NOT_ASCII = /[^\0-\x7f]/
 const LONG_WORD = new RegExp(`(?:^| )[^ ]{${WORD_LENGTH_MAX + 1}}`)
@@ -93,7 +106,7 @@ function fold(piece: string): string {
   if (!NOT_ASCII.test(piece)) return piece.toLowerCase()
   // The detour through upper case equates ß with ss. Accents go first, because one of them is a letter in upper case.
   const plain = piece.normalize('NFKD').replace(IGNORED, '').toLowerCase().toUpperCase().toLowerCase()
-  return plain.replace(/[øłđħς]/g, letter => BASE_LETTERS[letter]!)
+  return plain.replace(/[æœøłđħς]/g, letter => BASE_LETTERS[letter]!)
 }
 
 function bounded(word: string): string {

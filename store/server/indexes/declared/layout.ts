@@ -19,7 +19,7 @@ import { type Bytes, bytesOf, type Cell } from '../../../protocol/indexes/order.
 import { IndexPrefix } from '../../../protocol/indexes/prefix.ts'
 
 /** Raise it whenever the content of a file changes. A file of another format is discarded and built again. */
-export const FORMAT = 1
+export const FORMAT = 2
 
 /** A record's ID is its partition, shifted by this many bits, plus a counter. So a partition is a range of IDs. */
 export const ID_BITS = 36
