@@ -182,6 +182,7 @@ function checkCondition(declaration: Declaration, name: string, operand: unknown
   const space = name.indexOf(' ')
   const field = space < 0 ? name : name.slice(0, space)
   const operator = (space < 0 ? 'in' : name.slice(space + 1)) as Operator
+  checkSpacing(declaration, field)
   const type = typeOf(declaration, field)
   if (!OPERATORS.includes(operator))
     fail(`${describeValue(name)} in where must be a field, or a field, a space and one of ${OPERATORS.join(' ')}`)
@@ -192,11 +193,30 @@ function checkCondition(declaration: Declaration, name: string, operand: unknown
   const operands = new Set<Cell>()
   for (const value of values) {
     if (!isOfType(value, type) && !(value === null && acceptsNull))
-      return fail(`'${name}' in where needs a ${type.replace('[]', '')}, not ${describeValue(value)}`)
+      return fail(`'${name}' in where needs ${describeMismatch(field, type, value, space < 0)}`)
     // No stored string is as long as this beginning, so the rest cannot affect a comparison.
     operands.add(cellOf(typeof value === 'string' ? value.slice(0, WIRE_LIMITS.keyBytesMax + 2) : value))
   }
   return { field, operator, operands: [...operands] }
+}
+
+/** The CLI accepts `size>=5`, so users try the same here. */
+function checkSpacing({ fields }: Declaration, word: string): void {
+  const at = word.search(/[!<>]/)
+  if (at <= 0 || Object.hasOwn(fields, word) || !OPERATORS.includes(word.slice(at) as Operator)) return
+  const meant = `${word.slice(0, at)} ${word.slice(at)}`
+  fail(`${describeValue(word)} in where needs a space before its operator: write ${describeValue(meant)}`)
+}
+
+/** Completes "needs". Other databases put lists and operators in the value of an equality, so those get advice. */
+function describeMismatch(field: string, type: FieldType, value: unknown, isEquality: boolean): string {
+  const element = type.replace('[]', '')
+  if (element === 'number' && typeof value === 'number') return `a finite number, not ${value}`
+  if (value instanceof Date) return `a ${element}, not a Date: convert it to the form that is stored`
+  const mismatch = `a ${element}, not ${describeValue(value)}`
+  if (!isEquality || typeof value !== 'object') return mismatch
+  if (Array.isArray(value)) return `${mismatch}: to match any of its elements, write '${field} in'`
+  return `${mismatch}: an operator belongs in the name, as in '${field} !='`
 }
 
 function appliesTo(operator: Operator, type: FieldType): boolean {
