@@ -15,6 +15,7 @@ import type { FindOptions } from '../../client/indexes/types.ts'
 import { INDEX_NAME_RULE, isIndexName } from '../../protocol/indexes/names.ts'
 import { type LiveVersion, newestReady } from '../../protocol/indexes/catalog.ts'
 import { checkDeclaration, fingerprintOf } from '../../protocol/indexes/declaration.ts'
+import { IndexPrefix } from '../../protocol/indexes/prefix.ts'
 import type { Admission } from '../base/access.ts'
 import type { BodyStream } from '../base/body-stream.ts'
 import { type Fields, refuseBody } from '../base/json-body.ts'
@@ -127,7 +128,7 @@ export class IndexRoutes {
   async #describe(name: string, bodyStream: BodyStream, admission: Admission): Promise<void> {
     const { signal } = bodyStream
     admission.requireAccess({ kind: 'httpAnyKey' })
-    const index = await this.#open(name, {}, signal, admission)
+    const index = await this.#open(name, { allTags: true }, signal, admission)
     const { fingerprint, declaration } = index
     await this.#keys.sendJson(bodyStream, async () => ({
       body: jsonBody({ name, fingerprint, declaration, ...(await index.status({ signal })) })
@@ -152,13 +153,16 @@ export class IndexRoutes {
 
   /**
    * Returns the newest ready version, if the caller may query it for this tag, or without one for all.
-   * @throws {StoreError} INDEX_UNKNOWN; {HttpError} 403
+   * @throws {StoreError} INDEX_UNKNOWN; {HttpError} 400; 403
    */
-  async #open(name: string, { tag }: Fields, signal: AbortSignal, admission: Admission): Promise<IndexHandle> {
+  async #open(name: string, { tag, allTags }: Fields, signal: AbortSignal, admission: Admission): Promise<IndexHandle> {
     const version = newestReady(await this.#visibleVersions(signal, admission), name)
     if (version === undefined)
       throw new StoreError('INDEX_UNKNOWN', `there is no declared index '${name}' that is ready`, { definite: true })
     const { prefix } = version.declaration
+    // A tenant that has only forgotten its tag must not be told to get a permission for all tenants.
+    if (tag === undefined && allTags !== true && new IndexPrefix(prefix).isPerTag)
+      refuseBody(`The prefix of the index '${name}' has {*}, so send either "tag" or "allTags": true.`)
     admission.requireAccess({ kind: 'httpFind', prefix, ...(typeof tag === 'string' && { tag }) })
     return indexOf(await this.#connect(), version, admission.tokenName)
   }

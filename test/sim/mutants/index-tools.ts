@@ -19,6 +19,12 @@ export const INDEX_TOOL_MUTANTS: readonly Mutant[] = [
     "{ kind: 'httpAnyKey', ...{ prefix, tag } }"
   ),
   mutant(
+    "a client's query is reported under the token that it names",
+    { ...ROUTES, file: 'store/server/node/handlers/data-handler.ts' },
+    "principal?.kind === 'token' ? principal.name : named",
+    "query.onBehalfOf ?? (principal?.kind === 'token' ? principal.name : named)"
+  ),
+  mutant(
     'HTTP declares without the permission',
     ROUTES,
     "{ kind: 'httpDeclare', index: name, prefix: declaration.prefix }",

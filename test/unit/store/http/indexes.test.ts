@@ -135,6 +135,11 @@ test('a token needs what it needs in a client', async () => {
   expect(await statuses({ monitor: true, run: ['*'] })).toEqual([403, 403, 403, 403, 403, 403, 403])
 })
 
+test('a tenant that forgets its tag is told so, and not that it lacks a permission', async () => {
+  const token = cluster.token('app', { read: ['issue/{acme}/'] })
+  expect(await statusOf('POST /index/issues/count', {}, { token })).toBe(400)
+})
+
 test("a query is reported under its caller's token, which only a node can name", async () => {
   const queries = vi.spyOn(NodeIndexes.prototype, 'query')
   onTestFinished(() => queries.mockRestore())
