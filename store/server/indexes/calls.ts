@@ -31,6 +31,8 @@ export interface IndexDescription {
   readonly batchSize: number
   readonly concurrent: boolean
   readonly positions: readonly (readonly [partition: number, position: string])[]
+  /** True if the copy has turned out to be a new one, whatever `load` has found. */
+  readonly isUnproven?: boolean
   readonly tally: Tally
 }
 
@@ -45,13 +47,13 @@ export interface QueryCall {
  * the queries of a concurrent store.
  */
 export interface IndexCalls {
-  /** Finds out whether this code has caught up on this node before. A fault of the code is reported by `open`. */
+  /** Finds out whether this code has caught up on this node before. It runs none of that code. */
   load(): Promise<{ readonly isProven: boolean }>
   open(): Promise<IndexDescription>
   apply(updates: readonly StoredUpdate[]): Promise<Tally>
-  drop(partition: number): Promise<void>
+  drop(partition: number): Promise<Tally | undefined>
   query(input: Uint8Array, partitions: readonly number[], call: QueryCall): Promise<Uint8Array>
-  /** Records that the copy has caught up. It is called only if `load` has not found that. */
+  /** Records that the copy has caught up. It is called only for code that is not proven. */
   prove(): Promise<void>
   close(): Promise<void>
 }

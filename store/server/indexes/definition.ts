@@ -71,7 +71,8 @@ export interface IndexDefinition<Value = unknown> {
   readonly version?: number | undefined
   /**
    * Stands for the code. The index is built again whenever it changes, and a query gets all its parts from one code.
-   * Export your own to keep the rows through changes that affect neither them nor the results.
+   * Export your own to keep the rows through changes that affect neither them nor the results. A deploy
+   * then does not try `parse` on the existing keys.
    * @default a hash of the module's file, and of those that it imports outside `node_modules`
    */
   readonly fingerprint?: string | undefined
@@ -109,15 +110,8 @@ export type CheckedIndexes = ReadonlyMap<string, IndexDefinition | string>
 export const BATCH_SIZE = 1000
 const BATCH_SIZE_MAX = 100_000
 
-const DEFINITION_NAMES: readonly string[] = Object.freeze([
-  'prefix',
-  'version',
-  'fingerprint',
-  'batchSize',
-  'concurrent',
-  'parse',
-  'open'
-])
+/** Not `batchSize` and the like, because a module's own exports may well resemble those. */
+const DEFINITION_NAMES: readonly string[] = Object.freeze(['prefix', 'version', 'parse', 'open'])
 
 /** @throws {StoreError} STORE_INVALID_OPTIONS */
 export function checkDefinition(given: unknown, what: string): IndexDefinition {

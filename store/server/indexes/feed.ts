@@ -102,7 +102,11 @@ export class Feed {
 
   /** True once the store has taken a change, or has nothing to take. */
   get isWorking(): boolean {
-    return this.#hasApplied || this.#pending.size + this.#dropping.size === 0
+    return this.#hasApplied || this.isIdle
+  }
+
+  get isIdle(): boolean {
+    return this.#pending.size + this.#dropping.size === 0
   }
 
   /** True while some partition is yet to be dropped, built or resumed. */
@@ -199,7 +203,8 @@ export class Feed {
     this.#turn = 'current'
     feed.dropping()
     try {
-      await runtime.calls.drop(partition)
+      const tally = await runtime.calls.drop(partition)
+      if (tally !== undefined) this.#record(tally)
     } catch (error) {
       this.#fail(feed, error)
       this.#dropping.delete(feed)

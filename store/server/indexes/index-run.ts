@@ -172,6 +172,7 @@ export class IndexRun {
     if (ending.aborted) return
     const description = await runtime.calls.open()
     if (ending.aborted) return
+    if (description.isUnproven === true) this.isProven = false
     const components = { ...this.#components, clock: environment.clock, runtime, ending }
     const feed = new Feed(components, description, hasCrashed)
     this.#opened = { feed, running: new RunningQueries(components, feed.description) }

@@ -200,6 +200,7 @@ export class IndexRunner {
       damage: this.#damage,
       progressed: feed => {
         if (feed.isWorking) this.#crash = undefined
+        if (feed.isIdle) this.#damage.worked()
         if (!feed.isCatchingUp) this.#damage.caughtUp()
       },
       unanswered: query => this.#unanswered(query)

@@ -12,6 +12,7 @@ import { join } from 'node:path'
 import type { DatabaseSync, SQLTagStore } from 'node:sqlite'
 import type { Tally } from './calls.ts'
 import { createRoot } from './directory.ts'
+import type { Proof } from './module-code.ts'
 
 /** What has become of a key. A key that `parse` has returned undefined for is accepted. */
 export type Verdict = 'accepted' | 'rejected' | 'deleted'
@@ -25,7 +26,7 @@ const SCHEMA = `
   PRAGMA synchronous = OFF;
   PRAGMA auto_vacuum = FULL;
   PRAGMA journal_mode = WAL;
-  CREATE TABLE IF NOT EXISTS copy (id INTEGER PRIMARY KEY, fingerprint TEXT, provenCode TEXT);
+  CREATE TABLE IF NOT EXISTS copy (id INTEGER PRIMARY KEY, fingerprint TEXT, code TEXT, proof TEXT);
   CREATE TABLE IF NOT EXISTS rejected (part INTEGER, key BLOB, PRIMARY KEY (part, key)) WITHOUT ROWID;
   CREATE TABLE IF NOT EXISTS accepted (part INTEGER, key BLOB, PRIMARY KEY (part, key)) WITHOUT ROWID`
 
@@ -40,8 +41,10 @@ const totalOf = (counts: ReadonlyMap<number, number>): number => counts.values()
 export class Ledger {
   /** That of the copy which the ledger describes. Undefined if the ledger is new. */
   fingerprint: string | undefined
-  /** The hash of the code with which the copy has last been proven. */
-  provenCode: string | undefined
+  /** The hash of the code whose verdicts it lists. */
+  code: string | undefined
+  /** Of the code with which the copy has last been proven. */
+  proof: Proof | undefined
   readonly #db: DatabaseSync
   readonly #sql: SQLTagStore
   /** The number of rows of each table, by partition. */
@@ -79,9 +82,10 @@ export class Ledger {
       const rows = this.#db.prepare(`SELECT part, count(*) FROM ${table} GROUP BY part`, { returnArrays: true }).all()
       return new Map(rows as unknown as [number, number][])
     }
-    const copy = this.#sql.get`SELECT fingerprint, provenCode FROM copy`
+    const copy = this.#sql.get`SELECT fingerprint, code, proof FROM copy`
     this.fingerprint = copy?.['fingerprint'] as string | undefined
-    this.provenCode = (copy?.['provenCode'] ?? undefined) as string | undefined
+    this.code = (copy?.['code'] ?? undefined) as string | undefined
+    this.proof = typeof copy?.['proof'] === 'string' ? (JSON.parse(copy['proof']) as Proof) : undefined
     this.#counts = { rejected: countsOf('rejected'), accepted: countsOf('accepted') }
   }
 
@@ -90,7 +94,7 @@ export class Ledger {
     const { rejected, accepted } = this.#counts
     return {
       rejected: Array.from(partitions, partition => [partition, rejected.get(partition) ?? 0] as const),
-      isSuspect: this.provenCode === undefined && totalOf(rejected) > totalOf(accepted)
+      isSuspect: this.proof === undefined && totalOf(rejected) > totalOf(accepted)
     }
   }
 
@@ -98,15 +102,20 @@ export class Ledger {
   begin(fingerprint: string): void {
     this.#change('NORMAL', () => {
       this.#db.exec('DELETE FROM rejected; DELETE FROM accepted')
-      this.#sql.run`REPLACE INTO copy VALUES (1, ${fingerprint}, NULL)`
+      this.#sql.run`REPLACE INTO copy VALUES (1, ${fingerprint}, NULL, NULL)`
     })
     this.#read()
   }
 
-  prove(code: string): void {
+  setCode(code: string): void {
+    this.#change('NORMAL', () => this.#sql.run`UPDATE copy SET code = ${code}`)
+    this.code = code
+  }
+
+  prove(proof: Proof): void {
     this.#change('FULL', () => {
       this.#db.exec('DELETE FROM accepted')
-      this.#sql.run`UPDATE copy SET provenCode = ${code}`
+      this.#sql.run`UPDATE copy SET proof = ${JSON.stringify(proof)}`
     })
     this.#read()
   }
@@ -114,7 +123,7 @@ export class Ledger {
   /** Repeating a verdict changes nothing. */
   record(updates: readonly PartitionVerdicts[]): void {
     const sql = this.#sql
-    const isProven = this.provenCode !== undefined
+    const isProven = this.proof !== undefined
     const hasRejected = ({ partition, verdicts }: PartitionVerdicts): boolean =>
       this.#counts.rejected.has(partition) || verdicts.some(([, verdict]) => verdict === 'rejected')
     const mayChangeRejected = updates.some(hasRejected)

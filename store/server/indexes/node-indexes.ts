@@ -14,7 +14,7 @@ import { WIRE_LIMITS } from '../../protocol/records/wire-limits.ts'
 import type { ReplicaResponse } from '../replication/protocol/effects.ts'
 import type { IndexRuntime, QueryShape } from './calls.ts'
 import type { CheckedIndexes } from './definition.ts'
-import { namesIn, removeRoot } from './directory.ts'
+import { namesIn, prepareCopy, removeRoot } from './directory.ts'
 import { IndexRunner, type IndexRunnerComponents } from './index-runner.ts'
 import { type QueryCaller, type QueryTarget, serveQuery } from './query-service.ts'
 import { statusOf } from './runner-status.ts'
@@ -95,7 +95,7 @@ export class NodeIndexes {
     for (const [name, version] of wanted) {
       if (this.#entries.has(name)) continue
       const runner = this.#add(version.name, version, root =>
-        this.#components.launchDeclared(version, root && join(root, version.fingerprint))
+        this.#components.launchDeclared(version, root && prepareCopy(root, version.fingerprint))
       )
       if (this.#state === 'started') runner.startAfter(this.#removals.get(name))
     }

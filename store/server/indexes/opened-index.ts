@@ -21,7 +21,7 @@ import {
 import { BATCH_SIZE, type IndexChange, type IndexDefinition, type IndexStore } from './definition.ts'
 import { discardCopies, prepareCopy } from './directory.ts'
 import { Ledger, type Verdict } from './ledger.ts'
-import { codeOfDefinition, importCode, type ModuleCode } from './module-code.ts'
+import { codeOfDefinition, fingerprintOf, type IndexCode, ModuleCode } from './module-code.ts'
 
 /** Replacing invalid bytes would alter values, and give different keys the same text. */
 function textOf(bytes: Uint8Array, what: string): string {
@@ -30,9 +30,9 @@ function textOf(bytes: Uint8Array, what: string): string {
 }
 
 export class OpenedIndex implements IndexCalls {
-  readonly #source: IndexDefinition | string
+  readonly #code: IndexCode
   readonly #root: string | undefined
-  #loaded: { readonly module: ModuleCode; readonly ledger: Ledger } | undefined
+  #ledger: Ledger | undefined
   #opened: { readonly definition: IndexDefinition; readonly store: IndexStore } | undefined
 
   /**
@@ -40,48 +40,67 @@ export class OpenedIndex implements IndexCalls {
    * @param root the directory of the index, unless the node has no file system
    */
   constructor(source: IndexDefinition | string, root: string | undefined) {
-    this.#source = source
+    this.#code = typeof source === 'string' ? new ModuleCode(source) : codeOfDefinition(source)
     this.#root = root
   }
 
   async load(): Promise<{ isProven: boolean }> {
-    const module = typeof this.#source === 'string' ? await importCode(this.#source) : codeOfDefinition(this.#source)
-    const ledger = Ledger.open(this.#root)
-    this.#loaded = { module, ledger }
-    const isSameCopy = 'error' in module || module.fingerprint === ledger.fingerprint
-    return { isProven: isSameCopy && module.code === ledger.provenCode }
+    const { proof } = (this.#ledger ??= Ledger.open(this.#root))
+    return { isProven: proof !== undefined && this.#code.matches(proof) }
   }
 
   async open(): Promise<IndexDescription> {
-    if (this.#loaded === undefined) await this.load()
-    const { module, ledger } = this.#loaded!
-    if ('error' in module) throw module.error
-    const { definition, fingerprint } = module
-    const root = this.#root
-    if (ledger.fingerprint !== fingerprint) {
+    const [code, root] = [this.#code, this.#root]
+    const ledger = (this.#ledger ??= Ledger.open(root))
+    const definition = await code.load()
+    const copy = fingerprintOf(code, definition)
+    if (ledger.fingerprint !== copy) {
       // A copy that has lost its ledger cannot tell what it has left out.
       if (root !== undefined) discardCopies(root)
-      ledger.begin(fingerprint)
+      ledger.begin(copy)
     }
-    const directory = root === undefined ? undefined : prepareCopy(root, fingerprint)
-    const store = await definition.open({
+    const directory = root === undefined ? undefined : prepareCopy(root, copy)
+    const context = {
       get directory(): string {
         return (
           directory ?? optionChecks.fail('an index has a directory only with startNode, createNode or a test world')
         )
       }
-    })
+    }
+    const store = await code.during(() => definition.open(context))
     optionChecks.object(store, 'the result of open', 'a store', ['apply', 'drop', 'query'])
     this.#opened = { definition, store }
     const positions = store.positions === undefined ? new Map<number, string>() : pairsOf(await store.positions())
     ledger.forget(partition => !positions.has(partition))
+    if (ledger.code !== code.hash()) await this.#adoptCode(copy, positions)
     const { prefix, version = 1, batchSize = BATCH_SIZE } = definition
-    const concurrent = store.concurrent ?? definition.concurrent ?? false
-    return { prefix, fingerprint, version, batchSize, concurrent, positions: [...positions], tally: ledger.tally() }
+    return {
+      prefix,
+      // It differs from the copy's if `open` has imported more files.
+      fingerprint: fingerprintOf(code, definition),
+      version,
+      batchSize,
+      concurrent: store.concurrent ?? definition.concurrent ?? false,
+      positions: [...positions],
+      isUnproven: ledger.proof === undefined,
+      tally: ledger.tally()
+    }
+  }
+
+  /** Other code has taken over the copy, and may accept the keys that were rejected, so it gets them again. */
+  async #adoptCode(copy: string, positions: Map<number, string>): Promise<void> {
+    const ledger = this.#ledger!
+    for (const [partition] of ledger.tally().rejected) {
+      await this.drop(partition)
+      positions.delete(partition)
+    }
+    // Unless the module has its own fingerprint, all other positions are invalid too, and the code must be proven.
+    if (ledger.code !== undefined && this.#opened!.definition.fingerprint === undefined) ledger.begin(copy)
+    ledger.setCode(this.#code.hash())
   }
 
   async apply(updates: readonly StoredUpdate[]): Promise<Tally> {
-    const { ledger } = this.#loaded!
+    const ledger = this.#ledger!
     let example: Tally['example']
     const parsed = updates.map(({ partition, changes: stored, position }) => {
       const changes: IndexChange[] = []
@@ -115,9 +134,10 @@ export class OpenedIndex implements IndexCalls {
     return definition.parse === undefined ? textOf(bytes, 'the value') : definition.parse(Buffer.from(bytes), key)
   }
 
-  async drop(partition: number): Promise<void> {
+  async drop(partition: number): Promise<Tally> {
     await this.#opened!.store.drop(partition)
-    this.#loaded!.ledger.forget(other => other === partition)
+    this.#ledger!.forget(other => other === partition)
+    return this.#ledger!.tally([])
   }
 
   async query(input: Uint8Array, partitions: readonly number[], { tag, signal }: QueryCall): Promise<Uint8Array> {
@@ -126,12 +146,11 @@ export class OpenedIndex implements IndexCalls {
   }
 
   async prove(): Promise<void> {
-    const { module, ledger } = this.#loaded!
-    ledger.prove(module.code)
+    this.#ledger!.prove(this.#code.proof())
   }
 
   async close(): Promise<void> {
-    this.#loaded?.ledger.close()
+    this.#ledger?.close()
     await this.#opened?.store.close?.()
   }
 }

@@ -77,6 +77,8 @@ export class RunningQueries {
 
   #outcomeOfThrow(thrown: unknown, partitions: readonly number[]): QueryOutcome {
     const { runtime, ending } = this.#components
+    // Closing the store may have ended the query.
+    if (ending.aborted && !runtime.ended.aborted) return {}
     const error = describeThrown(thrown)
     if (!runtime.ended.aborted) return { failure: { code: 'QUERY_FAILED', partitions, error } }
     // A query that is not known to be the cause is tried again.

@@ -74,7 +74,7 @@ test('SQLite resumes after a kill, is built again by reindex and after a restore
   await expect.poll(() => indexAt(db, address)).toMatchObject({ state: 'current', lagEntries: 0, rejected: 1 })
 
   const status = await runCli(['status', '--node', address])
-  expect(status.stdout).toMatch(/^search +1 +\w+ +3 /m)
+  expect(status.stdout).toMatch(/^search +module 1 +\w+ +3 /m)
   expect(await (await fetch(`http://${address}/metrics`)).text()).toContain(
     'coterie_index_rejected_keys_total{index="search"} 1'
   )
@@ -235,17 +235,18 @@ test('a module is built again when a file that it imports changes, and proven co
     `import { existsSync } from 'node:fs'
     import { factor } from './factor.cjs'
     import 'library'
-    if (existsSync(new URL('down', import.meta.url))) throw new Error('a service is down')
+    if (existsSync(new URL('down', import.meta.url))) process.exit(7)
     export const prefix = '', concurrent = true
-    export const open = () => ({
-      apply() {},
-      drop() {},
+    export const open = async () => ({
+      ...(await import('./late.mjs')),
       query: (waits, _, { signal }) => (waits ? new Promise(end => signal.addEventListener('abort', () => end())) : factor)
     })`
   )
+  const plugins = { indexes: { search: join(directory, 'index.mjs') }, log: silentLog }
+  const start = (): Promise<CoterieNode> =>
+    startNode({ directory: join(directory, 'data'), dev: true, partitions: 2 }, plugins)
   async function run(work: (node: CoterieNode) => Promise<void> = async () => {}): Promise<string | undefined> {
-    const plugins = { indexes: { search: join(directory, 'index.mjs') }, log: silentLog }
-    const node = await startNode({ directory: join(directory, 'data'), dev: true, partitions: 2 }, plugins)
+    const node = await start()
     try {
       await expect.poll(() => node.readiness()).toMatchObject({ ok: true })
       await work(node)
@@ -256,6 +257,7 @@ test('a module is built again when a file that it imports changes, and proven co
   }
   write('factor.cjs', "exports.factor = require('./value.json')")
   write('value.json', '1')
+  write('late.mjs', 'export function apply() {}\nexport function drop() {}')
   write('node_modules/library/index.js', '')
   const first = await run(async node => {
     const db = await connected([node.address])
@@ -271,9 +273,19 @@ test('a module is built again when a file that it imports changes, and proven co
   write('node_modules/library/index.js', '// A new release.')
   expect(await run()).toBe(first)
   write('value.json', '100')
-  expect(await run()).not.toBe(first)
+  const second = await run()
+  write('late.mjs', 'export const apply = () => {}, drop = apply')
+  expect(new Set([first, second, await run()]).size).toBe(3)
   write('down', '')
-  await run(async node => expect(node.status().indexes![0]!.problem).toContain('a service is down'))
+  await run(async node => expect(node.status().indexes![0]!.problem).toContain('code 7'))
+
+  // A package is part of the code, although not of the fingerprint.
+  write('node_modules/library/index.js', "throw new Error('a broken release')")
+  const node = await start()
+  onTestFinished(() => node.close())
+  await expect.poll(() => node.status().indexes![0]).toMatchObject({ state: 'failed', starting: true })
+  await expect.poll(() => node.status().indexes![0]!.restarts).toBeGreaterThan(1)
+  expect(await node.readiness()).toMatchObject({ ok: false })
 })
 
 test('coterie start refuses a missing module, and a name that it cannot use', async () => {

@@ -6,11 +6,12 @@ import { pathToFileURL } from 'node:url'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { silentLog } from '../../../membership/index.ts'
 import { startNode } from '../../../store/index.ts'
+import { LINUX } from '../../platform.ts'
 
 const MODULE = `export const prefix = ''
 export const open = () => ({ apply() {}, drop() {}, query: () => process.pid })`
 
-test.skipIf(process.platform !== 'linux')('an index closes the files of nodes, and keeps its own', async () => {
+test.runIf(LINUX)('an index closes the files of nodes, and keeps its own', async () => {
   const directory = realpathSync(mkdtempSync(join(tmpdir(), 'coterie-inherited-')))
   onTestFinished(() => rmSync(directory, { recursive: true }))
   const [module, preload] = [join(directory, 'index.mjs'), join(directory, 'preload.mjs')]

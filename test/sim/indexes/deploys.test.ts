@@ -1,10 +1,12 @@
 /** What new code, rejected keys and damaged files do to queries and to readiness (rules I6 and I7). Times are virtual. */
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import type { IndexStore, IndexUpdate } from '../../../store/index.ts'
+import { INTERNALS } from '../../../store/client/internals.ts'
+import type { CoterieNode, IndexStore, IndexUpdate } from '../../../store/index.ts'
 import { createTestWorld } from '../../../store/testing/index.ts'
 import { COUNTING, IndexedWorld, totalOf } from './indexed-world.ts'
+import { IndexFiles, simulatedIndex } from './simulated-index.ts'
 
 const refusing =
   (isBad: (key: string) => boolean) =>
@@ -178,5 +180,52 @@ test.each([
     await world.sleep(60_000)
     expect(node.status().indexes![0]).toMatchObject({ state: isKept ? 'failed' : 'current', restarts: isKept ? 0 : 1 })
     expect(existsSync(join(own, 'witness'))).toBe(isKept)
+  })
+})
+
+test('with its own fingerprint, other code gets the rejected keys again', async () => {
+  const world = createTestWorld(1)
+  const files = new IndexFiles()
+  const accepting = (value: Buffer): string => value.toString()
+  function start(parse: (value: Buffer, key: string) => string): Promise<CoterieNode> {
+    const options = { ...COUNTING, prefix: '', fingerprint: 'same', parse, files: () => files, violated: expect.fail }
+    const open = (context: { directory: string }) =>
+      simulatedIndex({ ...options, clock: world.environment('a').clock }).open(context)
+    const search = { ...options, open }
+    return world.startNode('a', { replicas: 1, partitions: 4 }, { indexes: { search } })
+  }
+  await world.run(async () => {
+    const first = await start(refusing(key => key === 'bad'))
+    const db = await world.connect()
+    for (const key of ['good', 'fine', 'bad']) await db.put(key, 'text')
+    expect(totalOf(await db.query('search'))).toBe(2)
+    await first.close()
+    const second = await start(accepting)
+    expect(totalOf(await db.query('search'))).toBe(3)
+    expect(second.status().indexes![0]).toMatchObject({ rejected: 0, builds: 1 })
+  })
+})
+
+test('a reindex of a declared index fails no query, and leaves one copy', async () => {
+  const world = createTestWorld(1)
+  let indexes = ''
+  function open({ directory }: { directory: string }): IndexStore {
+    indexes = join(directory, '../..')
+    return { apply() {}, drop() {}, query() {} }
+  }
+  await world.run(async () => {
+    const node = await world.startNode(
+      'a',
+      { replicas: 1, partitions: 2 },
+      { indexes: { other: { prefix: '-', open } } }
+    )
+    const db = await world.connect()
+    await db.batch(Array.from({ length: 4000 }, (_, key) => ({ type: 'put', key: `docs/${key}`, value: '{"a":1}' })))
+    const index = await db.createIndex('docs', { prefix: 'docs/', fields: { a: 'number' } })
+    const counting = index.count({ where: { 'a !=': 2 } })
+    while (node.status().indexes![1]!.running!.length === 0) await world.sleep(0.5)
+    await db[INTERNALS]().runner.ask(node.address, { kind: 'reindex', reindex: 'docs' })
+    expect(await counting).toBe(4000)
+    expect(readdirSync(join(indexes, `docs.${index.fingerprint}`))).toEqual([index.fingerprint])
   })
 })

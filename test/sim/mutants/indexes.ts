@@ -73,7 +73,7 @@ export const INDEX_MUTANTS: readonly Mutant[] = [
     'a build keeps the old rows',
     at('I1', 'server/indexes/feed', RANDOM),
     'await runtime.calls.drop(partition)',
-    ''
+    'undefined'
   ),
   mutant(
     'unapplied changes are not read',
@@ -198,20 +198,20 @@ export const INDEX_MUTANTS: readonly Mutant[] = [
   mutant(
     'a proven copy is suspected',
     at('I6', 'server/indexes/ledger', DEPLOYS),
-    'isSuspect: this.provenCode === undefined &&',
+    'isSuspect: this.proof === undefined &&',
     'isSuspect:'
   ),
   mutant(
     'a copy forgets that it is proven',
     at('I6', 'server/indexes/opened-index', DEPLOYS),
-    'ledger.prove(module.code)',
+    'this.#ledger!.prove(this.#code.proof())',
     ''
   ),
   mutant(
     'new code counts as proven',
     at('I6', 'server/indexes/opened-index', FAILURES),
-    'isSameCopy && module.code === ledger.provenCode',
-    'ledger.provenCode !== undefined'
+    'proof !== undefined && this.#code.matches(proof)',
+    'proof !== undefined'
   ),
   mutant(
     'any failure discards the copy',

@@ -140,6 +140,7 @@ describe('RFC 6750, §3', () => {
     '/increment/': '/increment/k',
     '/run/': '/run/k',
     '/query/': '/query/k',
+    '/index/': '/index/k',
     '/enqueue/': '/enqueue/k'
   }
   const POSTS = ['/batch', '/increment/', '/run/', '/query/', '/enqueue/']
