@@ -1,7 +1,7 @@
 /** Serves one request of a query: finds its floors and its index, and ends it when the caller gives up. */
 import { asBuffer, whenAborted } from '../../../membership/base/index.ts'
 import { routingKey } from '../../../ring/index.ts'
-import { type IndexQuery, type QueryOutcome } from '../../protocol/index-messages.ts'
+import type { IndexQuery, QueryOutcome } from '../../protocol/index-messages.ts'
 import type { IndexPrefix } from '../../protocol/indexes/prefix.ts'
 import { isInternalKey } from '../../protocol/records/internal-keys.ts'
 import { NOT_COVERED } from '../../protocol/scan-messages.ts'
