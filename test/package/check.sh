@@ -42,7 +42,8 @@ check_readme () {
   node extract-example.mjs "$clone/README.md" > readme-example.mjs
   for run in first second; do
     answer=$("$@" readme-example.mjs)
-    [ "$answer" = hello ] || { echo "the $run run of the README's example printed: $answer"; exit 1; }
+    [ "$answer" = "[ { key: 'users/ada', value: { name: 'Ada', age: 36 } } ]" ] ||
+      { echo "the $run run of the README's example printed: $answer"; exit 1; }
   done
 }
 
