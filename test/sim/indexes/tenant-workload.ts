@@ -19,7 +19,14 @@ const KEYS = 6
 const SHORT_DEADLINE_MS = 500
 /** How long a query may go on after its caller's deadline. */
 const OVERRUN_MS = 1000
-const OUTAGES = ['STORE_DEADLINE_EXCEEDED', 'PARTITION_UNAVAILABLE', 'STORE_OVERLOADED', 'TRANSACTION_CONFLICT']
+/** The scenario's logs are so short that a retried write can outlive them. */
+const OUTAGES = [
+  'OPERATION_EXPIRED',
+  'STORE_DEADLINE_EXCEEDED',
+  'PARTITION_UNAVAILABLE',
+  'STORE_OVERLOADED',
+  'TRANSACTION_CONFLICT'
+]
 
 interface Answer {
   readonly code: string
