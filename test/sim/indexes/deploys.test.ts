@@ -229,3 +229,19 @@ test('a reindex of a declared index fails no query, and leaves one copy', async 
     expect(readdirSync(join(indexes, `docs.${index.fingerprint}`))).toEqual([index.fingerprint])
   })
 })
+
+test('new code that cannot be opened is not ready, although it keeps its fingerprint', async () => {
+  const world = createTestWorld(1)
+  async function isReadyWith(open: () => IndexStore): Promise<boolean> {
+    const search = { prefix: '', fingerprint: 'same', open }
+    const node = await world.startNode('a', { replicas: 1, partitions: 2 }, { indexes: { search } })
+    await world.sleep(5000)
+    const { ok } = await node.readiness()
+    await node.close()
+    return ok
+  }
+  await world.run(async () => {
+    expect(await isReadyWith(() => ({ apply() {}, drop() {}, query() {} }))).toBe(true)
+    expect(await isReadyWith(() => expect.fail('broken'))).toBe(false)
+  })
+})

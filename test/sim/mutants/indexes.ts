@@ -209,7 +209,7 @@ export const INDEX_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'new code counts as proven',
-    at('I6', 'server/indexes/opened-index', FAILURES),
+    at('I6', 'server/indexes/opened-index', DEPLOYS),
     'proof !== undefined && this.#code.matches(proof)',
     'proof !== undefined'
   ),
