@@ -106,7 +106,7 @@ export class IndexRoutes {
     const declaration = await this.#keys.withFields(bodyStream, DECLARATION, async fields => checkDeclaration(fields))
     const fingerprint = fingerprintOf(name, declaration)
     const versions = await this.#visibleVersions(signal, admission)
-    // As in the client, whoever can query a ready version may declare it again.
+    // As in the client, any caller that can query a ready version may declare it again.
     if (!versions.some(version => version.fingerprint === fingerprint && version.state === 'ready')) {
       admission.requireAccess({ kind: 'httpDeclare', index: name, prefix: declaration.prefix })
       try {

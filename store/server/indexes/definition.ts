@@ -34,7 +34,7 @@ export interface IndexUpdate<Value = unknown> {
 export interface IndexQueryContext {
   /** If it is defined, answer only from the rows with this tag. Its partition has the rows of other tags too. */
   readonly tag: string | undefined
-  /** Aborted when the caller has given up. If the query goes on for another second, its process is restarted. */
+  /** Aborted when the caller cancels or times out. If the query runs for another second, its process is restarted. */
   readonly signal: AbortSignal
 }
 

@@ -2,7 +2,7 @@
  * Closes the files that an index's process has inherited from its node. LevelDB and LMDB do not set `O_CLOEXEC`, so on
  * Linux every child gets their descriptors, and would keep their deleted files on disk for as long as it runs.
  *
- * It must not close a file that the process has opened itself, such as the log of a profiler. Its owner would go on
+ * It must not close a file that the process has opened itself, such as the log of a profiler. Its owner would keep
  * writing to that descriptor, which by then could be a file of the index.
  */
 import { type BigIntStats, closeSync, readdirSync, readFileSync, readlinkSync, realpathSync, statSync } from 'node:fs'

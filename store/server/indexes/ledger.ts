@@ -10,6 +10,7 @@
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import type { DatabaseSync, SQLTagStore } from 'node:sqlite'
+import { systemCodeOf } from '../storage/base/engine-errors.ts'
 import type { Tally } from './calls.ts'
 import { createRoot } from './directory.ts'
 import type { Proof } from './module-code.ts'
@@ -30,20 +31,14 @@ const SCHEMA = `
   CREATE TABLE IF NOT EXISTS rejected (part INTEGER, key BLOB, PRIMARY KEY (part, key)) WITHOUT ROWID;
   CREATE TABLE IF NOT EXISTS accepted (part INTEGER, key BLOB, PRIMARY KEY (part, key)) WITHOUT ROWID`
 
-const SQLITE_CORRUPT = 11
-const SQLITE_NOTADB = 26
-
-const isCorruption = (error: unknown): boolean =>
-  [SQLITE_CORRUPT, SQLITE_NOTADB].includes((error as { errcode?: number }).errcode! & 0xff)
-
 const totalOf = (counts: ReadonlyMap<number, number>): number => counts.values().reduce((sum, one) => sum + one, 0)
 
 export class Ledger {
-  /** That of the copy which the ledger describes. Undefined if the ledger is new. */
+  /** The fingerprint of the copy that the ledger describes. Undefined if the ledger is new. */
   fingerprint: string | undefined
   /** The hash of the code whose verdicts it lists. */
   code: string | undefined
-  /** Of the code with which the copy has last been proven. */
+  /** Identifies the code with which the copy was last proven. */
   proof: Proof | undefined
   readonly #db: DatabaseSync
   readonly #sql: SQLTagStore
@@ -58,7 +53,7 @@ export class Ledger {
     try {
       return new Ledger(file)
     } catch (error) {
-      if (!isCorruption(error)) throw error
+      if (systemCodeOf(error as Error) !== 'CORRUPT') throw error
       for (const path of [file, `${file}-wal`, `${file}-shm`]) rmSync(path, { force: true })
       return new Ledger(file)
     }

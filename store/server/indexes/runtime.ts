@@ -28,7 +28,7 @@ export type ChildResult = { readonly id: number } & ({ readonly value: unknown }
 
 /** The process of a call that takes longer is killed. Opening has no limit, because it may load a large file. */
 const CALL_MS_MAX = 60_000
-/** The process is also killed if a query goes on for this long after its caller has given up (rule I11). */
+/** The process is also killed if a query keeps running for this long after it was cancelled (rule I11). */
 const ABANDONED_MS_MAX = 1000
 
 /** The child's descriptor of a pipe that closes when the node ends, however it does. */

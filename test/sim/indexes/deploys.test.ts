@@ -107,7 +107,7 @@ test('a key that apply throws on leaves the nodes ready after a power failure', 
   }
   const cluster = new IndexedWorld({ duringApply })
   await cluster.world.run(async () => {
-    // Nobody asks this node whether it is ready.
+    // No readiness probe runs before the crash.
     await cluster.start('a', { replicas: 1 })
     await cluster.world.sleep(2000)
     await (await cluster.world.connect()).put('docs/1', 'poison')

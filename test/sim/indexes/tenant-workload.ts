@@ -17,7 +17,7 @@ export const TENANT_BATCH_SIZE = 4
 const TENANTS = 6
 const KEYS = 6
 const SHORT_DEADLINE_MS = 500
-/** How long a query may go on after its caller's deadline. */
+/** How long a query may keep running after its caller's deadline. */
 const OVERRUN_MS = 1000
 /** The scenario's logs are so short that a retried write can outlive them. */
 const OUTAGES = [

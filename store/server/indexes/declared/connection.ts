@@ -5,23 +5,19 @@
  */
 import type { DatabaseSync, SQLInputValue, StatementSync } from 'node:sqlite'
 import type { Cell } from '../../../protocol/indexes/order.ts'
+import { systemCodeOf } from '../../storage/base/engine-errors.ts'
 
 export type Row = readonly Cell[]
 
 /** The texts of statements vary with the fields of queries. */
 const STATEMENTS_MAX = 32
 
-const SQLITE_CORRUPT = 11
-const SQLITE_NOTADB = 26
-
 /** The file of an index is of another format. */
 export class ForeignFile extends Error {}
 
 /** True if an error means that the file must be discarded. */
 export function isDamage(error: unknown): boolean {
-  // The upper bits extend the code.
-  const code = ((error as { errcode?: number } | undefined)?.errcode ?? 0) & 0xff
-  return error instanceof ForeignFile || code === SQLITE_CORRUPT || code === SQLITE_NOTADB
+  return error instanceof ForeignFile || (error instanceof Error && systemCodeOf(error) === 'CORRUPT')
 }
 
 export class Connection {

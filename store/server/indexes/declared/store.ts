@@ -130,7 +130,7 @@ export class DeclaredStore {
 
   /**
    * SQLite reuses its log only when all of it is in the file, and no snapshot from before then is left. Overlapping queries
-   * could prevent that for ever.
+   * could prevent that indefinitely.
    */
   *#boundLog(): Steps<void> {
     const [, pages, copied] = this.#connection.get<[number, number, number]>('PRAGMA wal_checkpoint(NOOP)')!
