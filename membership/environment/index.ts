@@ -48,6 +48,7 @@ export {
 } from './system.ts'
 export { latenessBeyondResolution } from './timer-resolution.ts'
 export { TimerSet } from './timer-set.ts'
+export { TurnEndTask } from './turn-end.ts'
 export { unlessAborted } from './unless-aborted.ts'
 export { LinkProgress } from './link-progress.ts'
 export { LogThrottle } from './log-throttle.ts'

@@ -1,21 +1,18 @@
-/**
- * Flushes connections once per event loop turn, after all other ready work, so that the messages of a turn share one
- * frame.
- */
+/** Flushes connections at the end of the turn, so that the messages of a turn share one frame. */
 import { onNextTurn } from '../../environment/system.ts'
+import { TurnEndTask } from '../../environment/turn-end.ts'
 import type { Connection } from './connection.ts'
 
 export class FlushSchedule {
   #scheduled: Connection[] = []
+  /** Sockets belong to the real event loop, whatever the transport's clock. */
+  readonly #task = new TurnEndTask({ afterTurn: onNextTurn }, 'sockets', () => this.flush())
 
   add(connection: Connection): void {
     if (connection.isFlushScheduled) return
     connection.isFlushScheduled = true
     this.#scheduled.push(connection)
-    if (this.#scheduled.length === 1)
-      onNextTurn(() => {
-        this.flush()
-      })
+    this.#task.schedule()
   }
 
   flush(): void {

@@ -19,11 +19,11 @@ import {
   type Address,
   CHANNELS,
   type Environment,
-  inMicrotask,
   IoTimer,
   type LinkEvent,
   type LinkProgress,
-  RENEWAL_STREAM
+  RENEWAL_STREAM,
+  TurnEndTask
 } from '../../../../membership/environment/index.ts'
 import type { PrepareProgress } from '../../partitions/prepare-progress.ts'
 import { stepsBytes } from '../../../protocol/client-messages.ts'
@@ -77,6 +77,7 @@ export class CallExchange {
   readonly #open = new Map<number, OpenCall>()
   /** The blocks of this turn. Invariant: a flush is scheduled while there is one. */
   readonly #blocks = new Map<Address, CallBlockWriter>()
+  readonly #flushTask: TurnEndTask
   /** By caller and number, the attempts of the calls that this node is serving. */
   readonly #serving = new Map<Address, Map<number, string>>()
   #members: ReadonlySet<Address> = new Set()
@@ -88,6 +89,7 @@ export class CallExchange {
 
   constructor(components: CallExchangeComponents) {
     this.#components = components
+    this.#flushTask = new TurnEndTask(components.environment.clock, 'messages', () => this.#flush())
     this.#timer = new IoTimer(components.environment.clock, now => this.#review(now))
   }
 
@@ -227,7 +229,7 @@ export class CallExchange {
   #blockFor(to: Address): CallBlockWriter {
     const open = this.#blocks.get(to)
     if (open?.isFull === false) return open
-    if (this.#blocks.size === 0) inMicrotask(() => this.#flush())
+    this.#flushTask.schedule()
     const block = new CallBlockWriter()
     this.#blocks.set(to, block)
     if (open !== undefined) this.#send(to, open)

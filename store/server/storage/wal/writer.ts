@@ -8,6 +8,7 @@
  *
  * Owns: the commit in progress.
  */
+import { type Clock, TurnEndTask } from '../../../../membership/environment/index.ts'
 import type { BodyBytes } from '../../log/body-bytes.ts'
 import type { BlockTotals } from '../../log/entry-block.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
@@ -18,13 +19,7 @@ import type { DiskTimes } from '../../../protocol/cluster/status-parts.ts'
 export interface StoreWriterComponents {
   readonly journal: Pick<Journal, 'add' | 'addBlock' | 'commit' | 'unwrittenBytes'>
   readonly bodies: BodyBytes
-  /** The current time in milliseconds, for measuring write latency. */
-  readonly now: () => number
-  /**
-   * Delays a commit until the end of the event loop turn, so that more writes can join it. By default a commit starts
-   * immediately.
-   */
-  readonly afterTurn?: ((begin: () => void) => void) | undefined
+  readonly clock: Pick<Clock, 'now' | 'afterTurn'>
   /** Called before a commit is encoded, so that its CPU time can be measured. */
   readonly working?: () => void
   /** Called before each commit, to add records that must share a frame with the writes already persisted. */
@@ -37,6 +32,7 @@ export interface StoreWriterComponents {
 
 export class StoreWriter {
   readonly #components: StoreWriterComponents
+  readonly #task: TurnEndTask
   #callbacks: (() => void)[] = []
   /** True if any pending write must be synced. */
   #mustSync = false
@@ -51,6 +47,7 @@ export class StoreWriter {
 
   constructor(components: StoreWriterComponents) {
     this.#components = components
+    this.#task = new TurnEndTask(components.clock, 'log', this.#begin)
   }
 
   /**
@@ -103,12 +100,11 @@ export class StoreWriter {
     return { synced: synced.totals(), unsynced: unsynced.totals() }
   }
 
-  /** Commits the pending writes, after the commit in progress if there is one. */
+  /** Commits the pending writes at the end of the turn, or after the commit in progress if there is one. */
   flush(): void {
     if (this.#busy || this.#stopped || !this.#isDue) return
     this.#busy = true
-    if (this.#components.afterTurn === undefined) this.#begin()
-    else this.#components.afterTurn(this.#begin)
+    this.#task.schedule()
   }
 
   readonly #begin = (): void => {
@@ -120,7 +116,7 @@ export class StoreWriter {
   }
 
   async #run(): Promise<void> {
-    const { journal, collect, now } = this.#components
+    const { journal, collect, clock } = this.#components
     this.#components.working?.()
     collect()
     const sync = this.#mustSync
@@ -128,13 +124,13 @@ export class StoreWriter {
     this.#callbacks = []
     this.#mustSync = this.#isDue = false
     try {
-      const begunAtMs = now()
+      const begunAtMs = clock.now()
       const written = journal.commit(sync)
       if (written !== undefined) {
         this.#writingSince = begunAtMs
         await written
         this.#writingSince = Infinity
-        const tookMs = now() - begunAtMs
+        const tookMs = clock.now() - begunAtMs
         this.#times[sync ? 'synced' : 'unsynced'].add(tookMs)
         this.#components.committed?.(tookMs)
       }

@@ -156,7 +156,7 @@ class Scenario {
     this.#writer = new StoreWriter({
       journal: engine.journal,
       bodies: new BodyBytes(),
-      now: () => clock.now(),
+      clock,
       collect: () => {
         engine.journal.put(COMMIT_KEY, { commit: this.#history.length - 1 })
       },

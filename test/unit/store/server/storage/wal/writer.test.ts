@@ -28,9 +28,13 @@ interface Batch {
 }
 
 /** A writer whose disk calls complete when the test releases them. `pages` are added to the next batch. */
-async function writing(
-  afterTurn?: (begin: () => void) => void
-): Promise<{ writer: StoreWriter; journal: Journal; batches: Batch[]; pages: string[]; failures: unknown[] }> {
+async function writing(): Promise<{
+  writer: StoreWriter
+  journal: Journal
+  batches: Batch[]
+  pages: string[]
+  failures: unknown[]
+}> {
   const batches: Batch[] = []
   const pages: string[] = []
   const failures: unknown[] = []
@@ -81,7 +85,7 @@ async function writing(
     failures.push(error)
   }
   return {
-    writer: new StoreWriter({ journal, bodies: new BodyBytes(), now: () => now, afterTurn, collect, failed }),
+    writer: new StoreWriter({ journal, bodies: new BodyBytes(), clock: { now: () => now }, collect, failed }),
     journal,
     batches,
     pages,
@@ -106,6 +110,7 @@ describe('StoreWriter', () => {
         done.push(name)
       })
     writer.flush()
+    await turn()
     for (const name of 'cd')
       writer.persist(0, item(name), () => {
         done.push(name)
@@ -126,22 +131,19 @@ describe('StoreWriter', () => {
   })
 
   test('batches the writes of one turn, and does not start the batch after a stop', async () => {
-    const waiting: (() => void)[] = []
-    const { writer, batches } = await writing(begin => {
-      waiting.push(begin)
-    })
+    const { writer, batches } = await writing()
     const write = (name: string): void => {
       writer.persist(0, item(name), () => {})
       writer.flush()
     }
     for (const name of 'ab') write(name)
-    expect([batches.length, waiting.length]).toEqual([0, 1])
-    waiting[0]!()
-    write('c')
+    expect(batches).toEqual([])
+    await turn()
     batches[0]!.end()
     await turn()
+    write('c')
     await writer.stop()
-    waiting[1]!()
+    await turn()
     expect(batches.map(({ keys }) => keys.length)).toEqual([2])
   })
 
@@ -149,6 +151,7 @@ describe('StoreWriter', () => {
     const { writer, batches, pages } = await writing()
     writer.persist(0, item('a'), () => {})
     writer.flush()
+    await turn()
     writer.persist(0, item('b'), () => {})
     pages.push('page')
     // The previous commit starts the next commit itself, before anything can call flush.
@@ -228,6 +231,7 @@ describe('StoreWriter', () => {
       done.push('a')
     })
     writer.flush()
+    await turn()
     writer.persist(0, item('b'), () => {
       done.push('b')
     })
