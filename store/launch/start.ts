@@ -50,7 +50,7 @@ import { selfTestStorage } from '../server/storage/directory/self-test.ts'
 import { lockIfUsed } from '../server/storage/directory/storage-lock.ts'
 import { lockStore } from '../server/storage/directory/store-lock.ts'
 import { watchLogWrites } from '../server/storage/base/thread-pool.ts'
-import type { PoolRequest } from '../server/storage/base/pool-monitor.ts'
+import type { PoolCall } from '../server/storage/base/pool-monitor.ts'
 
 export type { CoterieNode } from './system-node.ts'
 export { DirectoryLock } from '../server/storage/locks/directory-lock.ts'
@@ -207,7 +207,7 @@ function awaitRestoreVariable(): boolean {
   return parseBoolean(text) ?? optionChecks.fail(`COTERIE_AWAIT_RESTORE must be true or false, not '${text}'`)
 }
 
-function systemStorageHooks(usesLevel: boolean, hasTransportPlugin: boolean, logWrite: PoolRequest): StorageHooks {
+function systemStorageHooks(usesLevel: boolean, hasTransportPlugin: boolean, logWrite: PoolCall): StorageHooks {
   return {
     bootId: readBootId(),
     saveDisplacedKeys,

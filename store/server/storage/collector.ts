@@ -37,7 +37,13 @@ import {
 import type { LogEntryId } from './database/log-index.ts'
 import { changesIn } from './wal/logged-entries.ts'
 import { planCollection, segmentBytesFor, type CollectionContext } from './segments/retention.ts'
-import { type SegmentAppender, segmentName, type SegmentStore, VALUE_SEGMENTS } from './segments/segment-store.ts'
+import {
+  appendTo,
+  type SegmentAppender,
+  segmentName,
+  type SegmentStore,
+  VALUE_SEGMENTS
+} from './segments/segment-store.ts'
 import { weightOf } from './segments/segment-table.ts'
 import type { StoreIndex, DatabaseUpdate } from './database/store-index.ts'
 import { readSegment } from './wal/wal.ts'
@@ -234,7 +240,7 @@ export class Collector {
         })
       )
     })
-    await output.appender.write(start, frame.finish({ salt, segment, offset: start }, start, false), true)
+    await appendTo(output.appender, start, frame.finish({ salt, segment, offset: start }, start, false), true)
     output.size += frame.length
     const weight = live.reduce((sum, { key, pointer }) => sum + weightOf(userKeyLength(key), pointer.length), 0)
     index.segments.appended(clock.now(), segment, output.size, frame.length - weight)

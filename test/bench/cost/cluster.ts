@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import type { Environment } from '../../../membership/environment/index.ts'
 import type { Client, DiskGauge, NodeOptions, StoreNode } from '../../../store/index.ts'
-import type { PoolRequest } from '../../../store/server/storage/base/pool-monitor.ts'
+import type { PoolCall, PoolRequest } from '../../../store/server/storage/base/pool-monitor.ts'
 import type { Build } from './build.ts'
 import { lockstepStorage } from './lockstep-storage.ts'
 import type { Lockstep } from './lockstep.ts'
@@ -29,6 +29,17 @@ export interface Site {
   readonly partitions: number
   /** Belongs to this cluster alone. */
   readonly directory: string
+}
+
+/** Counts the log's writes, and makes them requests of the lockstep. Up to release 0.8.0, they are promises. */
+function inLockstep(watched: PoolCall, { lockstep, tally }: Site): PoolCall {
+  return (start, done) => {
+    tally.logWrites++
+    if (done === undefined) return lockstep.request(() => (watched as unknown as PoolRequest)(start as never))
+    const run = (): Promise<Parameters<typeof done>> =>
+      new Promise(resolve => watched(start, (...outcome) => resolve(outcome)))
+    return lockstep.request(run).then(outcome => done(...outcome))
+  }
 }
 
 export class Cluster {
@@ -84,11 +95,7 @@ export class Cluster {
     const port = FIRST_PORT + this.#nodes.length
     const name = `node-${port}`
     const system = this.#system(name)
-    const watched = build.threadPool.watchLogWrites(system.log)
-    const logWrite: PoolRequest = start => {
-      tally.logWrites++
-      return lockstep.request(() => watched(start))
-    }
+    const logWrite = inLockstep(build.threadPool.watchLogWrites(system.log), this.#site)
     const node = new build.store.StoreNode(
       {
         environment: {

@@ -8,8 +8,9 @@ import { REPLICATION_DEFAULTS } from '../../../store/server/node/setup/options.t
 import { levelStorage } from '../../../store/server/storage/leveldb/level-storage.ts'
 import { openStore } from '../../../store/server/storage/directory/open.ts'
 import { SegmentFiles } from '../../../store/server/storage/leveldb/segment-files.ts'
-import type { SegmentAppender } from '../../../store/server/storage/segments/segment-store.ts'
+import { appendTo, type SegmentAppender } from '../../../store/server/storage/segments/segment-store.ts'
 import { CLUSTER_NAME } from '../harness/layout-2-contents.ts'
+import { completeWith } from '../../../store/server/storage/base/completions.ts'
 
 const directory = process.argv[2]!
 let stepsLeft = Number(process.argv[3])
@@ -23,7 +24,7 @@ class CountedFiles extends SegmentFiles {
     const appender = await super.append(segment, size)
     step()
     return {
-      write: (offset, bytes, sync) => appender.write(offset, bytes, sync).then(step),
+      write: (offset, bytes, sync, done) => completeWith(appendTo(appender, offset, bytes, sync).then(step), done),
       sync: () => appender.sync(),
       close: () => appender.close()
     }

@@ -86,16 +86,16 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     name: 'storage: the writer continues after a failed write',
     rule: 'S8',
     file: 'store/server/storage/wal/writer.ts',
-    find: '      this.#stopped = true\nthis.#components.failed(error)\nreturn\n',
-    replace: '\n',
+    find: 'if (error !== null) return this.#fail(error)',
+    replace: '',
     test: 'test/unit/store/server/storage/wal/writer.test.ts'
   },
   {
     name: 'storage: commits are not synced',
     rule: 'S8',
     file: 'store/server/storage/wal/writer.ts',
-    find: 'journal.commit(sync)',
-    replace: 'journal.commit(false)',
+    find: 'journal.startCommit(sync,',
+    replace: 'journal.startCommit(false,',
     test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
@@ -150,15 +150,15 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     name: 'storage: a segment ends without a sync',
     rule: 'S8',
     file: 'store/server/storage/wal/wal.ts',
-    find: '[sync || isLast, this.hasUnsynced]',
-    replace: '[sync, this.hasUnsynced]',
+    find: 'this.#write(builder, true, next, done)',
+    replace: 'this.#write(builder, sync, next, done)',
     test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
     name: 'storage: a synced frame does not cover the frames before it',
     rule: 'S8',
     file: 'store/server/storage/wal/wal.ts',
-    find: 'if (isSynced && hadUnsynced) await this.#sync(true)',
+    find: 'if (syncsAll) await this.#sync(true)',
     replace: '',
     test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },

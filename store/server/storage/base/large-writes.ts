@@ -26,6 +26,11 @@ export interface WriteProgress {
   readonly written: (bytes: number) => void
 }
 
+export interface LargeWrite extends WriteProgress {
+  /** Call it when the write has completed or failed. */
+  readonly end: () => void
+}
+
 export class LargeWrites {
   readonly #clock: Pick<Clock, 'now'>
   #bytesPerMs: number = BYTES_PER_MS.first
@@ -45,11 +50,18 @@ export class LargeWrites {
   }
 
   /** Runs a write of any size. */
-  run(bytes: number, write: (progress?: WriteProgress) => Promise<void>): Promise<void> {
-    return bytes < LARGE_BYTES ? write() : this.#runLarge(bytes, write)
+  async run(bytes: number, write: (progress?: WriteProgress) => Promise<void>): Promise<void> {
+    const large = this.begin(bytes)
+    try {
+      await write(large)
+    } finally {
+      large?.end()
+    }
   }
 
-  async #runLarge(bytes: number, write: (progress: WriteProgress) => Promise<void>): Promise<void> {
+  /** Notes the start of a write of any size. Returns undefined if it is small. */
+  begin(bytes: number): LargeWrite | undefined {
+    if (bytes < LARGE_BYTES) return undefined
     if (this.#bytesLeft === 0) this.#period = { since: (this.#progressAt = this.#clock.now()), bytes: 0 }
     this.#bytesLeft += bytes
     let left = bytes
@@ -57,11 +69,10 @@ export class LargeWrites {
       left -= partBytes
       this.#advance(partBytes)
     }
-    try {
-      await write({ partBytes: Math.max(LARGE_BYTES, Math.min(PART.bytesMax, this.#bytesPerMs * PART.ms)), written })
-    } finally {
+    const end = (): void => {
       if (left > 0) written(left)
     }
+    return { partBytes: Math.max(LARGE_BYTES, Math.min(PART.bytesMax, this.#bytesPerMs * PART.ms)), written, end }
   }
 
   #advance(bytes: number): void {

@@ -13,6 +13,7 @@
  * Owns: one timer, which runs only while the log is being written.
  */
 import type { Clock } from '../../../../membership/environment/index.ts'
+import { asError, type Completion } from './completions.ts'
 
 const TICK_MS = 20
 /** A write is slow once it has been in flight for a whole tick. */
@@ -35,6 +36,9 @@ export interface PoolComponents {
 /** Starts one request to the pool, and returns its promise. */
 export type PoolRequest = <Result>(start: () => Promise<Result>) => Promise<Result>
 
+/** Like `PoolRequest`, with callbacks. `done` also gets an error that `start` throws. */
+export type PoolCall = <Result>(start: (ended: Completion<Result>) => void, done: Completion<Result>) => void
+
 /** All times are tick numbers. */
 interface Write {
   readonly report: () => void
@@ -56,30 +60,54 @@ export class PoolMonitor {
   }
 
   /** Runs a request of a node, so that it is not mistaken for the application's work. */
-  readonly own: PoolRequest = start => this.#run(start, this.#release)
+  readonly own: PoolRequest = start => {
+    this.#reserve()
+    try {
+      const request = start()
+      request.then(this.#release, this.#release)
+      return request
+    } catch (error) {
+      this.#release()
+      throw error
+    }
+  }
+
+  /** Like `own`, with callbacks. */
+  readonly ownCall: PoolCall = (start, done) => {
+    const ended: typeof done = (error, result) => {
+      this.#release()
+      done(error, result)
+    }
+    this.#reserve()
+    try {
+      start(ended)
+    } catch (error) {
+      ended(asError(error))
+    }
+  }
 
   /**
-   * Returns a function like `own` for the writes of one log. `delayed` is called once, when the pool has delayed one.
+   * Returns a function like `ownCall` for the writes of one log. `delayed` is called once, when the pool has delayed one.
    */
-  watch(delayed: () => void): PoolRequest {
+  watch(delayed: () => void): PoolCall {
     let hasReported = false
     let wasSlow = true
     const report = (): void => {
       if (!hasReported) delayed()
       hasReported = true
     }
-    return start => {
-      if (hasReported) return this.own(start)
+    return (start, done) => {
+      if (hasReported) return this.ownCall(start, done)
       const write: Write = { report, startedAt: this.#ticks }
       this.#writes.add(write)
       this.#keepTicking()
       // A probe ahead of the write measures its wait exactly, but is too costly for every write.
       if (wasSlow) this.#probe(write)
-      return this.#run(start, () => {
-        this.#release()
+      this.ownCall(start, (error, result) => {
         write.endedAt = this.#ticks
         wasSlow = write.endedAt - write.startedAt >= SLOW_TICKS
         this.#judge(write)
+        done(error, result)
       })
     }
   }
@@ -89,17 +117,10 @@ export class PoolMonitor {
     return Math.floor(this.#components.threads / 2) - Atomics.load(this.#components.ownRequests, 0)
   }
 
-  #run<Result>(start: () => Promise<Result>, ended: () => void): Promise<Result> {
+  /** Counts an own request. If it takes the last room, this is the last chance to probe. */
+  #reserve(): void {
     if (this.#room === 0) for (const write of this.#writes) this.#probe(write)
     Atomics.add(this.#components.ownRequests, 0, 1)
-    try {
-      const request = start()
-      request.then(ended, ended)
-      return request
-    } catch (error) {
-      ended()
-      throw error
-    }
   }
 
   readonly #release = (): void => {

@@ -6,7 +6,7 @@
 import { randomFill } from 'node:crypto'
 import { getEnvironmentData, setEnvironmentData } from 'node:worker_threads'
 import { createRealClock, type Log } from '../../../../membership/environment/index.ts'
-import { PoolMonitor, type PoolRequest } from './pool-monitor.ts'
+import { PoolMonitor, type PoolCall } from './pool-monitor.ts'
 
 const OWN_REQUESTS = 'coterie.poolRequests'
 const DEFAULT_THREADS = 4
@@ -39,4 +39,4 @@ function createMonitor(): PoolMonitor {
 export const threadPool: PoolMonitor = /* @__PURE__ */ createMonitor()
 
 /** Returns the function with which one node writes its log. It warns once if the pool delays a write. */
-export const watchLogWrites = (log: Log): PoolRequest => threadPool.watch(() => log.warn({}, WARNING))
+export const watchLogWrites = (log: Log): PoolCall => threadPool.watch(() => log.warn({}, WARNING))

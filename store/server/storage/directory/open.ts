@@ -15,7 +15,7 @@
  */
 import { RELEASE_VERSION } from '../../../../membership/base/index.ts'
 import { type Database, type Environment, readRecord } from '../../../../membership/environment/index.ts'
-import type { PoolRequest } from '../base/pool-monitor.ts'
+import type { PoolCall } from '../base/pool-monitor.ts'
 import { StoreError } from '../../../base/errors.ts'
 import { describeLevels, type LevelRange, LEVELS } from '../../../protocol/cluster/levels.ts'
 import type { Durability } from '../../replication/protocol/effects.ts'
@@ -56,7 +56,7 @@ export interface SegmentFilesAccess {
   /** False for a storage plugin, which uses files only if an earlier run with the default storage created them. */
   readonly isPreferred: boolean
   /** Watches the writes of the log if it is stored in the database instead. */
-  readonly logWrite?: PoolRequest
+  readonly logWrite?: PoolCall
 }
 
 export interface OpenComponents extends Pick<Environment, 'clock' | 'random' | 'log'> {

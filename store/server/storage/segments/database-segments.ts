@@ -15,11 +15,12 @@
 import { type Clock, type Database, readRecord } from '../../../../membership/environment/index.ts'
 import { read48, write48 } from '../../log/big-endian.ts'
 import { type DatabaseChange, deleteRange, type KeyBounds, writeBatch, writeError } from '../base/batches.ts'
+import { completeWith } from '../base/completions.ts'
 import { retryTransient } from '../base/disk-errors.ts'
 import { BINARY, chunkKey, endOfChunk, ranges, segmentOf } from '../base/layout.ts'
 import type { WriteProgress } from '../base/large-writes.ts'
 import type { SegmentAppender, SegmentStore } from './segment-store.ts'
-import type { PoolRequest } from '../base/pool-monitor.ts'
+import type { PoolCall } from '../base/pool-monitor.ts'
 
 const CHUNK_BYTES_MAX = 256 * 1024
 
@@ -29,7 +30,7 @@ export interface DatabaseSegmentsComponents {
   /** Makes earlier batches durable, for databases in which a synced batch does not (see power-loss.ts). */
   readonly syncEarlier?: (() => Promise<void>) | undefined
   /** Runs each write, which the database may pass to the thread pool. */
-  readonly logWrite?: PoolRequest | undefined
+  readonly logWrite?: PoolCall | undefined
 }
 
 const MARKER_BYTES = 6
@@ -75,7 +76,7 @@ export class DatabaseSegments implements SegmentStore {
   }
 
   async append(segment: number, size: number): Promise<SegmentAppender> {
-    const { database, clock, syncEarlier, logWrite = start => start() } = this.#components
+    const { database, clock, syncEarlier, logWrite = (start, done) => start(done) } = this.#components
     const markerKey = chunkKey(segment, 0)
     let marker = await retryTransient(clock, () => readRecord(database, markerKey))
     const syncAll = async (): Promise<void> => {
@@ -88,7 +89,7 @@ export class DatabaseSegments implements SegmentStore {
     await deleteRange(database, clock, chunksAfter(segment, size))
     await syncAll()
     return {
-      write: (offset, bytes, sync, progress) => {
+      write: (offset, bytes, sync, done, progress) => {
         const chunks: DatabaseChange[] = []
         for (let at = 0; at < bytes.length; at += CHUNK_BYTES_MAX) {
           // Copy, because the caller reuses its buffer and an in-memory engine keeps a reference.
@@ -96,7 +97,9 @@ export class DatabaseSegments implements SegmentStore {
           chunks.push([chunkKey(segment, offset + at + chunk.length), chunk])
         }
         const write = (part: DatabaseChange[]): Promise<void> => writeBatch(database, clock, part, sync)
-        return logWrite(() => (progress === undefined ? write(chunks) : writeInParts(chunks, progress, write)))
+        const writeAll = (): Promise<void> =>
+          progress === undefined ? write(chunks) : writeInParts(chunks, progress, write)
+        logWrite(ended => completeWith(writeAll(), ended), done)
       },
       sync: syncAll,
       close: () => Promise.resolve()

@@ -7,19 +7,24 @@
  *
  * Pure.
  */
+import { type Completion, completionOf } from '../base/completions.ts'
 import type { WriteProgress } from '../base/large-writes.ts'
 
 export interface SegmentAppender {
   /**
-   * Appends at `offset`, which must be the end of the segment. With `sync`, the new bytes are durable on return, but
-   * earlier bytes may not be.
+   * Appends at `offset`, which must be the end of the segment. With `sync`, the new bytes are durable when it
+   * completes, but earlier bytes may not be.
    * @param progress given for a large write. An appender may ignore it.
    */
-  write(offset: number, bytes: Uint8Array, sync: boolean, progress?: WriteProgress): Promise<void>
+  write(offset: number, bytes: Uint8Array, sync: boolean, done: Completion, progress?: WriteProgress): void
   /** Makes every completed write durable. */
   sync(): Promise<void>
   close(): Promise<void>
 }
+
+/** `SegmentAppender.write` as a promise. */
+export const appendTo = (appender: SegmentAppender, offset: number, bytes: Uint8Array, sync: boolean): Promise<void> =>
+  completionOf(done => appender.write(offset, bytes, sync, done))
 
 export interface SegmentStore {
   /**

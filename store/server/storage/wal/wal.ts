@@ -16,6 +16,7 @@
  */
 import type { Clock } from '../../../../membership/environment/index.ts'
 import { damaged } from '../base/checksum.ts'
+import { asError, type Completion, completeWith } from '../base/completions.ts'
 import { retryTransient } from '../base/disk-errors.ts'
 import type { LargeWrites } from '../base/large-writes.ts'
 import { type FrameBuilder, frameAt, isLastFrame, syncedBefore, wasSynced } from './frames.ts'
@@ -138,28 +139,55 @@ export class Wal {
    * @param sync whether to make this frame and all earlier frames durable
    * @param isLast ends the segment, which implies `sync`
    */
-  async append(builder: FrameBuilder, sync: boolean, isLast: boolean): Promise<void> {
-    const { segments, clock, largeWrites, salt, written } = this.#components
-    const [position, appender] = [this.#end, this.#appender]
-    const next = isLast ? await retryTransient(clock, () => segments.append(position.segment + 1, 0)) : undefined
+  append(builder: FrameBuilder, sync: boolean, isLast: boolean, done: Completion): void {
+    if (!isLast) return this.#write(builder, sync, undefined, done)
+    const { segments, clock } = this.#components
+    retryTransient(clock, () => segments.append(this.#end.segment + 1, 0))
+      .then(next => this.#write(builder, true, next, done))
+      .catch((error: unknown) => done(asError(error)))
+  }
+
+  /** @param next the appender of the next segment, if the frame ends this one */
+  #write(builder: FrameBuilder, sync: boolean, next: SegmentAppender | undefined, done: Completion): void {
+    const { largeWrites, salt, written } = this.#components
+    const position = this.#end
+    const isLast = next !== undefined
     const frame = builder.finish({ salt, segment: position.segment, offset: position.offset }, this.#synced, isLast)
-    const [isSynced, hadUnsynced] = [sync || isLast, this.hasUnsynced]
+    const syncsAll = sync && this.hasUnsynced
+    const publish: Completion = error => {
+      if (error !== null) return done(error)
+      this.#end = positionAfter(position, frame.length, isLast)
+      if (sync) this.#synced = this.#end.offset
+      this.#appender = next ?? this.#appender
+      try {
+        written(frame, position, builder.appliedEntries)
+      } catch (error) {
+        return done(asError(error))
+      }
+      done(null)
+    }
+    const large = largeWrites.begin(frame.length)
+    const onWritten: Completion = error => {
+      large?.end()
+      if (syncsAll || isLast) completeWith(this.#afterWrite(error, syncsAll, next), publish)
+      else publish(error)
+    }
+    this.#appender.write(position.offset, frame, sync && !syncsAll, onWritten, large)
+  }
+
+  /**
+   * Syncs the earlier frames, and closes a finished segment. Both precede the frame's publication. Waiting afterwards
+   * would let the collector act on the frame before the caller has told the engine which entries are applied.
+   */
+  async #afterWrite(failure: Error | null, syncsAll: boolean, next: SegmentAppender | undefined): Promise<void> {
     try {
-      await largeWrites.run(frame.length, progress =>
-        appender.write(position.offset, frame, isSynced && !hadUnsynced, progress)
-      )
-      if (isSynced && hadUnsynced) await this.#sync(true)
-      // Close before publishing the frame. Awaiting afterwards would let the collector act on the frame before the
-      // caller has told the engine which entries are applied.
-      if (isLast) await appender.close()
+      if (failure !== null) throw failure
+      if (syncsAll) await this.#sync(true)
+      if (next !== undefined) await this.#appender.close()
     } catch (error) {
       await next?.close()
       throw error
     }
-    this.#end = positionAfter(position, frame.length, isLast)
-    if (isSynced) this.#synced = this.#end.offset
-    this.#appender = next ?? appender
-    written(frame, position, builder.appliedEntries)
   }
 
   /** Makes every written frame durable. It may be called during an `append`. */

@@ -13,11 +13,12 @@ import type { BodyBytes } from '../../log/body-bytes.ts'
 import type { BlockTotals } from '../../log/entry-block.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
 import { Histogram } from '../../../base/histogram.ts'
+import { asError, type Completion } from '../base/completions.ts'
 import type { Journal } from './journal.ts'
 import type { DiskTimes } from '../../../protocol/cluster/status-parts.ts'
 
 export interface StoreWriterComponents {
-  readonly journal: Pick<Journal, 'add' | 'addBlock' | 'commit' | 'unwrittenBytes'>
+  readonly journal: Pick<Journal, 'add' | 'addBlock' | 'needsCommit' | 'startCommit' | 'unwrittenBytes'>
   readonly bodies: BodyBytes
   readonly clock: Pick<Clock, 'now' | 'afterTurn'>
   /** Called before a commit is encoded, so that its CPU time can be measured. */
@@ -30,6 +31,12 @@ export interface StoreWriterComponents {
   readonly failed: (error: unknown) => void
 }
 
+interface Commit {
+  readonly begunAtMs: number
+  readonly sync: boolean
+  readonly callbacks: readonly (() => void)[]
+}
+
 export class StoreWriter {
   readonly #components: StoreWriterComponents
   readonly #task: TurnEndTask
@@ -38,10 +45,10 @@ export class StoreWriter {
   #mustSync = false
   /** False while all pending writes may wait for `hurry`. */
   #isDue = false
-  #writing: Promise<void> | undefined
-  /** True from `flush` until its frame is written. */
-  #busy = false
-  #writingSince = Infinity
+  /** The commit in flight. */
+  #commit: Commit | undefined
+  /** Set if `stop` waits for that commit. */
+  #idle: PromiseWithResolvers<void> | undefined
   #stopped = false
   readonly #times = { synced: new Histogram(), unsynced: new Histogram() }
 
@@ -87,7 +94,7 @@ export class StoreWriter {
 
   /** When the commit in flight began, or Infinity. */
   get writingSince(): number {
-    return this.#writingSince
+    return this.#commit?.begunAtMs ?? Infinity
   }
 
   /** Number of callbacks that wait for the next commit. */
@@ -102,50 +109,53 @@ export class StoreWriter {
 
   /** Commits the pending writes at the end of the turn, or after the commit in progress if there is one. */
   flush(): void {
-    if (this.#busy || this.#stopped || !this.#isDue) return
-    this.#busy = true
-    this.#task.schedule()
+    if (this.#isDue && this.#commit === undefined) this.#task.schedule()
   }
 
   readonly #begin = (): void => {
-    if (!this.#stopped)
-      this.#writing = this.#run().finally(() => {
-        this.#busy = false
-        this.flush()
-      })
-  }
-
-  async #run(): Promise<void> {
-    const { journal, collect, clock } = this.#components
-    this.#components.working?.()
+    if (this.#stopped) return
+    const { journal, working, collect, clock } = this.#components
+    working?.()
     collect()
     const sync = this.#mustSync
     const callbacks = this.#callbacks
     this.#callbacks = []
     this.#mustSync = this.#isDue = false
+    if (!journal.needsCommit(sync)) return this.#acknowledge(callbacks)
+    this.#commit = { begunAtMs: clock.now(), sync, callbacks }
     try {
-      const begunAtMs = clock.now()
-      const written = journal.commit(sync)
-      if (written !== undefined) {
-        this.#writingSince = begunAtMs
-        await written
-        this.#writingSince = Infinity
-        const tookMs = clock.now() - begunAtMs
-        this.#times[sync ? 'synced' : 'unsynced'].add(tookMs)
-        this.#components.committed?.(tookMs)
-      }
+      journal.startCommit(sync, this.#end)
     } catch (error) {
-      if (this.#stopped) return
-      this.#stopped = true
-      this.#components.failed(error)
-      return
+      this.#end(asError(error))
     }
+  }
+
+  readonly #end: Completion = error => {
+    const { clock, committed } = this.#components
+    const { begunAtMs, sync, callbacks } = this.#commit!
+    this.#commit = undefined
+    this.#idle?.resolve()
+    if (this.#stopped) return
+    if (error !== null) return this.#fail(error)
+    const tookMs = clock.now() - begunAtMs
+    this.#times[sync ? 'synced' : 'unsynced'].add(tookMs)
+    committed?.(tookMs)
+    this.#acknowledge(callbacks)
+  }
+
+  #acknowledge(callbacks: Commit['callbacks']): void {
     for (const callback of callbacks) if (!this.#stopped) callback()
+    this.flush()
+  }
+
+  #fail(error: Error): void {
+    this.#stopped = true
+    this.#components.failed(error)
   }
 
   /** Stops committing and suppresses all callbacks. Resolves when the commit in progress has finished. */
   async stop(): Promise<void> {
     this.#stopped = true
-    await this.#writing
+    if (this.#commit !== undefined) await (this.#idle ??= Promise.withResolvers()).promise
   }
 }

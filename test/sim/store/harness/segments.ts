@@ -11,7 +11,12 @@ import type { Clock, Database } from '../../../../membership/environment/environ
 import type { SeededRandom } from '../../../../membership/environment/seeded-random.ts'
 import { chunkKey } from '../../../../store/server/storage/base/layout.ts'
 import { DatabaseSegments } from '../../../../store/server/storage/segments/database-segments.ts'
-import { isLogSegment, type SegmentAppender } from '../../../../store/server/storage/segments/segment-store.ts'
+import {
+  appendTo,
+  isLogSegment,
+  type SegmentAppender
+} from '../../../../store/server/storage/segments/segment-store.ts'
+import { completeWith } from '../../../../store/server/storage/base/completions.ts'
 
 /** The share of frames that reach the disk in two steps. */
 const SPLIT_PROBABILITY = 0.2
@@ -61,16 +66,17 @@ export class SimulatedSegments extends DatabaseSegments {
     }
     const write = async (offset: number, bytes: Uint8Array, isSynced: boolean): Promise<void> => {
       if (isLogSegment(segment)) dirty.add({ segment, end: offset + bytes.length })
-      const written = appender.write(offset, bytes, isSynced)
+      const written = appendTo(appender, offset, bytes, isSynced)
       await (isSynced ? sync(written) : written)
+    }
+    const writeInSteps = async (offset: number, bytes: Uint8Array, isSynced: boolean): Promise<void> => {
+      const split = this.#random.chance(SPLIT_PROBABILITY) ? 1 + this.#random.below(bytes.length - 1) : 0
+      if (split > 0) await write(offset, bytes.subarray(0, split), isSynced)
+      await write(offset + split, bytes.subarray(split), isSynced)
     }
     return {
       ...appender,
-      write: async (offset, bytes, isSynced) => {
-        const split = this.#random.chance(SPLIT_PROBABILITY) ? 1 + this.#random.below(bytes.length - 1) : 0
-        if (split > 0) await write(offset, bytes.subarray(0, split), isSynced)
-        await write(offset + split, bytes.subarray(split), isSynced)
-      },
+      write: (offset, bytes, isSynced, done) => completeWith(writeInSteps(offset, bytes, isSynced), done),
       sync: () => sync(appender.sync())
     }
   }

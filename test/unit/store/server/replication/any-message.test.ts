@@ -235,7 +235,7 @@ function checkWrites(net: ReplicaNet): void {
   const wal = {
     end: { segment: 1, offset: 0 },
     hasUnsynced: false,
-    append: () => Promise.resolve(),
+    append: () => {},
     sync: () => Promise.resolve()
   }
   const journal = new Journal({ wal, valueBytesMin: 1, segmentBytes: () => Infinity, backpressure: () => undefined })

@@ -36,7 +36,7 @@ async function commit(
   state = STATE
 ): Promise<void> {
   journal.add(0, [{ kind: 'state', state }, ...writes], new BodyBytes())
-  await host.simulation.settle(journal.commit(true)!)
+  await host.simulation.settle(journal.commit(true))
 }
 
 test('restarts the log of a forced partition after a truncation has emptied it', async () => {
@@ -186,7 +186,7 @@ test('no sync succeeds beside a failed one, or after it', async () => {
     const { engine } = await open(host)
     const write = (seq: number, sync: boolean): Promise<void> => {
       engine.journal.add(0, [{ kind: 'state', state: STATE }, entry(seq)], new BodyBytes())
-      return engine.journal.commit(sync)!
+      return engine.journal.commit(sync)
     }
     await host.simulation.settle(write(1, false))
     host.files.failsNextSync = true

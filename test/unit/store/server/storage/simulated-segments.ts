@@ -13,11 +13,13 @@
 import type { Clock } from '../../../../../membership/environment/environment.ts'
 import type { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
 import {
+  appendTo,
   isLogSegment,
   type SegmentAppender,
   segmentName,
   type SegmentStore
 } from '../../../../../store/server/storage/segments/segment-store.ts'
+import { completeWith } from '../../../../../store/server/storage/base/completions.ts'
 
 interface Write {
   readonly offset: number
@@ -151,7 +153,7 @@ export class SimulatedSegments {
       rewrite: async (segment, offset, bytes) => {
         this.rewrittenBytes += bytes.length
         const appender = this.#appender(segment, this.#files.get(segment)!, delay)
-        await appender.write(offset, bytes, true).finally(() => appender.close())
+        await appendTo(appender, offset, bytes, true).finally(() => appender.close())
       },
       read: async (segment, offset, target) => {
         await delay(this.readMs)
@@ -189,23 +191,24 @@ export class SimulatedSegments {
       throw systemError('EIO', segment)
     }
     this.openAppenders++
+    const write = async (offset: number, bytes: Uint8Array, isSynced: boolean): Promise<void> => {
+      await begin()
+      // Write in two parts, so that a killed process can leave half a write behind.
+      const half = this.#random.below(bytes.length)
+      const parts = [
+        { offset, bytes: Buffer.from(bytes.subarray(0, half)) },
+        { offset: offset + half, bytes: Buffer.from(bytes.subarray(half)) }
+      ]
+      for (const part of parts) {
+        file.content = overwritten(file.content, part)
+        if (part.bytes.length > 0) file.unsynced.push(part)
+        await delay()
+        if (this.isFull) throw systemError('ENOSPC', segment)
+      }
+      if (isSynced) await sync(parts)
+    }
     return {
-      write: async (offset, bytes, isSynced) => {
-        await begin()
-        // Write in two parts, so that a killed process can leave half a write behind.
-        const half = this.#random.below(bytes.length)
-        const parts = [
-          { offset, bytes: Buffer.from(bytes.subarray(0, half)) },
-          { offset: offset + half, bytes: Buffer.from(bytes.subarray(half)) }
-        ]
-        for (const part of parts) {
-          file.content = overwritten(file.content, part)
-          if (part.bytes.length > 0) file.unsynced.push(part)
-          await delay()
-          if (this.isFull) throw systemError('ENOSPC', segment)
-        }
-        if (isSynced) await sync(parts)
-      },
+      write: (offset, bytes, isSynced, done) => completeWith(write(offset, bytes, isSynced), done),
       sync: () => sync([...file.unsynced]),
       close: async () => {
         if (isOpen) this.openAppenders--

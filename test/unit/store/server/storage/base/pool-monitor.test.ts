@@ -3,6 +3,7 @@ import { describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../../../../membership/environment/index.ts'
 import { PoolMonitor } from '../../../../../../store/server/storage/base/pool-monitor.ts'
 import { seedsToRun } from '../../../../../effort.ts'
+import { completeWith, completionOf } from '../../../../../../store/server/storage/base/completions.ts'
 
 class Model {
   readonly monitor: PoolMonitor
@@ -35,7 +36,8 @@ class Model {
 
   async writeLog(count: number, write: (index: number) => Promise<void>): Promise<void> {
     const request = this.monitor.watch(() => this.warnings++)
-    for (let index = 0; index < count; index++) await request(() => write(index))
+    for (let index = 0; index < count; index++)
+      await completionOf(done => request(ended => completeWith(write(index), ended), done))
   }
 
   /** Runs until nothing is left, not even a timer. Each turn of the event loop begins with a pause. */

@@ -37,7 +37,7 @@ async function start(place: SegmentPlace = 'files', seed = 1) {
   const write = async (partition: number, dataId: number | undefined, writes: StoreWrite[]): Promise<void> => {
     const state = { ...stateOf(NO_COPIES), dataId, nextDataId: 10 }
     engine.journal.add(partition, [{ kind: 'state', state }, ...writes], new BodyBytes())
-    await simulation.settle(engine.journal.commit(true)!)
+    await simulation.settle(engine.journal.commit(true))
     engine.stateWritten(partition, state)
   }
   /**

@@ -73,7 +73,7 @@ async function hostWithLayout3(place: SegmentPlace): Promise<EngineHost> {
   const { partition, dataId: copy } = replicaOf(within(ranges.data)[0]![0])
   const item = { kind: 'item', dataId: copy, key: ONLY_IN_LOG, value: Buffer.from('v'), seq: 1 } as const
   engine.journal.add(partition, [item], new BodyBytes())
-  await host.simulation.settle(engine.journal.commit(true)!)
+  await host.simulation.settle(engine.journal.commit(true))
   host.crash(false)
   for (const [key] of within(ranges.index, recordsOf(host))) host.disk.corrupt(key, undefined)
   host.disk.corrupt(identityKey, encodeRecord(identityKey, { ...identity, version: 3 }))

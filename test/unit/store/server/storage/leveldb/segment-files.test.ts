@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest'
 import { SegmentFiles } from '../../../../../../store/server/storage/leveldb/segment-files.ts'
-import { segmentName, VALUE_SEGMENTS } from '../../../../../../store/server/storage/segments/segment-store.ts'
+import { appendTo, segmentName, VALUE_SEGMENTS } from '../../../../../../store/server/storage/segments/segment-store.ts'
 
 let directory: string
 beforeEach(() => {
@@ -22,7 +22,7 @@ test('most small synced writes overwrite zeros, and closing removes the rest of 
   const frames = Array.from({ length: 40 }, (_, index) => Buffer.alloc(1000, index + 1))
   const sizes = new Set<number>()
   for (const [index, frame] of frames.entries()) {
-    await appender.write(1000 * index, frame, true)
+    await appendTo(appender, 1000 * index, frame, true)
     sizes.add(statSync(pathOf(1)).size)
   }
   expect([...sizes]).toEqual([1000, 3000, 7000, 15_000, 31_000, 63_000])
@@ -39,7 +39,7 @@ test.each([
 ])('$name is followed by $zeros zeros', async ({ segment, bytes, sync, zeros }) => {
   const size = 1024 * 1024
   const appender = await new SegmentFiles(directory).append(segment, size)
-  await appender.write(size, Buffer.alloc(bytes, 1), sync)
+  await appendTo(appender, size, Buffer.alloc(bytes, 1), sync)
   expect(statSync(pathOf(segment)).size).toBe(size + bytes + zeros)
   await appender.close()
 })
@@ -47,10 +47,10 @@ test.each([
 test('closing waits for a write in flight, and keeps its bytes', async () => {
   const appender = await new SegmentFiles(directory).append(1, 0)
   const frames = [Buffer.alloc(100, 1), Buffer.alloc(8 * 1024 * 1024, 2)] as const
-  await appender.write(0, frames[0], true)
+  await appendTo(appender, 0, frames[0], true)
   const events: string[] = []
   await Promise.all([
-    appender.write(100, frames[1], false).then(() => events.push('written')),
+    appendTo(appender, 100, frames[1], false).then(() => events.push('written')),
     appender.close().then(() => events.push('closed'))
   ])
   expect(events).toEqual(['written', 'closed'])

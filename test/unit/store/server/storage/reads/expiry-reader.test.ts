@@ -38,7 +38,7 @@ async function start(level: number, seed = 1) {
       ({ name, ...item }) => ({ kind: 'item', dataId: DATA_ID, key: Buffer.from(name), seq, ...item }) as const
     )
     engine.journal.add(PARTITION, [{ kind: 'state', state }, ...items], new BodyBytes())
-    await simulation.settle(engine.journal.commit(true)!)
+    await simulation.settle(engine.journal.commit(true))
     return seq
   }
   const stored = (): string[] =>

@@ -4,6 +4,7 @@ import type { Database } from '../../../../../../membership/environment/index.ts
 import { DatabaseSegments } from '../../../../../../store/server/storage/segments/database-segments.ts'
 import { BINARY } from '../../../../../../store/server/storage/base/layout.ts'
 import { memoryDatabase, STILL } from '../store-harness.ts'
+import { appendTo } from '../../../../../../store/server/storage/segments/segment-store.ts'
 
 interface Hooks {
   _batch(operations: unknown[], options: { readonly sync?: boolean }): Promise<void>
@@ -30,7 +31,7 @@ test('every sync makes the earlier writes durable, and leaves the contents alone
   const segments = new DatabaseSegments({ database, clock: STILL })
   const appender = await segments.append(1, 0)
   for (const [offset, letter] of [...'abc'].entries()) {
-    await appender.write(offset, Buffer.from(letter), false)
+    await appendTo(appender, offset, Buffer.from(letter), false)
     expect(isDurable()).toBe(false)
     await appender.sync()
     expect(isDurable()).toBe(true)
@@ -45,6 +46,6 @@ test('reopening a segment makes the writes of the previous process durable', asy
   for (let size = 0; size < 3; size++) {
     const appender = await new DatabaseSegments({ database, clock: STILL }).append(1, size)
     expect(isDurable()).toBe(true)
-    await appender.write(size, Buffer.from('a'), false)
+    await appendTo(appender, size, Buffer.from('a'), false)
   }
 })

@@ -44,7 +44,7 @@ describe.each([
       ],
       new BodyBytes()
     )
-    await host.simulation.settle(journal.commit(true)!)
+    await host.simulation.settle(journal.commit(true))
     const frame = Buffer.alloc(host.files.sizes.get(1)!)
     host.files.open(host.environment.clock).readSync!(1, 0, frame)
     return { host, store, frame }

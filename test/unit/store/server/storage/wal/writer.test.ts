@@ -12,10 +12,15 @@ import { DatabaseSegments } from '../../../../../../store/server/storage/segment
 import { visitFrame } from '../../../../../../store/server/storage/wal/frames.ts'
 import { LargeWrites } from '../../../../../../store/server/storage/base/large-writes.ts'
 import { Journal } from '../../../../../../store/server/storage/wal/journal.ts'
-import type { SegmentAppender, SegmentStore } from '../../../../../../store/server/storage/segments/segment-store.ts'
+import {
+  appendTo,
+  type SegmentAppender,
+  type SegmentStore
+} from '../../../../../../store/server/storage/segments/segment-store.ts'
 import { Wal } from '../../../../../../store/server/storage/wal/wal.ts'
 import { StoreWriter } from '../../../../../../store/server/storage/wal/writer.ts'
 import { memoryDatabase, STILL } from '../store-harness.ts'
+import { completeWith } from '../../../../../../store/server/storage/base/completions.ts'
 
 /** The time in milliseconds, as the writer sees it. */
 let now = 0
@@ -50,14 +55,14 @@ async function writing(): Promise<{
       })
     })
   const appender: SegmentAppender = {
-    write(_offset, frame, sync) {
+    write(_offset, frame, sync, done) {
       const keys: string[] = []
       visitFrame(frame as Buffer, {
         change: key => {
           keys.push(key.toString())
         }
       })
-      return call(keys, sync)
+      completeWith(call(keys, sync), done)
     },
     sync: () => call([], true),
     close: () => Promise.resolve()
@@ -327,7 +332,7 @@ test('syncs earlier database batches before it syncs a segment that is stored in
   database.on('write', () => {
     events.push('batch')
   })
-  await appender.write(0, Buffer.from('frame'), false)
+  await appendTo(appender, 0, Buffer.from('frame'), false)
   await appender.sync()
   expect(events).toEqual(['earlier', 'batch', 'earlier', 'batch'])
 })
