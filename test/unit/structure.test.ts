@@ -172,9 +172,15 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   'store/server/log': [],
   'store/server/meters': [],
   'store/server/liveness': ['store/server/log'],
-  'store/server/replication': ['store/server/log', 'store/server/liveness'],
+  'store/server/plane': ['store/server/log', 'store/server/liveness'],
+  'store/server/replication': ['store/server/log', 'store/server/liveness', 'store/server/plane'],
   'store/server/storage': ['store/server/log', 'store/server/replication/protocol/'],
-  'store/server/peers': ['store/server/log', 'store/server/liveness', 'store/server/replication/protocol/'],
+  'store/server/peers': [
+    'store/server/log',
+    'store/server/liveness',
+    'store/server/plane',
+    'store/server/replication/protocol/'
+  ],
   'store/server/commands': [
     'store/server/log',
     'store/server/replication/protocol/',
@@ -183,6 +189,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   'store/server/partitions': [
     'store/server/log',
     'store/server/liveness',
+    'store/server/plane',
     'store/server/replication',
     'store/server/storage',
     'store/server/peers'

@@ -18,6 +18,7 @@ import { ARCHIVED_BYTES, type ArchivedLog } from './archived-log.ts'
 import type { Block } from './byte-pool.ts'
 import type { Ballot } from '../../protocol/records/log-position.ts'
 import { type Entry, type EntryBody, HEAP_ENCODED_BYTES, heapBytes, isKeyless, type KeylessRange } from './entries.ts'
+import { EncodedWrite } from './encoded-write.ts'
 import { retainedBody } from './entry-codec.ts'
 import { EntryList, type KeyVisitor } from './entry-list.ts'
 import { clientHash } from './fingerprint.ts'
@@ -176,11 +177,12 @@ export class PartitionLog {
     return Math.max(first, Math.min(bytesMax, this.bytesBetween(from - 1, Math.min(from - 1 + entriesMax, this.last))))
   }
 
-  /** Appends a new entry, as the leader. */
-  propose(ballot: Ballot, body: EntryBody): Entry {
-    const entry: Entry = { seq: this.last + 1, ballot, body: retainedBody(body, this.#account.pool) }
-    this.append(entry)
-    return entry
+  /** Appends a new entry, as the leader. @returns its index */
+  propose(ballot: Ballot, body: EntryBody): number {
+    const retained = retainedBody(body, this.#account.pool)
+    if (!(retained instanceof EncodedWrite)) this.append({ seq: this.last + 1, ballot, body: retained })
+    else this.appendWrite(ballot, retained.block, retained.start, retained.start + retained.length)
+    return this.last
   }
 
   append(entry: Entry): void {

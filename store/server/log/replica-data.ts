@@ -26,6 +26,9 @@ interface Retention {
   readonly applied: number
 }
 
+/** See `mayApplyLater`. */
+const UNAPPLIED_BYTES_MAX = 16 * 1024
+
 const NO_RETENTIONS: readonly Retention[] = []
 
 export class ReplicaData {
@@ -188,6 +191,12 @@ export class ReplicaData {
   /** True if some committed entries have not been handed to the disk for applying. */
   get hasUnapplied(): boolean {
     return this.#applying < this.#commit
+  }
+
+  /** False once so many committed entries are waiting in memory that the next batch must apply them. */
+  mayApplyLater(entriesMax: number): boolean {
+    const [from, to] = [this.#applying, this.#commit]
+    return to - from < entriesMax && this.log.bytesBetween(from, to) < UNAPPLIED_BYTES_MAX
   }
 
   /**

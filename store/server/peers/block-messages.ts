@@ -22,26 +22,7 @@ import { NUMBER_MAX } from '../log/entries.ts'
 import type { RunHeader } from '../log/entry-block.ts'
 import { ReceivedBlock } from '../log/received-block.ts'
 import type { GroupMessage } from '../replication/protocol/messages.ts'
-import type { RunAck } from '../replication/protocol/open-block.ts'
-
-/** Stands for one `append` per run of the block. */
-export interface BlockMessage<Block = ReceivedBlock> {
-  readonly kind: 'block'
-  /** Identifies the message among all blocks that the sender's store has ever sent. */
-  readonly number: number
-  /** The receiver's incarnation, as far as the sender knows. */
-  readonly incarnation: number
-  readonly block: Block
-}
-
-/** Stands for one `appended` per run of a block, except for the declined runs. */
-export interface BlockAck extends RunAck {
-  readonly kind: 'ack'
-  /** The number of the block. */
-  readonly number: number
-  /** The positions of the runs that were handled as appends, counted from 0, in ascending order. */
-  readonly declined: readonly number[]
-}
+import type { BlockAck, BlockMessage, RunAck } from '../plane/blocks.ts'
 
 /** The sender's process, the mark at which it started, and its current mark. */
 export interface SenderMarks {

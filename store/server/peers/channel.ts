@@ -27,15 +27,8 @@ import { storeId } from '../log/entry-validation.ts'
 import type { GroupMessage } from '../replication/protocol/messages.ts'
 import { ClockMessage } from '../replication/protocol/clock-messages.ts'
 import { LeaseMessage } from '../replication/protocol/lease-messages.ts'
-import {
-  type BlockAck,
-  type BlockMessage,
-  decodeBlockMessage,
-  encodeBlockMessage,
-  linkIn,
-  linkOf,
-  type SenderMarks
-} from './block-messages.ts'
+import type { BlockAck, BlockMessage } from '../plane/blocks.ts'
+import { decodeBlockMessage, encodeBlockMessage, linkIn, linkOf, type SenderMarks } from './block-messages.ts'
 import { DelayMessage } from '../liveness/fitness/delay-messages.ts'
 import { EarlyPackets } from './early-packets.ts'
 import { type PartitionMessage, type Packet, unpack } from './packets.ts'

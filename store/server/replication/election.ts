@@ -35,7 +35,7 @@ import type { Ballot } from '../../protocol/records/log-position.ts'
 import { compareBallots, NO_BALLOT, sameMembers } from '../log/entries.ts'
 import type { ReplicaCallbacks } from './state/inputs.ts'
 import type { ReplicaState } from './state/replica-state.ts'
-import { RetryTimer } from './state/retry-timer.ts'
+import { RetryTimer } from '../plane/retry-timer.ts'
 import type { SurplusReplica } from './transfer/replica-release.ts'
 import { mark } from './protocol/marks.ts'
 

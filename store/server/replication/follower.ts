@@ -14,13 +14,12 @@ import type { ReplicaData } from '../log/replica-data.ts'
 import type { EffectQueue } from './protocol/effects.ts'
 import type { StoreWrite } from '../log/store-writes.ts'
 import type { Ballot } from '../../protocol/records/log-position.ts'
-import { compareBallots, type Entry, entryBytes, NO_BALLOT } from '../log/entries.ts'
+import { compareBallots, type Entry, totalBytes } from '../log/entries.ts'
 import type { RunHeader } from '../log/entry-block.ts'
-import type { ReceivedBlock } from '../log/received-block.ts'
 import type { GroupMessage } from './protocol/messages.ts'
 import type { ReplicaDisk } from './state/disk.ts'
 import type { ReplicaCallbacks } from './state/inputs.ts'
-import type { BlockCount } from './protocol/open-block.ts'
+import { FollowerLane } from '../plane/follower-lane.ts'
 import type { ReplicaState } from './state/replica-state.ts'
 import type { ReplicaSlot } from './transfer/replica-slot.ts'
 import { mark } from './protocol/marks.ts'
@@ -29,6 +28,7 @@ import { mark } from './protocol/marks.ts'
 const REPORT_RETRIES = 3
 
 export class Follower {
+  readonly lane: FollowerLane
   readonly #state: ReplicaState
   readonly #disk: ReplicaDisk
   readonly #out: EffectQueue
@@ -36,11 +36,6 @@ export class Follower {
   readonly #slot: ReplicaSlot
   /** True for a restarted member until it has logged all entries up to a leader's commit index. */
   mayBeBehind: boolean
-  /** Since when committed entries have been waiting to be applied. */
-  #unappliedSince = 0
-  /** The generation and ballot of the latest run, unless the replica has had an input since. Only inputs change them. */
-  #runGeneration = -1
-  #runBallot = NO_BALLOT
   /** The latest report of damage: the leader's ballot, and the time. */
   #reported: { readonly ballot: Ballot; readonly at: number } | undefined
 
@@ -56,6 +51,7 @@ export class Follower {
     this.#out = out
     this.#callbacks = callbacks
     this.#slot = slot
+    this.lane = new FollowerLane(disk, state.options)
     this.mayBeBehind = state.isMember
   }
 
@@ -160,8 +156,7 @@ export class Follower {
       out.send(from, { kind: 'mismatch', generation, ballot, incarnation, prev: prev.seq, commit: data.commit })
       return
     }
-    const writes = this.#log(data, entries)
-    data.noteTime(now, ballot)
+    const writes = this.#log(now, data, ballot, entries)
     const seq = prev.seq + entries.length
     if (seq >= message.commit) this.mayBeBehind = false
     const settled = message.settled > 0 && this.#slot.placementDone(message.settled)
@@ -200,26 +195,13 @@ export class Follower {
   }
 
   /**
-   * Logs the current run of a block, if the append that it stands for would do nothing else than extend the log and
+   * Opens the gate of the lane, if the append that a run stands for would do nothing else than extend the log and
    * advance the commit index (rule S17). Otherwise changes nothing and returns false.
    */
-  appendRun(now: number, block: ReceivedBlock, blocks: BlockCount): boolean {
-    const { data } = this.#state
-    const run = block.cursor
-    if (data?.log.last !== run.first - 1) return false
-    const continues = run.generation === this.#runGeneration && compareBallots(run.ballot, this.#runBallot) === 0
-    if (!continues && !this.#beginRuns(now, run)) return false
-    block.appendRun(data.log, this.#runBallot)
-    data.noteTime(now, this.#runBallot)
-    this.#advance(now, data, run.commit)
-    this.#disk.logRun(run.last, blocks)
-    this.#disk.applyIfDue()
-    return true
-  }
-
-  /** Checks the first run after an input. The following runs of the same ballot need only continue the log. */
-  #beginRuns(now: number, run: RunHeader): boolean {
+  openFor(now: number, run: RunHeader): boolean {
     const state = this.#state
+    const { data } = state
+    if (data?.log.last !== run.first - 1) return false
     if (!this.#follows(run.generation, run.ballot)) return false
     if (!this.#hasEntry(run.ballot, run.first - 1) || !state.hasBase || this.#callbacks.isLeading) return false
     // These need a report to the leader, or a new state record.
@@ -227,14 +209,8 @@ export class Follower {
     state.beginInput(now)
     this.#callbacks.heardFromLeader()
     this.mayBeBehind = false
-    this.#runGeneration = run.generation
-    this.#runBallot = state.promised
+    this.lane.open(data, run.generation, state.promised)
     return true
-  }
-
-  /** Called before every input, unless the replica is leading. */
-  endRuns(): void {
-    this.#runGeneration = -1
   }
 
   /** Tells the leader that this replica is marked as damaged, unless that leader was told recently. */
@@ -259,32 +235,25 @@ export class Follower {
   }
 
   /** Appends the new entries. A conflicting entry is truncated, together with all later entries. */
-  #log(data: ReplicaData, entries: readonly Entry[]): StoreWrite[] {
+  #log(now: number, data: ReplicaData, ballot: Ballot, entries: readonly Entry[]): StoreWrite[] {
     const writes: StoreWrite[] = []
-    let bytes = 0
-    for (const entry of entries) {
-      if (entry.seq <= data.commit) continue
-      if (entry.seq <= data.log.last) {
-        if (compareBallots(data.log.entry(entry.seq)!.ballot, entry.ballot) === 0) continue
-        mark('log: a follower truncates a conflict')
-        this.#disk.truncate(data, entry.seq, writes)
-      }
-      data.log.append(entry)
-      writes.push({ kind: 'entry', dataId: data.id, entry })
-      bytes += entryBytes(entry)
+    const first = entries.findIndex(entry => entry.seq > data.commit && !this.#hasEntry(entry.ballot, entry.seq))
+    const news = first < 0 ? [] : entries.slice(first)
+    if (first >= 0 && news[0]!.seq <= data.log.last) {
+      mark('log: a follower truncates a conflict')
+      this.#disk.truncate(data, news[0]!.seq, writes)
     }
-    this.#slot.countLog(bytes)
+    this.lane.append(now, data, ballot, news)
+    for (const entry of news) writes.push({ kind: 'entry', dataId: data.id, entry })
+    this.#slot.countLog(totalBytes(news))
     return writes
   }
 
-  /** Advances the commit index. A committed stop sign ends the generation. */
+  /** Advances the commit index. A committed stop sign ends the generation. No run can follow one, or commit it. */
   #advance(now: number, data: ReplicaData, commit: number): void {
-    if (commit <= data.commit) return
-    if (!data.hasUnapplied) this.#unappliedSince = now
-    data.advanceCommit(commit)
+    if (!this.lane.commit(now, data, commit)) return
     const body = data.log.decodedBody(commit)
     if (body?.kind !== 'stop' || body.next.generation <= this.#state.group!.generation) return
-    this.endRuns()
     this.#callbacks.adoptGroup(now, body.next)
   }
 
@@ -292,7 +261,11 @@ export class Follower {
   tick(now: number): void {
     const { data, options, isDamaged } = this.#state
     if (isDamaged) this.#reportDamage(now)
-    if (data?.hasUnapplied === true && !this.#callbacks.isLeading && now - this.#unappliedSince >= options.applyDelayMs)
+    if (
+      data?.hasUnapplied === true &&
+      !this.#callbacks.isLeading &&
+      now - this.lane.unappliedSince >= options.applyDelayMs
+    )
       this.#disk.applyCommitted()
   }
 }

@@ -19,7 +19,7 @@ import type { StoredValues } from '../log/item-block.ts'
 import type { StoreWrite } from '../log/store-writes.ts'
 import type { Ballot } from '../../protocol/records/log-position.ts'
 import { compareBallots, type Group, NO_BALLOT } from '../log/entries.ts'
-import type { ReceivedBlock } from '../log/received-block.ts'
+import type { RunHeader } from '../log/entry-block.ts'
 import type { GroupMessage } from './protocol/messages.ts'
 import { Election } from './election.ts'
 import { Follower } from './follower.ts'
@@ -30,7 +30,7 @@ import { type ClosingStores, NONE_CLOSING } from '../liveness/evidence/roster.ts
 import { ReplicaDisk } from './state/disk.ts'
 import type { ReplicaCallbacks, ReplicaInput, Request } from './state/inputs.ts'
 import { NO_LEASES, type ReplicaLeases } from './state/leases.ts'
-import type { BlockCount } from './protocol/open-block.ts'
+import type { FollowerLane } from '../plane/follower-lane.ts'
 import { redirect } from './state/rejections.ts'
 import {
   type PartitionView,
@@ -214,7 +214,7 @@ export class Replica implements ReplicaCallbacks {
   }
   /** True if the entries of the latest flush need no ticks, as long as their block is acknowledged. */
   get awaitsOnlyAcks(): boolean {
-    return this.#leader?.isSteady === true && this.#leader.expiry.quiescent
+    return this.#leader?.lane.isSteady === true && this.#leader.expiry.quiescent
   }
   get isSending(): boolean {
     return this.#leader?.handover.isSending === true
@@ -233,7 +233,7 @@ export class Replica implements ReplicaCallbacks {
     const { out } = this
     this.state.beginInput(now)
     // A replica that leads has had the input that began its term.
-    if (this.#leader === undefined) this.#follower.endRuns()
+    if (this.#leader === undefined) this.#follower.lane.close()
     switch (input.kind) {
       case 'view':
         this.#changeView(now, input.view)
@@ -251,7 +251,7 @@ export class Replica implements ReplicaCallbacks {
         break
       case 'keysRead':
         this.#keysRead(now, input.token, input.values)
-        break
+        return out.take()
       case 'chunkRead':
         this.#leader?.handover.onChunkRead(input.token, input.chunk)
         this.#leader?.progress(now)
@@ -261,7 +261,7 @@ export class Replica implements ReplicaCallbacks {
         break
       case 'called':
         out.called(input.token, input.response)
-        break
+        return out.take()
       case 'pageRead':
         this.#leader?.commandReads.pageRead(input.token, input.page)
         break
@@ -276,7 +276,7 @@ export class Replica implements ReplicaCallbacks {
       case 'twoPhase':
       case 'read':
         this.#request(now, input)
-        break
+        return out.take()
       case 'markDamaged':
         if (this.data?.id !== input.dataId) break
         this.state.markDamaged()
@@ -305,25 +305,29 @@ export class Replica implements ReplicaCallbacks {
         this.#leader?.expiry.joinRound(now)
         break
       case 'flush':
-        this.#leader?.flush(now, input.block)
-        break
+        this.#leader?.flush(now)
+        return out.take()
       case 'advance':
-        this.#leader?.progress(now)
-        break
+        if (this.#leader !== undefined) this.#leader.advance(now)
+        else if (this.data !== undefined) this.disk.applyIfDue()
+        return out.take()
       case 'tick':
         this.#tick(now)
         break
     }
+    // The inputs that return early belong to requests, and change nothing that the plane depends on.
+    this.#leader?.updateLane()
     return out.take()
   }
 
-  /**
-   * Offers this replica the current run of a block, as a follower. If it returns effects, the caller hands the block to
-   * the disk, performs them, and acknowledges the run once it is durable. Otherwise the caller passes the run on as an
-   * append.
-   */
-  appendRun(now: number, block: ReceivedBlock, blocks: BlockCount): readonly Effect[] | undefined {
-    return this.#follower.appendRun(now, block, blocks) ? this.out.take() : undefined
+  /** The lane through which the plane appends the runs of other leaders. */
+  get followerLane(): FollowerLane {
+    return this.#follower.lane
+  }
+
+  /** See `Follower.openFor`. */
+  openFor(now: number, run: RunHeader): boolean {
+    return this.#follower.openFor(now, run)
   }
 
   #changeView(now: number, view: PartitionView): void {
@@ -358,7 +362,7 @@ export class Replica implements ReplicaCallbacks {
 
   stepDown(now: number, again = false): void {
     const leader = this.#leader
-    leader?.logAppended()
+    leader?.lane.flush()
     this.#dropLeader()
     if (again) this.#election.lead(now, true)
     this.#endTerm(now, leader)

@@ -78,9 +78,9 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a run commits its own entries at the follower',
     rule: 'S17',
-    file: 'store/server/replication/follower.ts',
-    find: 'this.#advance(now, data, run.commit)',
-    replace: 'this.#advance(now, data, run.last)',
+    file: 'store/server/plane/follower-lane.ts',
+    find: 'this.commit(now, data, run.commit)',
+    replace: 'this.commit(now, data, run.last)',
     test: RUNS
   },
   {
@@ -95,7 +95,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'an unsynced run is acknowledged as synced',
     rule: 'S17',
     file: 'store/server/partitions/host.ts',
-    find: "unsynced: components.durability === 'os'",
+    find: "unsynced: this.#components.durability === 'os'",
     replace: 'unsynced: false',
     test: SIM
   },
@@ -134,7 +134,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a leader counts its run before it is durable',
     rule: 'S17',
-    file: 'store/server/replication/leader/leader.ts',
+    file: 'store/server/plane/leader-lane.ts',
     find: 'this.#disk.logRun(run.last, block.count)',
     replace: 'this.#disk.logRun(run.last, block.count); run.logged()',
     test: RUNS
@@ -142,24 +142,23 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a leader counts a run of its earlier term',
     rule: 'S17',
-    file: 'store/server/replication/leader/leader.ts',
-    find: 'block.addRun(run, id, log)',
-    replace:
-      'run.logged = () => { this.#callbacks.leader?.members.ownDurable(run.last); return true }; block.addRun(run, id, log)',
+    file: 'store/server/plane/leader-lane.ts',
+    find: 'this.#lane.logged(this.last)',
+    replace: '((globalThis as any).lanes?.get(this.#data) ?? this.#lane).logged(this.last)',
     test: RUNS
   },
   {
     name: 'entries that are already committed are put into a block',
     rule: 'S17',
-    file: 'store/server/replication/leader/leader.ts',
-    find: 'if (this.data.commit > before) return false',
+    file: 'store/server/plane/leader-lane.ts',
+    find: 'if (this.#data!.commit > before) return false',
     replace: '',
     test: RUNS
   },
   {
     name: 'a run may have any size',
     rule: 'S17',
-    file: 'store/server/replication/leader/leader.ts',
+    file: 'store/server/plane/leader-lane.ts',
     find: 'Math.min(batchBytesMax, BLOCK_BYTES)',
     replace: 'batchBytesMax',
     test: RUNS
@@ -167,23 +166,23 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a follower that is being probed is sent runs',
     rule: 'S17',
-    file: 'store/server/replication/leader/followers.ts',
-    find: "follower.next === first && follower.flow.kind === 'replicating' &&",
-    replace: "follower.next === first && follower.flow.kind !== 'lagging' &&",
+    file: 'store/server/plane/follower-progress.ts',
+    find: "this.next === first && this.flow.kind === 'replicating' &&",
+    replace: "this.next === first && this.flow.kind !== 'lagging' &&",
     test: RUNS
   },
   {
     name: 'a follower is sent runs beyond its window',
     rule: 'S17',
-    file: 'store/server/replication/leader/followers.ts',
-    find: 'isNext && this.#hasWindow(follower) &&',
-    replace: 'isNext &&',
+    file: 'store/server/plane/leader-lane.ts',
+    find: '&& this.hasWindow(follower)',
+    replace: '',
     test: RUNS
   },
   {
     name: 'a block is acknowledged before it is durable',
     rule: 'S17',
-    file: 'store/server/partitions/block-receiver.ts',
+    file: 'store/server/plane/block-receiver.ts',
     find: 'persist(block.bytes, block.totals, () => { this.#count.durable++',
     replace: 'persist(block.bytes, block.totals, () => this.#count.durable++); Array.of(0).forEach(() => {',
     test: RUNS
@@ -191,7 +190,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: "a run that needs an append keeps its leader's data ID",
     rule: 'S17',
-    file: 'store/server/partitions/block-receiver.ts',
+    file: 'store/server/plane/block-receiver.ts',
     find: 'cursor.setDataId(NOT_LOGGED)',
     replace: '',
     test: NODE
@@ -199,15 +198,15 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: "a run is logged under its leader's data ID",
     rule: 'S17',
-    file: 'store/server/partitions/block-receiver.ts',
-    find: 'cursor.setDataId(replica!.data!.id)',
+    file: 'store/server/plane/follower-lane.ts',
+    find: 'run.setDataId(data.id)',
     replace: '',
     test: NODE
   },
   {
     name: 'a run that was not logged is acknowledged',
     rule: 'S17',
-    file: 'store/server/partitions/block-receiver.ts',
+    file: 'store/server/plane/block-receiver.ts',
     find: 'outcome.declined.push(position)',
     replace: '',
     test: NODE
@@ -215,7 +214,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'an append overtakes the run before it on the disk',
     rule: 'S17',
-    file: 'store/server/partitions/block-receiver.ts',
+    file: 'store/server/plane/block-receiver.ts',
     find: 'if (outcome.logged === 0)',
     replace:
       'for (const { partition, message: append } of outcome.appends.splice(0)) receive(partition, from, append)\nif (outcome.logged === 0)',
@@ -224,23 +223,23 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: "a follower's replica gets no tick after a run",
     rule: 'S17',
-    file: 'store/server/partitions/block-receiver.ts',
-    find: 'ticks.written(partition)',
-    replace: '',
+    file: 'store/server/plane/block-receiver.ts',
+    find: 'written(partition) outcome.logged++',
+    replace: 'outcome.logged++',
     test: NODE
   },
   {
     name: 'a run overtakes a large message of its partition',
     rule: 'S17',
-    file: 'store/server/partitions/block-sender.ts',
-    find: 'if (this.#components.peers.hasLargeInFlight(to, runs[runs.length - 1]!.partition)) return false',
+    file: 'store/server/plane/block-sender.ts',
+    find: 'if (this.#components.hasLargeInFlight(to, runs[runs.length - 1]!.partition)) return false',
     replace: '',
     test: NODE
   },
   {
     name: 'a run is sent under the incarnation that another leader knows',
     rule: 'S17',
-    file: 'store/server/partitions/block-sender.ts',
+    file: 'store/server/plane/block-sender.ts',
     find: 'if (share.incarnation !== incarnation) return false',
     replace: '',
     test: NODE
@@ -248,7 +247,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'every peer gets the whole block',
     rule: 'S17',
-    file: 'store/server/partitions/block-sender.ts',
+    file: 'store/server/plane/block-sender.ts',
     find: 'positions.length === runs.length ? whole : writer.select(positions)',
     replace: 'whole',
     test: NODE
@@ -305,38 +304,38 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: "a follower's checks of a run outlast an input",
     rule: 'S17',
     file: 'store/server/replication/replica.ts',
-    find: 'if (this.#leader === undefined) this.#follower.endRuns()',
+    find: 'if (this.#leader === undefined) this.#follower.lane.close()',
     replace: '',
     test: RUNS
   },
   {
     name: "a follower's checks of a run cover other ballots",
     rule: 'S17',
-    file: 'store/server/replication/follower.ts',
-    find: '&& compareBallots(run.ballot, this.#runBallot) === 0',
+    file: 'store/server/plane/follower-lane.ts',
+    find: '&& compareBallots(run.ballot, this.#ballot) === 0',
     replace: '',
     test: RUNS
   },
   {
     name: "a follower's checks of a run cover other generations",
     rule: 'S17',
-    file: 'store/server/replication/follower.ts',
-    find: 'run.generation === this.#runGeneration &&',
-    replace: 'this.#runGeneration >= 0 &&',
+    file: 'store/server/plane/follower-lane.ts',
+    find: 'run.generation === this.#generation &&',
+    replace: '',
     test: RUNS
   },
   {
     name: "a block's ack names the lease at the time when it is sent",
     rule: 'S17',
-    file: 'store/server/partitions/block-receiver.ts',
-    find: 'this.#count.durable++ peers.sendBlock(from, ack)',
-    replace: 'this.#count.durable++; peers.sendBlock(from, { ...ack, lease: ackFor(from).lease })',
+    file: 'store/server/plane/block-receiver.ts',
+    find: 'this.#count.durable++ send(from, ack)',
+    replace: 'this.#count.durable++; send(from, { ...ack, lease: ackFor(from).lease })',
     test: RUNS
   },
   {
     name: 'a steady leader overlooks a new lease',
     rule: 'S17',
-    file: 'store/server/replication/leader/follower-progress.ts',
+    file: 'store/server/plane/follower-progress.ts',
     find: '&& lease === this.lease',
     replace: '',
     test: RUNS
@@ -344,7 +343,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a steady leader overlooks a new process',
     rule: 'S17',
-    file: 'store/server/replication/leader/follower-progress.ts',
+    file: 'store/server/plane/follower-progress.ts',
     find: 'incarnation === this.incarnation &&',
     replace: '',
     test: RUNS
@@ -352,7 +351,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a steady leader counts unsynced runs as synced',
     rule: 'S17',
-    file: 'store/server/replication/leader/pending-run.ts',
+    file: 'store/server/plane/leader-lane.ts',
     find: '!ack.unsynced',
     replace: 'true',
     test: RUNS
@@ -360,8 +359,8 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'every report of a run is an input',
     rule: 'S17',
-    file: 'store/server/replication/leader/pending-run.ts',
-    find: 'return this.last > commit && this.#leader.members.committed() > commit',
+    file: 'store/server/plane/leader-lane.ts',
+    find: 'return this.last > commit && this.#lane.isOnMajority(commit + 1)',
     replace: 'return true',
     test: RUNS
   },
@@ -369,8 +368,8 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a leader is steady during a handover',
     rule: 'S17',
     file: 'store/server/replication/leader/leader.ts',
-    find: 'isSent && this.handover.ignoresMembers',
-    replace: 'isSent',
+    find: "=== 'serving' && handover.ignoresMembers",
+    replace: "=== 'serving'",
     test: RUNS
   },
   {
@@ -384,8 +383,8 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a leader is steady although a follower was not sent the run',
     rule: 'S17',
-    file: 'store/server/replication/leader/followers.ts',
-    find: 'else isSentToAll = false',
+    file: 'store/server/plane/leader-lane.ts',
+    find: "else this.#latest = 'awaitsAppends'",
     replace: '',
     test: RUNS
   },
@@ -393,7 +392,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a leader stays steady after a view change',
     rule: 'S17',
     file: 'store/server/replication/leader/leader.ts',
-    find: 'this.#wasSteady = false this.#rejectRetryable',
+    find: 'this.lane.unsettle() this.#rejectRetryable',
     replace: 'this.#rejectRetryable',
     test: RUNS
   },
@@ -408,7 +407,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: "a block's ack counts for any peer",
     rule: 'S17',
-    file: 'store/server/partitions/block-sender.ts',
+    file: 'store/server/plane/block-sender.ts',
     find: 'share?.to !== from',
     replace: 'share === undefined',
     test: NODE
@@ -416,7 +415,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: "a block's ack counts for an earlier process",
     rule: 'S17',
-    file: 'store/server/partitions/block-sender.ts',
+    file: 'store/server/plane/block-sender.ts',
     find: 'const share = this.#unacknowledged.get(ack.number - nonce)',
     replace:
       'const share = this.#unacknowledged.get(ack.number % 1000) ?? this.#unacknowledged.get(ack.number - nonce)',
@@ -425,32 +424,32 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
   {
     name: 'a declined run counts as acknowledged',
     rule: 'S17',
-    file: 'store/server/partitions/block-sender.ts',
-    find: 'ticks.touch(run.partition) continue',
-    replace: 'ticks.touch(run.partition)',
+    file: 'store/server/plane/block-sender.ts',
+    find: 'this.#stall(run) continue',
+    replace: 'this.#stall(run)',
     test: NODE
   },
   {
     name: 'blocks without an ack are remembered forever',
     rule: 'S17',
-    file: 'store/server/partitions/block-sender.ts',
-    find: 'if ((share.age += ticks) >= ACK_TICKS) this.#unacknowledged.delete(number)',
+    file: 'store/server/plane/block-sender.ts',
+    find: 'if ((share.age += share.age === 0 ? 1 : ticks) >= ACK_TICKS) this.#unacknowledged.delete(number)',
     replace: 'share.age++',
     test: NODE
   },
   {
     name: 'a leader stays steady although it is closing',
     rule: 'S17',
-    file: 'store/server/replication/leader/leader.ts',
-    find: 'this.#wasSteady &&= this.handover.ignoresMembers',
-    replace: '',
+    file: 'store/server/replication/replica.ts',
+    find: 'this.#tick(now) break',
+    replace: 'this.#tick(now); return out.take()',
     test: RUNS
   },
   {
     name: 'a leader that logs runs applies them only at a tick',
     rule: 'S17',
     file: 'store/server/replication/leader/leader.ts',
-    find: 'if (this.#logsRuns) this.#disk.applyIfDue()',
+    find: 'if (lane.usesBlocks) this.#disk.applyIfDue()',
     replace: '',
     test: RUNS
   },
@@ -466,8 +465,8 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a lost block waits for a ticker at rest',
     rule: 'S17',
     file: 'store/server/partitions/host.ts',
-    find: '|| this.#blockSender.needsTick',
-    replace: '',
+    find: 'this.#ticks.hasActive || this.#blockSender.needsTick',
+    replace: 'this.#ticks.hasActive',
     test: STEADY
   },
   {

@@ -5,9 +5,9 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
   {
     name: 'an entry counts as committed once one store has it',
     rule: 'S2',
-    file: 'store/server/replication/leader/followers.ts',
-    find: 'return atMajority(this.#term.group.members, this.matchIndex)',
-    replace: 'return Math.max(...this.#term.group.members.map(this.matchIndex))',
+    file: 'store/server/plane/leader-lane.ts',
+    find: 'return count >= this.#majority',
+    replace: 'return count >= 1',
     test: 'test/unit/store/server/replication/replication.test.ts'
   },
   {
@@ -38,8 +38,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'the leader responds before the commit',
     rule: 'S2',
     file: 'store/server/replication/leader/writes.ts',
-    find: 'if (seq <= data.commit) { this.#respondFromMemory(',
-    replace: 'if (seq > 0) { this.#respondFromMemory(',
+    find: 'term.whenCommitted(seq, committed,',
+    replace: 'term.whenCommitted(0, committed,',
     test: 'test/unit/store/server/replication/replication.test.ts'
   },
   {
@@ -118,8 +118,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a conflicting entry is kept',
     rule: 'S3',
     file: 'store/server/replication/follower.ts',
-    find: 'if (compareBallots(data.log.entry(entry.seq)!.ballot, entry.ballot) === 0) continue',
-    replace: 'continue',
+    find: '!this.#hasEntry(entry.ballot, entry.seq))',
+    replace: 'entry.seq > data.log.last)',
     test: 'test/unit/store/server/replication/leader/leader.test.ts'
   },
   {
@@ -383,7 +383,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a follower gets a full transfer instead of evicted entries',
     rule: 'S3',
     file: 'store/server/replication/leader/followers.ts',
-    find: 'this.#readLog(member, follower)',
+    find: 'this.#readLog(follower)',
     replace: 'follower.setLagging(true)',
     test: 'test/unit/store/server/log/log-memory.test.ts'
   },
@@ -479,7 +479,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a new leader does not wait for leases',
     rule: 'S7',
     file: 'store/server/replication/leader/leader.ts',
-    find: ' && !this.lease.waits(now)',
+    find: '&& (isConfirmed || !this.lease.waits(now))',
     replace: '',
     test: 'test/unit/store/server/replication/state/leases.test.ts'
   },

@@ -20,9 +20,9 @@ import { decodeCursor, encodeCursor } from '../../../store/client/watch/cursor.t
 import { createToken } from '../../../store/index.ts'
 import { BodyBytes } from '../../../store/server/log/body-bytes.ts'
 import { type CallBlockItem, CallBlockWriter, decodeCallBlock } from '../../../store/server/node/calls/call-block.ts'
+import type { BlockAck } from '../../../store/server/plane/blocks.ts'
 import {
   appendOfRun,
-  type BlockAck,
   decodeBlockMessage,
   encodeBlockMessage,
   linkOf

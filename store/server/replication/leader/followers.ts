@@ -1,5 +1,6 @@
 /**
- * Replicates the log to the followers, tracks their progress, and derives the commit index from it.
+ * Brings the followers in step with the log, and keeps them there. The term's lane sends new entries to those that are
+ * in step, and commits (../../plane/leader-lane.ts).
  *
  * This is Raft's log replication (USENIX ATC '14, section 5.3 and figure 8). An append carries the position that
  * precedes its entries, and a follower accepts it only if its log matches there. Entries commit only once an entry of
@@ -13,18 +14,15 @@
 import { majorityOf, type StoreId } from '../../../../membership/model/index.ts'
 import type { EffectQueue } from '../protocol/effects.ts'
 import type { Entry } from '../../log/entries.ts'
-import type { RunHeader } from '../../log/entry-block.ts'
-import type { OpenBlock } from '../protocol/open-block.ts'
+import type { LeaderLane } from '../../plane/leader-lane.ts'
 import type { GroupMessage } from '../protocol/messages.ts'
 import type { ReplicaDisk } from '../state/disk.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
-import { RetryTimer } from '../state/retry-timer.ts'
+import { RetryTimer } from '../../plane/retry-timer.ts'
 import type { LeaderModule, MemberProgress, Term } from '../state/term.ts'
 import type { PromiseMessage } from './candidacy.ts'
-import { FollowerProgress } from './follower-progress.ts'
+import { FollowerProgress } from '../../plane/follower-progress.ts'
 
-/** Maximum unacknowledged data per follower, in full appends (`batchEntriesMax`, `batchBytesMax`). */
-const WINDOW_BATCHES = 4
 /** The longest delay between probes, as a multiple of `retryMs`. It is short, because writes may be waiting. */
 const DELAY_FACTOR_MAX = 8
 /** The same for a follower that only waits for the node's window. A thousand partitions may do so on one thin link. */
@@ -48,11 +46,10 @@ export class Followers implements MemberProgress, LeaderModule {
   readonly #term: Term
   readonly #out: EffectQueue
   readonly #disk: ReplicaDisk
-  readonly #followers = new Map<StoreId, FollowerProgress>()
-  /** The leader's own log is durable up to this index. */
-  #durable = 0
+  readonly #lane: LeaderLane
 
-  constructor(state: ReplicaState, term: Term, out: EffectQueue, disk: ReplicaDisk) {
+  constructor(state: ReplicaState, term: Term, out: EffectQueue, disk: ReplicaDisk, lane: LeaderLane) {
+    this.#lane = lane
     this.#state = state
     this.#term = term
     this.#out = out
@@ -64,14 +61,9 @@ export class Followers implements MemberProgress, LeaderModule {
   #track(member: StoreId, incarnation: number, next: number): FollowerProgress {
     const { options, slowdown, data } = this.#state
     const retryTimer = new RetryTimer(options.retryMs, DELAY_FACTOR_MAX, slowdown)
-    const follower = new FollowerProgress(incarnation, next, data?.commit ?? 0, retryTimer)
-    this.#followers.set(member, follower)
+    const follower = new FollowerProgress(member, incarnation, next, data?.commit ?? 0, retryTimer)
+    this.#lane.track(follower)
     return follower
-  }
-
-  /** Records that the leader's own log is durable up to `seq`. */
-  ownDurable(seq: number): void {
-    this.#durable = Math.max(this.#durable, seq)
   }
 
   /**
@@ -79,17 +71,17 @@ export class Followers implements MemberProgress, LeaderModule {
    * and does not count towards a quorum until it responds. It may respond before the leader's view includes it.
    */
   #progressOf(now: number, member: StoreId, incarnation: number): FollowerProgress | undefined {
-    const known = this.#followers.get(member)
+    const known = this.#lane.follower(member)
     if (known === undefined || incarnation < known.incarnation) return undefined
     if (incarnation === known.incarnation) return known
     const follower = this.#track(member, incarnation, this.#term.data.log.last + 1)
     follower.setLagging(known.flow.kind === 'lagging')
-    this.#send(now, member, follower)
+    this.#send(now, follower)
     return follower
   }
 
   viewChanged(now: number): void {
-    for (const member of this.#followers.keys()) this.#progressOf(now, member, this.#term.view.live.get(member) ?? 0)
+    for (const { store } of this.#lane.followers) this.#progressOf(now, store, this.#term.view.live.get(store) ?? 0)
   }
 
   /**
@@ -97,12 +89,12 @@ export class Followers implements MemberProgress, LeaderModule {
    * where they usually match.
    */
   begin(now: number, promises: ReadonlyMap<StoreId, PromiseMessage>, adopted: number): void {
-    for (const [member, follower] of this.#followers) {
-      const promise = promises.get(member)
-      follower.incarnation = Math.max(follower.incarnation, this.#term.view.live.get(member) ?? 0)
+    for (const follower of this.#lane.followers) {
+      const promise = promises.get(follower.store)
+      follower.incarnation = Math.max(follower.incarnation, this.#term.view.live.get(follower.store) ?? 0)
       follower.next = Math.min(promise?.last.seq ?? adopted, adopted) + 1
       follower.setLagging(promise !== undefined && !promise.hasBase)
-      this.#send(now, member, follower)
+      this.#send(now, follower)
     }
   }
 
@@ -111,7 +103,7 @@ export class Followers implements MemberProgress, LeaderModule {
    * needed. A member without the base reports that it is lagging.
    */
   inherit(now: number): void {
-    for (const follower of this.#followers.values()) {
+    for (const follower of this.#lane.followers) {
       follower.next = this.#term.group.base + 1
       follower.mode = 'replicating'
       follower.restartTimer(now)
@@ -120,12 +112,12 @@ export class Followers implements MemberProgress, LeaderModule {
 
   /** Resends to a member that has only now learned of this generation, and has dropped earlier appends. */
   onIntroduced(now: number, member: StoreId): void {
-    const follower = this.#followers.get(member)
+    const follower = this.#lane.follower(member)
     if (follower === undefined || follower.match !== undefined) return
     follower.rewind(this.#term.group.base + 1)
     // A member that has missed commits may lack the base too, and would drop the entries again.
-    if (this.#term.data.commit > follower.next) this.#probe(now, member, follower)
-    else this.#send(now, member, follower)
+    if (this.#term.data.commit > follower.next) this.#probe(now, follower)
+    else this.#send(now, follower)
   }
 
   /**
@@ -133,19 +125,16 @@ export class Followers implements MemberProgress, LeaderModule {
    * that arrived before its first configuration.
    */
   asked(now: number, member: StoreId): void {
-    const follower = this.#followers.get(member)
-    if (follower !== undefined && follower.match === undefined) this.#probe(now, member, follower)
+    const follower = this.#lane.follower(member)
+    if (follower !== undefined && follower.match === undefined) this.#probe(now, follower)
   }
 
-  /** A bound function, because `committed` passes it on for every ack. */
-  readonly matchIndex = (member: StoreId): number => {
-    if (member === this.#state.self) return this.#durable
-    const follower = this.#followers.get(member)
-    return follower === undefined || follower.flow.kind === 'lagging' ? -1 : (follower.match ?? -1)
+  matchIndex(member: StoreId): number {
+    return member === this.#state.self ? this.#lane.durable : (this.#lane.follower(member)?.counted ?? -1)
   }
 
   syncedIndex(member: StoreId): number {
-    const synced = member === this.#state.self ? this.#disk.syncedUpTo : (this.#followers.get(member)?.synced ?? 0)
+    const synced = member === this.#state.self ? this.#disk.syncedUpTo : (this.#lane.follower(member)?.synced ?? 0)
     return Math.min(this.matchIndex(member), synced)
   }
 
@@ -159,8 +148,13 @@ export class Followers implements MemberProgress, LeaderModule {
     return Math.max(this.syncedIndex(this.#state.self), onMajority)
   }
 
+  isStable(seq: number): boolean {
+    // The first test is only cheaper.
+    return (this.#disk.syncedUpTo === Infinity && this.#lane.isOnMajority(seq)) || seq <= this.stableIndex
+  }
+
   isLagging(member: StoreId): boolean {
-    return this.#followers.get(member)?.flow.kind === 'lagging'
+    return this.#lane.follower(member)?.flow.kind === 'lagging'
   }
 
   /**
@@ -168,7 +162,7 @@ export class Followers implements MemberProgress, LeaderModule {
    * and for finding sick stores.
    */
   health(member: StoreId): 'current' | 'behind' | 'stalled' {
-    const follower = this.#followers.get(member)
+    const follower = this.#lane.follower(member)
     if (follower === undefined) return 'current'
     if (follower.flow.kind === 'lagging') return 'behind'
     if (follower.misses >= STALLED_MISSES + Math.floor(this.#bytesInFlight(follower) / BYTES_PER_MISS)) return 'stalled'
@@ -185,87 +179,56 @@ export class Followers implements MemberProgress, LeaderModule {
     return sent.to > after ? this.#term.data.log.bytesBetween(after, sent.to) : 0
   }
 
-  /** The highest index that is durable on a majority of the group. */
-  committed(): number {
-    return atMajority(this.#term.group.members, this.matchIndex)
-  }
-
   /** Some live follower still needs the entries after this index. */
   neededAfter(): number {
     const { live } = this.#term.view
     let needed = Infinity
-    for (const [member, { match, flow }] of this.#followers)
-      if (flow.kind !== 'lagging' && match !== undefined && live.has(member)) needed = Math.min(needed, match)
+    for (const { store, match, flow } of this.#lane.followers)
+      if (flow.kind !== 'lagging' && match !== undefined && live.has(store)) needed = Math.min(needed, match)
     return needed
   }
 
   /** Sends every follower the entries that it needs, within its window. */
   replicate(now: number): void {
-    for (const [member, follower] of this.#followers) this.#replicateTo(now, member, follower)
+    for (const follower of this.#lane.followers) this.#replicateTo(now, follower)
   }
 
-  #replicateTo(now: number, member: StoreId, follower: FollowerProgress): void {
+  #replicateTo(now: number, follower: FollowerProgress): void {
     const { log } = this.#term.data
-    while (follower.flow.kind === 'replicating' && follower.next <= log.last && this.#hasWindow(follower)) {
-      if (!this.#send(now, member, follower)) break
+    while (follower.flow.kind === 'replicating' && follower.next <= log.last && this.#lane.hasWindow(follower)) {
+      if (!this.#send(now, follower)) break
     }
-  }
-
-  /**
-   * Sends a run of the open block to the followers that `replicate` would send exactly these entries to. Returns true
-   * if those are all live followers.
-   */
-  sendRun(now: number, { first, last }: RunHeader, block: OpenBlock): boolean {
-    const { live } = this.#term.view
-    let isSentToAll = true
-    for (const [member, follower] of this.#followers) {
-      if (!live.has(member)) continue
-      const isNext = follower.next === first && follower.flow.kind === 'replicating' && follower.supply !== 'reading'
-      if (isNext && this.#hasWindow(follower) && block.sendRun(member, follower))
-        this.#sent(now, follower, last - first + 1)
-      else isSentToAll = false
-    }
-    return isSentToAll
-  }
-
-  /** True if the follower's window allows another append. */
-  #hasWindow({ match, next }: FollowerProgress): boolean {
-    const { batchEntriesMax, batchBytesMax } = this.#state.options
-    // The first leader of a generation sends from its base, without waiting for an ack.
-    const after = match ?? this.#term.group.base
-    if (next - after > WINDOW_BATCHES * batchEntriesMax) return false
-    return this.#term.data.log.bytesBetween(after, next - 1) < WINDOW_BATCHES * batchBytesMax
   }
 
   /** Sends the next entries, or an empty append that carries the commit index. Returns false if nothing was sent. */
-  #send(now: number, member: StoreId, follower: FollowerProgress): boolean {
+  #send(now: number, follower: FollowerProgress): boolean {
     const { data } = this.#term
     const { batchEntriesMax, batchBytesMax } = this.#state.options
-    if (!this.#mayAppend(member, follower)) return false
-    follower.supply = this.#canWait(follower) && !this.#admit(now, member, follower) ? 'held' : 'ready'
+    if (!this.#mayAppend(follower)) return false
+    follower.supply = this.#canWait(follower) && !this.#admit(now, follower) ? 'held' : 'ready'
     if (follower.supply === 'held') {
-      if (follower.mode === 'probing') this.#probe(now, member, follower)
+      if (follower.mode === 'probing') this.#probe(now, follower)
       return false
     }
     if (follower.next <= data.log.archivedIndex) {
-      this.#readLog(member, follower)
+      this.#readLog(follower)
       return false
     }
-    this.#append(now, member, follower, data.log.slice(follower.next, batchEntriesMax, batchBytesMax))
+    this.#append(now, follower, data.log.slice(follower.next, batchEntriesMax, batchBytesMax))
     return true
   }
 
-  #probe(now: number, member: StoreId, follower: FollowerProgress): void {
-    if (this.#mayAppend(member, follower)) this.#append(now, member, follower, [])
+  #probe(now: number, follower: FollowerProgress): void {
+    if (this.#mayAppend(follower)) this.#append(now, follower, [])
   }
 
-  #takesAppends(member: StoreId, { flow, supply }: FollowerProgress): boolean {
-    return flow.kind !== 'lagging' && supply !== 'reading' && this.#term.view.live.has(member)
+  #takesAppends({ store, flow, supply }: FollowerProgress): boolean {
+    return flow.kind !== 'lagging' && supply !== 'reading' && this.#term.view.live.has(store)
   }
 
   /** Marks the follower as lagging if the log no longer reaches back to it. */
-  #mayAppend(member: StoreId, follower: FollowerProgress): boolean {
-    if (!this.#takesAppends(member, follower)) return false
+  #mayAppend(follower: FollowerProgress): boolean {
+    if (!this.#takesAppends(follower)) return false
     follower.setLagging(!this.#canAppendAfter(follower.next - 1))
     return follower.flow.kind !== 'lagging'
   }
@@ -276,49 +239,49 @@ export class Followers implements MemberProgress, LeaderModule {
     if (next > data.commit) return false
     if (data.commit === data.log.last) return true
     let current = 1
-    for (const [member, follower] of this.#followers)
-      if (follower.has(data.commit) && follower.misses === 0 && view.live.has(member)) current++
+    for (const follower of this.#lane.followers)
+      if (follower.has(data.commit) && follower.misses === 0 && view.live.has(follower.store)) current++
     return current >= majorityOf(group.members.length)
   }
 
   /** Requests room for the next append in the node's window to a member. */
-  #admit(now: number, member: StoreId, follower: FollowerProgress): boolean {
+  #admit(now: number, follower: FollowerProgress): boolean {
     const term = this.#term
     const { options, peers } = this.#state
-    const { next, losses } = follower
+    const { store: member, next, losses } = follower
     return peers.admit(now, member, {
       bytes: term.data.log.sliceBytes(next, options.batchEntriesMax, options.batchBytesMax),
       state: () => {
         if (follower.has(next)) return 'acknowledged'
-        const isTracked = !term.ended && this.#followers.get(member) === follower && term.view.live.has(member)
+        const isTracked = !term.ended && this.#lane.follower(member) === follower && term.view.live.has(member)
         return isTracked && follower.flow.kind !== 'lagging' && follower.losses === losses ? 'pending' : 'void'
       }
     })
   }
 
   /** Reads a follower's next entries from disk, and sends them if the follower still needs them. */
-  #readLog(member: StoreId, follower: FollowerProgress): void {
+  #readLog(follower: FollowerProgress): void {
     const { data } = this.#term
     const { batchEntriesMax: entriesMax, batchBytesMax: bytesMax } = this.#state.options
     const { next } = follower
     follower.supply = 'reading'
     this.#out.readLog({ dataId: data.id, from: next, to: data.log.archivedIndex, entriesMax, bytesMax }, entries => {
       follower.supply = 'ready'
-      if (this.#term.ended || this.#followers.get(member) !== follower) return
+      if (this.#term.ended || this.#lane.follower(follower.store) !== follower) return
       const { now } = this.#state
       const isNext = follower.next === next && entries[0]?.seq === next && this.#canAppendAfter(next - 1)
-      if (!isNext || !this.#takesAppends(member, follower)) {
+      if (!isNext || !this.#takesAppends(follower)) {
         follower.losses++
-        this.#send(now, member, follower)
-      } else this.#append(now, member, follower, entries)
+        this.#send(now, follower)
+      } else this.#append(now, follower, entries)
       this.replicate(now)
     })
   }
 
-  #append(now: number, member: StoreId, follower: FollowerProgress, entries: readonly Entry[]): void {
+  #append(now: number, follower: FollowerProgress, entries: readonly Entry[]): void {
     const term = this.#term
     const prev = follower.next - 1
-    this.#out.send(member, {
+    this.#out.send(follower.store, {
       kind: 'append',
       generation: term.group.generation,
       ballot: term.ballot,
@@ -328,14 +291,7 @@ export class Followers implements MemberProgress, LeaderModule {
       commit: term.data.commit,
       settled: term.settledEpoch
     })
-    this.#sent(now, follower, entries.length)
-  }
-
-  /** Records that the follower's next `count` entries were sent. */
-  #sent(now: number, follower: FollowerProgress, count: number): void {
-    const prev = follower.next - 1
-    const repeated = follower.recordSent(now, count)
-    if (repeated > 0) this.#state.peers.resent(this.#term.data.log.bytesBetween(prev, prev + repeated))
+    this.#lane.sent(now, follower, entries.length)
   }
 
   /** True if appends can continue after `prev`: its ballot is known, and all later entries have their values. */
@@ -361,46 +317,46 @@ export class Followers implements MemberProgress, LeaderModule {
     if (follower === undefined || follower.has(prev)) return
     if (follower.mode === 'probing' && prev !== follower.next - 1) return
     follower.rewind(Math.max(follower.match ?? 0, Math.min(commit, this.#term.data.log.last)) + 1)
-    this.#send(now, from, follower)
+    this.#send(now, follower)
   }
 
   /** Handles a member's report that it lacks the generation's base. Returns true if that is news. */
   lagging(from: StoreId): boolean {
     const isNews = !this.isLagging(from)
-    this.#followers.get(from)?.setLagging(true)
+    this.#lane.follower(from)?.setLagging(true)
     return isNews
   }
 
   caughtUp(now: number, member: StoreId, position: number): void {
-    const follower = this.#followers.get(member)
+    const follower = this.#lane.follower(member)
     if (follower === undefined || position < this.#term.group.base || !this.#canAppendAfter(position)) return
     follower.caughtUp(position, this.#term.data.log.last)
-    this.#send(now, member, follower)
+    this.#send(now, follower)
   }
 
   /** Sends the commit index now to the followers that no append is about to bring it to. */
   announceCommit(now: number): void {
     const { data } = this.#term
-    for (const [member, follower] of this.#followers)
+    for (const follower of this.#lane.followers)
       if (follower.mode === 'replicating' && follower.next > data.log.last && follower.knownCommit < data.commit)
-        this.#send(now, member, follower)
+        this.#send(now, follower)
   }
 
   /** Probes the followers that owe an ack. The response waits for the disk, so a stamp is then written at once. */
   hurry(now: number): void {
-    for (const [member, follower] of this.#followers)
-      if (follower.mode === 'replicating' && !follower.has(follower.next - 1)) this.#probe(now, member, follower)
+    for (const follower of this.#lane.followers)
+      if (follower.mode === 'replicating' && !follower.has(follower.next - 1)) this.#probe(now, follower)
   }
 
   /** Probes the followers whose acks are late, and sends the commit index if no append has carried it. */
   tick(now: number): void {
     const { data } = this.#term
     const { options } = this.#state
-    for (const [member, follower] of this.#followers) {
+    for (const follower of this.#lane.followers) {
       // A late ack may have made the held entries unnecessary.
       if (follower.supply === 'held' && follower.next > data.log.last) follower.supply = 'ready'
-      if (follower.supply === 'held') this.#replicateTo(now, member, follower)
-      if (!this.#takesAppends(member, follower)) continue
+      if (follower.supply === 'held') this.#replicateTo(now, follower)
+      if (!this.#takesAppends(follower)) continue
       const { supply, timer, sent, retryTimer } = follower
       const isWaiting = supply === 'held' && timer.kind !== 'overdue' && follower.has(follower.next - 1)
       const delayMs = isWaiting ? HELD_RETRIES * options.retryMs : retryTimer.delayMs
@@ -410,11 +366,11 @@ export class Followers implements MemberProgress, LeaderModule {
       if (!follower.has(data.log.last) && late) {
         if (timer.kind !== 'unset') retryTimer.missed()
         if (!isWaiting) follower.misses++
-        if (data.commit < data.log.last && timer.kind !== 'unset') this.#state.peers.doubt(member)
+        if (data.commit < data.log.last && timer.kind !== 'unset') this.#state.peers.doubt(follower.store)
         follower.timer = { kind: 'overdue', since: now }
-        this.#probe(now, member, follower)
-      } else if (commitIsStale || (late && follower.settled < this.#slotEpoch(member)))
-        this.#probe(now, member, follower)
+        this.#probe(now, follower)
+      } else if (commitIsStale || (late && follower.settled < this.#slotEpoch(follower.store)))
+        this.#probe(now, follower)
     }
   }
 
@@ -423,17 +379,20 @@ export class Followers implements MemberProgress, LeaderModule {
     return this.#allAreCurrent(this.#term.data.commit)
   }
 
-  /** True if every live member has all entries, even if it does not know the commit index yet. */
+  /**
+   * True if every live member has all entries, even if it does not know the commit index yet. Entries in flight do not
+   * count while the lane is steady, because the plane reports a run that stalls.
+   */
   get canDeferTick(): boolean {
-    return this.#allAreCurrent(0)
+    return this.#lane.isSteady || this.#allAreCurrent(0)
   }
 
   /** True if every live follower has all entries and knows `commit`, or is lagging and a transfer is handling it. */
   #allAreCurrent(commit: number): boolean {
     const { data, view } = this.#term
-    for (const [member, follower] of this.#followers) {
+    for (const follower of this.#lane.followers) {
+      const { store: member, flow, knownCommit, settled } = follower
       if (!view.live.has(member)) continue
-      const { flow, knownCommit, settled } = follower
       const isCurrent = follower.has(data.log.last) && knownCommit >= commit && settled >= this.#slotEpoch(member)
       if (!(flow.kind === 'lagging' ? this.#term.sendsTo(member) : isCurrent)) return false
     }
@@ -454,7 +413,7 @@ export class Followers implements MemberProgress, LeaderModule {
   /** Throws if an invariant is broken. A candidate may have no log yet. */
   invariants(): void {
     const last = this.#state.data?.log.last ?? 0
-    for (const follower of this.#followers.values()) follower.invariants(this.#term.group.base, last)
+    for (const follower of this.#lane.followers) follower.invariants(this.#term.group.base, last)
   }
 }
 

@@ -9,7 +9,8 @@
  * once its own promise is durable, because all members promised its ballot by entering the generation. Any leader is
  * `recovering` until its clock has caught up (partition-clock.ts).
  *
- * This class runs the phases and advances the commit index. Every other job belongs to a `LeaderModule`.
+ * This class runs the phases. The term's lane in the plane appends and commits, and every other job belongs to a
+ * `LeaderModule`.
  *
  * Pure.
  */
@@ -18,10 +19,8 @@ import type { StoreId } from '../../../../membership/model/index.ts'
 import type { ReplicaData } from '../../log/replica-data.ts'
 import type { EffectQueue } from '../protocol/effects.ts'
 import type { StoredValues } from '../../log/item-block.ts'
-import type { StoreWrite } from '../../log/store-writes.ts'
 import type { Ballot } from '../../../protocol/records/log-position.ts'
-import { compareBallots, type Entry, type EntryBody, type Group, isStamp, sameMembers } from '../../log/entries.ts'
-import { BLOCK_BYTES } from '../../log/entry-block.ts'
+import { compareBallots, type EntryBody, type Group, isStamp, sameMembers } from '../../log/entries.ts'
 import type { GroupMessage } from '../protocol/messages.ts'
 import type { ReplicaDisk } from '../state/disk.ts'
 import type {
@@ -31,10 +30,10 @@ import type {
   TwoPhaseRequest,
   ValidateRequest
 } from '../state/inputs.ts'
-import type { OpenBlock } from '../protocol/open-block.ts'
-import { cancelled, definiteError, indefiniteError, unavailable } from '../state/rejections.ts'
+import { LeaderLane } from '../../plane/leader-lane.ts'
+import { cancelled, definiteError, leadershipMoved, unavailable } from '../state/rejections.ts'
 import { isUntouched, type PartitionView, type ReplicaState } from '../state/replica-state.ts'
-import { RetryTimer } from '../state/retry-timer.ts'
+import { RetryTimer } from '../../plane/retry-timer.ts'
 import type { LeaderModule, Phase, Term } from '../state/term.ts'
 import { ReplicaReleases } from '../transfer/replica-release.ts'
 import { Handover } from '../transfer/handover.ts'
@@ -47,7 +46,6 @@ import { CommandReads } from './command-reads.ts'
 import { LeadershipCheck } from './leadership-check.ts'
 import { Candidacy } from './candidacy.ts'
 import { PartitionClock } from './guards/partition-clock.ts'
-import { LeaderRun } from './pending-run.ts'
 import { ReadLease } from './guards/read-lease.ts'
 import { Reads } from './reads.ts'
 import { Writes } from './writes.ts'
@@ -62,6 +60,7 @@ export class Leader implements Term {
   readonly ballot: Ballot
   readonly group: Group
   readonly startedAt: number
+  readonly lane: LeaderLane
   readonly members: Followers
   readonly handover: Handover
   readonly lease: ReadLease
@@ -92,22 +91,14 @@ export class Leader implements Term {
   #askedAt = -Infinity
   /** Times the retries of requests for promises and confirmations. */
   readonly #retryTimer: RetryTimer
-  /** The first entry of this ballot. Adopted entries commit only together with it (rule S3). */
-  #firstOwnIndex = Infinity
-  /** The entries up to this index have been handed to the disk. */
-  #persisting = 0
   /** The index of the latest stamp that was hurried. */
   #hurried = 0
   /** The members that asked for this generation's group and were sent it. */
   readonly #introduced = new Set<StoreId>()
   /** The requests waiting for the `serving` phase, in order of arrival. */
   #waiting: Request[] = []
-  /** True if entries were appended since the last flush. */
-  #hasAppended = false
-  /** True if the latest entries went to all live followers as a run, and no handover depended on their acks. */
-  #wasSteady = false
-  /** True if the latest entries were logged as a run. */
-  #logsRuns = false
+  /** True while a store is waiting for the release of its replica. */
+  #hasReleases = false
 
   constructor(
     state: ReplicaState,
@@ -127,7 +118,10 @@ export class Leader implements Term {
     this.group = state.group!
     this.#firstEpoch = this.view.epoch
     this.#retryTimer = new RetryTimer(state.options.retryMs, RETRY_FACTOR_MAX, state.slowdown)
-    this.members = new Followers(state, this, out, disk)
+    const { group, view } = this
+    const resent = (bytes: number): void => state.peers.resent(bytes)
+    this.lane = new LeaderLane({ partition: view.partition, group, ballot, disk, resent }, state.options)
+    this.members = new Followers(state, this, out, disk, this.lane)
     this.handover = new Handover(state, this, out, slot)
     this.#check = new LeadershipCheck(state, this, out, this.#retryTimer)
     this.lease = new ReadLease(state, this)
@@ -171,9 +165,6 @@ export class Leader implements Term {
   /** Like `serving`, but stays true while the leader ends its generation. */
   get hasServed(): boolean {
     return this.serving || this.#hasStoppedServing
-  }
-  get isSteady(): boolean {
-    return this.#wasSteady && this.#phase === 'serving'
   }
   get ended(): boolean {
     return this.#ended
@@ -221,9 +212,7 @@ export class Leader implements Term {
     const { generation, base } = this.group
     if (data.log.last !== base)
       throw new Error(`invariant: generation ${generation} begins at ${base}, not ${data.log.last}`)
-    this.#persisting = data.log.last
-    this.members.ownDurable(data.log.last)
-    this.#firstOwnIndex = data.log.last + 1
+    this.lane.open(data)
     this.#phase = 'recovering'
     this.#beginHistory(now, { kind: 'noop' })
     this.members.inherit(now)
@@ -340,9 +329,7 @@ export class Leader implements Term {
       data.truncate(data.log.last)
     }
     const adopted = data.log.last
-    this.#persisting = adopted
-    this.members.ownDurable(adopted)
-    this.#firstOwnIndex = adopted + 1
+    this.lane.open(data)
     this.#state.markLogComplete()
     if (stops) this.#phase = 'stopping'
     this.#beginHistory(now, stops ? final : { kind: 'noop' })
@@ -356,12 +343,12 @@ export class Leader implements Term {
     this.flush(now)
   }
 
-  append(body: EntryBody): Entry {
-    this.#hasAppended = true
-    const { data, ballot } = this
-    const entry = data.log.propose(ballot, body)
-    data.noteTime(this.#state.now, ballot)
-    return entry
+  append(body: EntryBody): number {
+    return this.lane.append(this.#state.now, body)
+  }
+
+  whenCommitted(seq: number, committed: () => void, abandoned?: () => void): void {
+    this.lane.whenCommitted(seq, committed, abandoned)
   }
 
   hurry(): void {
@@ -475,65 +462,30 @@ export class Leader implements Term {
 
   /** True if `flush` has work to do. */
   get hasUnsent(): boolean {
-    return this.#hasAppended || this.#check.hasUnsent
+    return this.lane.hasUnsent || this.#check.hasUnsent
   }
 
-  /** Ends a turn with one run or append per follower, one disk write and one confirmation round for all requests. */
-  flush(now: number, block?: OpenBlock): void {
-    if (this.#hasAppended) {
-      this.#logsRuns = block !== undefined && this.#fitsBlock
-      const isSent = this.#logsRuns && this.#addRun(now, block!)
-      this.#wasSteady = isSent && this.handover.ignoresMembers
-      if (!isSent) this.members.replicate(now)
-      this.logAppended()
+  /** Ends a turn: sends and logs the entries that no block has taken, and starts one confirmation round. */
+  flush(now: number): void {
+    if (this.lane.hasUnsent) {
+      this.members.replicate(now)
+      this.lane.flush()
     }
     if (this.serving) this.#check.flush(now)
   }
 
   /**
-   * True if the new entries can be a run of a block (rule S17): they are writes, they follow an entry of this ballot,
-   * and they are small enough to share a message with other partitions.
+   * Tells the lane what it cannot see for itself. Called after every input that may have changed that, such as a tick
+   * which finds that this store is closing, slow or damaged.
    */
-  get #fitsBlock(): boolean {
-    const { log } = this.data
-    const { batchEntriesMax, batchBytesMax } = this.#state.options
-    const before = this.#persisting
-    if (before < this.#firstOwnIndex || log.last - before > batchEntriesMax) return false
-    // Followers can commit entries that an acknowledgement has sent to them before this flush.
-    if (this.data.commit > before) return false
-    if (log.bytesBetween(before, log.last) > Math.min(batchBytesMax, BLOCK_BYTES)) return false
-    for (let seq = before + 1; seq <= log.last; seq++)
-      if ((log.decodedBody(seq)?.kind ?? 'write') !== 'write') return false
-    return true
-  }
-
-  /** Returns true if the run goes to all live followers. */
-  #addRun(now: number, block: OpenBlock): boolean {
-    const { id, log } = this.data
-    const run = new LeaderRun(this, this.#persisting + 1)
-    block.addRun(run, id, log)
-    this.#disk.logRun(run.last, block.count)
-    this.#persisting = run.last
-    this.#hasAppended = false
-    return this.members.sendRun(now, run, block)
-  }
-
-  /**
-   * Hands the entries appended in this turn to the disk. A leader that steps down must call this too, or its log on
-   * disk would have a gap.
-   */
-  logAppended(): void {
-    if (!this.#hasAppended) return
-    this.#hasAppended = false
-    const { data } = this
-    const last = data.log.last
-    const writes: StoreWrite[] = []
-    for (let seq = this.#persisting + 1; seq <= last; seq++)
-      writes.push({ kind: 'entry', dataId: data.id, entry: data.log.entry(seq)! })
-    this.#persisting = last
-    this.#disk.log(writes, () => {
-      this.members.ownDurable(last)
-    })
+  updateLane(): void {
+    const { lane, handover } = this
+    lane.settled = handover.settledEpoch
+    lane.ignoresAcks = this.#phase === 'serving' && handover.ignoresMembers
+    // The acks that the replica has not heard of may have been the last for a while.
+    if (!lane.ignoresAcks) lane.unsettle()
+    for (const follower of lane.followers) follower.isLive = this.view.live.has(follower.store)
+    this.#hasReleases = !this.#releases.quiescent
   }
 
   /** Passes values read from disk to the module that requested them. Returns false if none has. */
@@ -579,7 +531,7 @@ export class Leader implements Term {
         break
       case 'transferAck':
         this.#learnCommit(message)
-        this.#wasSteady = false
+        this.lane.unsettle()
         this.handover.onTransferAck(now, from, message)
         break
       case 'transferDue':
@@ -600,35 +552,41 @@ export class Leader implements Term {
    */
   #learnCommit({ known }: GroupMessage & { kind: 'transferAck' }): void {
     const { data } = this
-    if (known === undefined || known.seq <= data.commit || known.seq >= this.#firstOwnIndex) return
+    if (known === undefined || known.seq <= data.commit || known.seq >= this.lane.firstOwnIndex) return
     const own = data.log.ballotAt(known.seq)
     if (own !== undefined && compareBallots(own, known.ballot) === 0) data.advanceCommit(known.seq)
+  }
+
+  /** Like `progress`, after the plane has recorded a run. A steady leader has nothing to do but to commit. */
+  advance(now: number): void {
+    if (this.lane.isSteady && !this.#hasReleases) return this.#commit(now)
+    this.progress(now)
+    this.updateLane()
   }
 
   /** Advances the commit index, responds to the committed writes, and advances the handover. */
   progress(now: number): void {
     if (this.#isElecting) return
-    const { data } = this
-    const mayCommit = data.commit < data.log.last && !this.barrier.stopsCommits
-    const committed = mayCommit ? Math.min(this.members.committed(), data.log.last) : data.commit
-    if (committed > data.commit && committed >= this.#firstOwnIndex && !this.lease.waits(now)) {
-      data.advanceCommit(committed)
+    this.#commit(now)
+    if (!this.#ended && !this.barrier.stopsHandover) this.handover.progress(now)
+    if (!this.#ended) this.#releases.tick(now)
+  }
+
+  #commit(now: number): void {
+    const { data, lane } = this
+    const isConfirmed = this.#confirmedEpoch >= this.#firstEpoch
+    if (!this.barrier.stopsCommits && (isConfirmed || !this.lease.waits(now)) && lane.commit()) {
       this.locks.committed(data)
-      this.#writes.committed()
-      this.#transactions.committed()
-      this.expiry.committed()
-      const body = data.log.decodedBody(committed)
+      lane.notify()
+      const body = lane.committedControl
       if (body?.kind === 'stop' && body.next.generation > this.group.generation) {
         this.handover.announce(body.next)
-        this.#callbacks.adoptGroup(now, body.next)
-        return
+        return this.#callbacks.adoptGroup(now, body.next)
       }
-      this.handover.committed(now)
-      if (this.#logsRuns) this.#disk.applyIfDue()
+      if (!lane.isSteady) this.handover.committed(now)
+      if (lane.usesBlocks) this.#disk.applyIfDue()
     }
-    if (this.#confirmedEpoch < this.#firstEpoch && data.commit >= this.#firstOwnIndex) this.#onFirstCommit(now)
-    if (!this.barrier.stopsHandover) this.handover.progress(now)
-    if (!this.#ended) this.#releases.tick(now)
+    if (!isConfirmed && data.commit >= lane.firstOwnIndex) this.#onFirstCommit(now)
   }
 
   /**
@@ -666,7 +624,7 @@ export class Leader implements Term {
   viewChanged(now: number, before: PartitionView | undefined): void {
     const wasSettled = before?.epoch === this.#confirmedEpoch && sameMembers(before.slots, this.group.members)
     if (wasSettled && isUntouched(before, this.view)) this.#confirmedEpoch = this.view.epoch
-    this.#wasSteady = false
+    this.lane.unsettle()
     this.#rejectRetryable(this.#state.missingMajority())
     if (!this.#isElecting) this.members.viewChanged(now)
     this.#confirmView()
@@ -712,8 +670,6 @@ export class Leader implements Term {
     }
     if (this.clock.hasOutlivedDoubt(now)) return this.#callbacks.stepDown(now, true)
     for (const module of this.#modules) module.tick?.(now)
-    // A transfer may have started. A store that is closing, slow or damaged makes a handover due without a view change.
-    this.#wasSteady &&= this.handover.ignoresMembers
     // A damaged leader serves the waiting requests after all if no other member is left to take over.
     if (this.#phase === 'serving' && this.#waiting.length > 0 && !this.handover.mustYield) this.resume(now)
     if (this.data.hasUnapplied) this.#disk.applyCommitted()
@@ -724,8 +680,9 @@ export class Leader implements Term {
   /** Ends this term. Returns the requests that had no effect and can be retried elsewhere, and fails the rest. */
   stop(): Request[] {
     this.#ended = true
-    const notLeader = indefiniteError(this, 'NOT_LEADER', 'leadership moved to another node')
+    const notLeader = leadershipMoved(this)
     const requests: Request[] = []
+    this.lane.abandon()
     for (const module of this.#modules) module.stop?.(notLeader, request => requests.push(request))
     return [...requests, ...this.#takeRetryable()]
   }

@@ -14,7 +14,7 @@ import { majorityOf, type StoreId } from '../../../../membership/model/index.ts'
 import type { EffectQueue } from '../protocol/effects.ts'
 import type { GroupMessage } from '../protocol/messages.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
-import type { RetryTimer } from '../state/retry-timer.ts'
+import type { RetryTimer } from '../../plane/retry-timer.ts'
 import type { LeaderModule, Term } from '../state/term.ts'
 import { atMajority } from './followers.ts'
 

@@ -15,7 +15,7 @@
  *
  * Pure.
  */
-import type { EffectQueue, ReplicaResponse, Ticket } from '../protocol/effects.ts'
+import type { EffectQueue, Ticket } from '../protocol/effects.ts'
 import { compareBallots, type EntryBody, operationName } from '../../log/entries.ts'
 import type { Operation } from '../../../protocol/client-messages.ts'
 import { isLockKey } from '../../../protocol/records/lock-records.ts'
@@ -26,7 +26,7 @@ import type { Conditions } from './guards/conditions.ts'
 import type { Expiry } from './guards/expiry.ts'
 import type { CommandReads } from './command-reads.ts'
 import { changedSinceRead } from './guards/stale-reads.ts'
-import { cancelled, conditionFailed, definiteError, indefiniteError } from '../state/rejections.ts'
+import { cancelled, conditionFailed, definiteError, indefiniteError, leadershipMoved } from '../state/rejections.ts'
 import { Access, type LockTable, plainClaim } from './guards/locks.ts'
 import type { Transactions } from './transactions/transactions.ts'
 
@@ -42,12 +42,6 @@ const isUnconditional = (operation: Operation): boolean =>
 /** Returns the write of a lock's record, if the request renews a lock. It changes the version, but not the holder. */
 const lockRenewalOf = ({ isRenewal, operations }: ReplicaWriteRequest): Operation | undefined =>
   isRenewal === true ? operations.find(({ key }) => isLockKey(key)) : undefined
-
-interface CommitWaiter {
-  readonly seq: number
-  readonly request: OperationRequest
-  next: CommitWaiter | undefined
-}
 
 export interface WritesComponents {
   readonly state: ReplicaState
@@ -73,9 +67,7 @@ export class Writes implements LeaderModule {
   readonly #reading = new Set<OperationRequest>()
   /** For requests whose fingerprint matched an evicted entry: no entry up to this index is the same write. */
   #checkedUpTo: WeakMap<OperationRequest, number> | undefined
-  /** The requests waiting for their entries to commit, as a list in the order of the entries. */
-  #firstWaiter: CommitWaiter | undefined
-  #lastWaiter: CommitWaiter | undefined
+  /** The number of requests that wait for their entries to commit. */
   #waiting = 0
 
   constructor({ state, term, out, locks, conditions, expiry, commandReads, transactions }: WritesComponents) {
@@ -96,10 +88,6 @@ export class Writes implements LeaderModule {
 
   get quiescent(): boolean {
     return this.pending === 0
-  }
-
-  get canDeferTick(): boolean {
-    return this.quiescent
   }
 
   request(request: OperationRequest): void {
@@ -231,7 +219,7 @@ export class Writes implements LeaderModule {
     const failed = this.#conditions.failed(operations)
     if (!this.#admit(ticket, failed === undefined ? operations : [])) return
     const body = failed === undefined ? this.#bodyOf(request) : { kind: 'write' as const, id, operations: [], failed }
-    this.respondOnCommit(this.#conditions.append(body).seq, request)
+    this.respondOnCommit(this.#conditions.append(body), request)
   }
 
   /** The entry of a write whose conditions hold. Spread syntax would be slow here. */
@@ -249,7 +237,7 @@ export class Writes implements LeaderModule {
       (this.#conditions.failed(reads) ?? changedSinceRead(this.#term.data.log, ranges)) === undefined
     ) {
       if (!this.#admit(ticket, operations)) return
-      const { seq } = this.#conditions.append({ kind: 'write', id, ...this.#expiry.changes(operations), outcome })
+      const seq = this.#conditions.append({ kind: 'write', id, ...this.#expiry.changes(operations), outcome })
       const renewal = lockRenewalOf(request)
       const before = renewal && reads.find(({ key }) => Buffer.compare(key, renewal.key) === 0)
       if (before !== undefined) this.#transactions.lockRenewed(before.ifVersion, seq)
@@ -269,22 +257,14 @@ export class Writes implements LeaderModule {
 
   /** Responds to a write once its entry is committed. */
   respondOnCommit(seq: number, request: OperationRequest): void {
-    const { data } = this.#term
-    if (seq <= data.commit) {
-      this.#respondFromMemory(seq, request)
-      return
-    }
-    let before = this.#lastWaiter
-    if (before !== undefined && before.seq > seq) {
-      // A retry waits for an earlier entry.
-      before = undefined
-      for (let waiter = this.#firstWaiter!; waiter.seq <= seq; waiter = waiter.next!) before = waiter
-    }
-    const waiter = { seq, request, next: before === undefined ? this.#firstWaiter : before.next }
-    if (before === undefined) this.#firstWaiter = waiter
-    else before.next = waiter
-    if (waiter.next === undefined) this.#lastWaiter = waiter
+    const term = this.#term
     this.#waiting++
+    const committed = (): void => {
+      this.#waiting--
+      this.#respondFromMemory(seq, request)
+    }
+    // The next leader decides whether the entry commits.
+    term.whenCommitted(seq, committed, () => this.#out.respond(request.ticket, leadershipMoved(term)))
   }
 
   /** Only a command needs anything from an entry that is kept as bytes: its outcome. */
@@ -301,26 +281,6 @@ export class Writes implements LeaderModule {
     if (write?.failed !== undefined) this.#out.respond(ticket, conditionFailed(this.#state, write.failed, seq))
     else if (request.kind === 'transaction') this.#transactions.respond(request, seq)
     else this.#out.respond(ticket, outcome === undefined ? { kind: 'written', seq } : { kind: 'ran', outcome, seq })
-  }
-
-  /** Responds to the writes that were waiting for the entries that have just been committed. */
-  committed(): void {
-    const { commit } = this.#term.data
-    this.#conditions.committed()
-    for (let waiter; (waiter = this.#firstWaiter) !== undefined && waiter.seq <= commit;) {
-      this.#firstWaiter = waiter.next
-      if (waiter.next === undefined) this.#lastWaiter = undefined
-      this.#waiting--
-      this.#respondFromMemory(waiter.seq, waiter.request)
-    }
-  }
-
-  /** Fails the uncommitted writes. The next leader decides whether they commit. */
-  stop(response: ReplicaResponse): void {
-    for (let waiter = this.#firstWaiter; waiter !== undefined; waiter = waiter.next)
-      this.#out.respond(waiter.request.ticket, response)
-    this.#firstWaiter = this.#lastWaiter = undefined
-    this.#waiting = 0
   }
 
   takeRetryable(): OperationRequest[] {

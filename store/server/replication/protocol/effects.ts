@@ -17,7 +17,7 @@ import type { DedupRecords } from '../../log/entry-summary.ts'
 import type { PageContents, PageSpec } from '../../../protocol/scan-messages.ts'
 import type { GroupMessage } from './messages.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
-import type { BlockCount } from './open-block.ts'
+import type { BlockCount } from '../../plane/blocks.ts'
 import type { SentItems } from '../../log/sent-items.ts'
 import type { RebalanceCounter } from '../../../protocol/cluster/status-parts.ts'
 

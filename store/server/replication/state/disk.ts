@@ -12,14 +12,11 @@ import type { Durability, EffectQueue } from '../protocol/effects.ts'
 import type { DurableState, StoreWrite } from '../../log/store-writes.ts'
 import { compareBallots, type Entry, type Group, isStamp, NO_BALLOT } from '../../log/entries.ts'
 import type { ReplicaCallbacks } from './inputs.ts'
-import type { BlockCount } from '../protocol/open-block.ts'
+import type { BlockCount } from '../../plane/blocks.ts'
 import type { ReplicaState } from './replica-state.ts'
 
 const NOTHING = (): void => {}
 const NO_DATA_IDS: readonly number[] = []
-
-/** Once a partition's committed but unapplied entries reach this size, the next batch applies them. */
-const UNAPPLIED_BYTES_MAX = 16 * 1024
 
 /**
  * With durability `'os'`, decides which entries must still be synced, and tracks how much of the log is synced.
@@ -182,10 +179,7 @@ export class ReplicaDisk {
   get #mayApplyLater(): boolean {
     const { data, options } = this.#state
     if (data === undefined || this.#callbacks.isSending) return false
-    return (
-      data.commit - data.applying < options.batchEntriesMax &&
-      data.log.bytesBetween(data.applying, data.commit) < UNAPPLIED_BYTES_MAX
-    )
+    return data.mayApplyLater(options.batchEntriesMax)
   }
 
   #persist(writes: readonly StoreWrite[], then: () => void, synced: boolean): void {

@@ -12,7 +12,6 @@ import type { Ballot } from '../../../protocol/records/log-position.ts'
 import type { Entry, Group } from '../../log/entries.ts'
 import type { GroupMessage } from '../protocol/messages.ts'
 import type { Operation, OperationId, TransactionStep, TwoPhaseMessage } from '../../../protocol/client-messages.ts'
-import type { OpenBlock } from '../protocol/open-block.ts'
 import type { PartitionView } from './replica-state.ts'
 import type { TransactionPart } from '../../../protocol/transaction-parts.ts'
 
@@ -137,12 +136,9 @@ export type ReplicaInput =
   | { readonly kind: 'announceCommit' }
   /** Other partitions are logging their times (../../partitions/stamp-rounds.ts). */
   | { readonly kind: 'stampRound' }
-  /**
-   * The end of a turn. A leader adds its new entries to `block`. Without a block, it emits one append per follower
-   * and one disk batch.
-   */
-  | { readonly kind: 'flush'; readonly block?: OpenBlock | undefined }
-  /** A member has logged a run of this leader (see `PendingRun`). */
+  /** The end of a turn. A leader logs and sends what the plane's open block has not taken. */
+  | { readonly kind: 'flush' }
+  /** The plane has recorded a run, and a leader may commit, or a follower must apply its committed entries. */
   | { readonly kind: 'advance' }
   | { readonly kind: 'tick' }
 

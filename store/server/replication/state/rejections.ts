@@ -23,6 +23,10 @@ export function indefiniteError(origin: Origin, code: ErrorCode, message: string
   return { ...definiteError(origin, code, message), definite: false }
 }
 
+/** The response to a request that was in progress when its leader's term ended. */
+export const leadershipMoved = (origin: Origin): ReplicaErrorResponse =>
+  indefiniteError(origin, 'NOT_LEADER', 'leadership moved to another node')
+
 /** The response when the partition cannot make progress without the stores in `waitingFor`. */
 export function unavailable(state: ReplicaState, waitingFor: readonly StoreId[]): ReplicaResponse {
   const what =

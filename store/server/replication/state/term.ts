@@ -6,7 +6,7 @@
 import type { StoreId } from '../../../../membership/model/index.ts'
 import type { ReplicaData } from '../../log/replica-data.ts'
 import type { Ballot } from '../../../protocol/records/log-position.ts'
-import type { Entry, EntryBody, Group } from '../../log/entries.ts'
+import type { EntryBody, Group } from '../../log/entries.ts'
 import type { Request } from './inputs.ts'
 import type { ReplicaErrorResponse } from '../protocol/effects.ts'
 import type { PartitionView } from './replica-state.ts'
@@ -29,6 +29,8 @@ export interface MemberProgress {
   matchIndex(member: StoreId): number
   /** Every later leader will have the committed entries up to this index, even if all members lose power now. */
   readonly stableIndex: number
+  /** True if the committed entry at `seq` is not beyond `stableIndex`. */
+  isStable(seq: number): boolean
   /** The part of `matchIndex` that the member would keep through a power loss. */
   syncedIndex(member: StoreId): number
   /** True if a member is too far behind for appends, and needs a delta or a full transfer. */
@@ -65,8 +67,10 @@ export interface Term {
   sendsTo(store: StoreId): boolean
   /** Returns the stores that the partition is waiting for, if it has no quorum. */
   missing(): readonly StoreId[] | undefined
-  /** Appends an entry. The next flush persists and sends it. */
-  append(body: EntryBody): Entry
+  /** Appends an entry. The next flush persists and sends it. @returns its index */
+  append(body: EntryBody): number
+  /** See `LeaderLane.whenCommitted`. */
+  whenCommitted(seq: number, committed: () => void, abandoned?: () => void): void
   /** Persists and sends the appended entries, and starts a leadership check if one is needed. */
   flush(now: number): void
   /** Call it before waiting for the end of the log. If that is a stamp, no member then waits for its round. */

@@ -9,8 +9,7 @@ import type { Client } from '../../../../store/client/client.ts'
 import { StoreError } from '../../../../store/base/errors.ts'
 import { DiskMonitor } from '../../../../store/server/partitions/disk/disk-monitor.ts'
 import { PeerChannel } from '../../../../store/server/peers/channel.ts'
-import { Leader } from '../../../../store/server/replication/leader/leader.ts'
-import { LeaderRun } from '../../../../store/server/replication/leader/pending-run.ts'
+import { LeaderLane, LeaderRun } from '../../../../store/server/plane/leader-lane.ts'
 import { checkHistory } from '../../../../store/testing/verify/checker.ts'
 import { runWorkload } from '../../../../store/testing/verify/workload.ts'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../../effort.ts'
@@ -133,12 +132,11 @@ describe('the other partitions of a block commit at their usual speed', () => {
 
 test("a replica's batch reaches the disk after its run in the open block", async () => {
   const [cluster, client] = await formed()
-  const { flush } = Leader.prototype
-  vi.spyOn(Leader.prototype, 'flush').mockImplementation(function (this: Leader, now, block) {
-    flush.call(this, now, block)
-    if (block === undefined) return
-    this.append({ kind: 'noop' })
-    this.logAppended()
+  const { flushInto } = LeaderLane.prototype
+  vi.spyOn(LeaderLane.prototype, 'flushInto').mockImplementation(function (this: LeaderLane, now, block) {
+    flushInto.call(this, now, block)
+    // No block takes a no-op, so the replica's flush logs it in a batch.
+    this.append(now, { kind: 'noop' })
   })
   await cluster.simulation.settle(client.put('key', 'value'))
   await cluster.compareData()

@@ -4,7 +4,7 @@
  * Mutation caught: a tick runs before new entries are sent.
  */
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { RetryTimer } from '../../../../store/server/replication/state/retry-timer.ts'
+import { RetryTimer } from '../../../../store/server/plane/retry-timer.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 
 const KEYS = Array.from({ length: 32 }, (_, index) => `key ${index}`)

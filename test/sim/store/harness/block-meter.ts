@@ -1,6 +1,7 @@
 /** Counts how writes reach the followers of all nodes in this process: as runs of blocks, or in appends. */
 import { onTestFinished, vi } from 'vitest'
-import { BlockReceiver } from '../../../../store/server/partitions/block-receiver.ts'
+import { BlockReceiver } from '../../../../store/server/plane/block-receiver.ts'
+import { FollowerLane } from '../../../../store/server/plane/follower-lane.ts'
 import { Follower } from '../../../../store/server/replication/follower.ts'
 
 export interface BlockCounts {
@@ -16,18 +17,18 @@ export interface BlockCounts {
 /** Starts counting until the test ends. The result returns the counts since its last call. */
 export function meterBlocks(): () => BlockCounts {
   const receive = vi.spyOn(BlockReceiver.prototype, 'receive')
-  const appendRun = vi.spyOn(Follower.prototype, 'appendRun')
+  const appendRun = vi.spyOn(FollowerLane.prototype, 'appendRun')
+  const openFor = vi.spyOn(Follower.prototype, 'openFor')
   const append = vi.spyOn(Follower.prototype, 'append')
-  const spies = [receive, appendRun, append]
+  const spies = [receive, appendRun, openFor, append]
   onTestFinished(() => {
     for (const spy of spies) spy.mockRestore()
   })
   return () => {
-    const logged = appendRun.mock.results.filter(({ value }) => value === true).length
     const counts = {
       blocks: receive.mock.calls.length,
-      logged,
-      declined: appendRun.mock.calls.length - logged,
+      logged: appendRun.mock.calls.length,
+      declined: openFor.mock.results.filter(({ value }) => value === false).length,
       appends: append.mock.calls.filter(([, , { entries }]) => entries.some(({ body }) => body.kind === 'write')).length
     }
     for (const spy of spies) spy.mockClear()

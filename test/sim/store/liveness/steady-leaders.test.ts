@@ -59,7 +59,7 @@ class Steady {
   }
 }
 
-test('a write costs its leader three inputs and its followers none, apart from a few ticks', async () => {
+test('a write costs its leader two inputs and its followers none, apart from a few ticks', async () => {
   const steady = await Steady.start()
   const apply = vi.spyOn(Replica.prototype, 'apply')
   const touch = vi.spyOn(TickSchedule.prototype, 'touch')
@@ -71,7 +71,7 @@ test('a write costs its leader three inputs and its followers none, apart from a
     ).length
   const writes = count('write')
   expect(writes).toBeGreaterThan(200)
-  expect([count('flush'), count('advance'), count('message')]).toEqual([writes, writes, 0])
+  expect([count('flush'), count('advance'), count('message')]).toEqual([0, writes, 0])
   expect(count('tick'), 'of 100 ticks, for three replicas').toBeLessThan(50)
   expect(touch.mock.calls.length, 'few inputs make a replica active').toBeLessThan(writes / 2)
 })

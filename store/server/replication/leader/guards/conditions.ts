@@ -19,7 +19,7 @@ import type { UnappliedChange } from '../../../log/unapplied-changes.ts'
 import { compareKeys, isWithin, type KeyRange, keyText } from '../../../../protocol/records/key-range.ts'
 import type { EffectQueue } from '../../protocol/effects.ts'
 import type { StoredValues } from '../../../log/item-block.ts'
-import type { EntryChange, Entry, EntryBody } from '../../../log/entries.ts'
+import type { EntryChange, EntryBody } from '../../../log/entries.ts'
 import type { Operation } from '../../../../protocol/client-messages.ts'
 import type { LeaderModule, Term } from '../../state/term.ts'
 
@@ -92,7 +92,7 @@ export class Conditions implements LeaderModule {
   latest(key: Uint8Array): StoredValues[number] | undefined {
     this.#index()
     const uncommitted = this.#uncommitted.get(keyText(key))
-    // A leader that learns the commit index from a transfer skips `committed`, which leaves outdated changes here.
+    // Committed changes are forgotten only now and then.
     if (uncommitted !== undefined && uncommitted.seq > this.#term.data.commit) {
       const { seq, change } = uncommitted
       return change.kind === 'put' ? itemOf(change.value, seq, change.expires) : null
@@ -117,6 +117,8 @@ export class Conditions implements LeaderModule {
 
   #index(): void {
     const { data } = this.#term
+    if (this.#indexed === data.log.last) return
+    this.#forgetCommitted()
     for (let seq = Math.max(this.#indexed, data.commit) + 1; seq <= data.log.last; seq++) {
       const { body } = data.log.entry(seq)!
       if (body.kind !== 'write') continue
@@ -241,24 +243,24 @@ export class Conditions implements LeaderModule {
     return true
   }
 
-  /** Logs a write, and makes its changes visible to later conditions. */
-  append(body: EntryBody & { kind: 'write' }): Entry {
-    const entry = this.#term.append(body)
-    if (!this.#hasVersions) return entry
+  /** Logs a write, and makes its changes visible to later conditions. @returns its index */
+  append(body: EntryBody & { kind: 'write' }): number {
+    const seq = this.#term.append(body)
+    if (!this.#hasVersions) return seq
     for (const change of body.operations!) {
       const text = keyText(change.key)
-      const version = change.kind === 'put' ? entry.seq : 0
+      const version = change.kind === 'put' ? seq : 0
       const expires = change.kind === 'put' ? change.expires : undefined
       const reading = this.#reading.get(text)
       if (reading !== undefined) reading.version = version
       if (reading !== undefined) reading.expires = expires
       if (this.#cached.has(text)) this.#cached.set(text, { version, expires })
     }
-    return entry
+    return seq
   }
 
-  /** Called when entries have been committed. From then on `ReplicaData` has their versions. */
-  committed(): void {
+  /** Forgets the changes of committed entries, whose versions `ReplicaData` has. */
+  #forgetCommitted(): void {
     for (const [text, { seq }] of this.#uncommitted) {
       if (seq > this.#term.data.commit) return
       this.#uncommitted.delete(text)
@@ -267,6 +269,7 @@ export class Conditions implements LeaderModule {
 
   /** Clears the version cache. */
   tick(): void {
+    this.#forgetCommitted()
     if (!this.#hasVersions) return
     this.#cached.clear()
     this.#hasVersions = this.#reading.size > 0

@@ -135,6 +135,8 @@ export class Expiry implements LeaderModule {
   #unlockedUpTo = 0
   /** The requests that wait for the commit of a removal, in the order of `seq`. */
   #commitWaiters = new Fifo<CommitWaiter>()
+  /** The latest entry whose commit calls `#committed`. */
+  #awaited = 0
 
   constructor(
     state: ReplicaState,
@@ -273,9 +275,13 @@ export class Expiry implements LeaderModule {
       if (refusal !== undefined) then(refusal)
       else if (this.tryRemove(deletions)) {
         // An uncommitted entry may have removed or overwritten a value already.
-        this.#commitWaiters.push({ seq: this.#term.data.log.last, since: this.#state.now, then })
+        const seq = this.#term.data.log.last
+        this.#commitWaiters.push({ seq, since: this.#state.now, then })
         this.#term.hurry()
-        this.committed()
+        // One waiter for each entry, however many requests give up while commits stall.
+        if (seq === this.#awaited && seq > this.#term.data.commit) return
+        this.#awaited = seq
+        this.#term.whenCommitted(seq, () => this.#committed())
       } else if (this.#term.phase !== 'serving') {
         mark('expiry: a read meets an overdue key in a pause')
         then('paused')
@@ -287,8 +293,7 @@ export class Expiry implements LeaderModule {
     })
   }
 
-  /** Called when the commit index has advanced. */
-  committed(): void {
+  #committed(): void {
     const waiters = this.#commitWaiters
     while (waiters.size > 0 && waiters.peek()!.seq <= this.#term.data.commit) waiters.shift()!.then('removed')
   }
@@ -469,7 +474,7 @@ export class Expiry implements LeaderModule {
   /** Logs the partition time if any value has a TTL. */
   #stamp(now: number): void {
     if (this.quiescent || this.#clock.timeAt(now) === this.#clock.logged) return
-    this.#timeEntry = this.#term.append({ kind: 'noop', time: this.takeTime(now) }).seq
+    this.#timeEntry = this.#term.append({ kind: 'noop', time: this.takeTime(now) })
     this.#term.flush(now)
   }
 

@@ -9,34 +9,11 @@
  */
 import type { Term } from '../../state/term.ts'
 
-export class DurableCommits {
-  readonly #term: Term
-  #waiters: { readonly seq: number; readonly then: () => void }[] = []
-
-  constructor(term: Term) {
-    this.#term = term
-  }
-
-  /** Calls `then` once the entries up to `seq` are durable, unless the term ends first. */
-  after(seq: number, then: () => void): void {
-    this.#waiters.push({ seq, then })
-    if (seq <= this.#term.data.commit) this.advance()
-    else this.#term.hurry()
-  }
-
-  /** Called when the commit index has advanced. */
-  advance(): void {
-    if (this.#waiters.length === 0) return
-    const term = this.#term
-    const { commit } = term.data
-    const due = this.#waiters.filter(({ seq }) => seq <= commit)
-    if (due.length === 0) return
-    this.#waiters = this.#waiters.filter(({ seq }) => seq > commit)
-    const notify = (): void => {
-      for (const { then } of due) if (!term.ended) then()
-    }
-    const { stableIndex } = term.members
-    if (due.every(({ seq }) => seq <= stableIndex)) notify()
-    else term.sync(notify)
-  }
+/** Calls `then` once the entries up to `seq` are durable, unless the term ends first. */
+export function whenDurable(term: Term, seq: number, then: () => void): void {
+  if (seq > term.data.commit) term.hurry()
+  term.whenCommitted(seq, () => {
+    if (term.members.isStable(seq)) then()
+    else term.sync(() => void (term.ended || then()))
+  })
 }

@@ -23,6 +23,7 @@ import type { ReplicaErrorResponse, ReplicaResponse } from '../../protocol/effec
 import type { TransactionRequest } from '../../state/inputs.ts'
 import { indefiniteError } from '../../state/rejections.ts'
 import type { LeaderModule } from '../../state/term.ts'
+import { whenDurable } from './commits.ts'
 import type { TransactionContext } from './context.ts'
 import { mark } from '../../protocol/marks.ts'
 
@@ -115,7 +116,7 @@ export class Decisions implements LeaderModule {
 
   /** Responds to a request whose transaction has committed at `seq`, once all of its writes are durable. */
   respond(request: TransactionRequest, seq: number): void {
-    const { state, out, commits } = this.#context
+    const { state, out, term } = this.#context
     if (request.remote.length === 0) return out.respond(request.ticket, committed(seq, new Map(), false))
     const operation = operationName(request.id)
     let decision = this.#unfinished.get(operation)
@@ -130,7 +131,7 @@ export class Decisions implements LeaderModule {
     // A late retry has no votes to report, and waits for the participants' log indexes.
     if (decision.slot === undefined || hasRemoteWrites(request)) return
     const { requests, record } = decision
-    commits.after(seq, () => {
+    whenDurable(term, seq, () => {
       if (requests.delete(request)) out.respond(request.ticket, committed(seq, record.votes, false))
     })
   }
@@ -138,9 +139,9 @@ export class Decisions implements LeaderModule {
   #start(decision: UnfinishedDecision): void {
     if (decision.isStarted) return
     decision.isStarted = true
-    const { state, commits, calls } = this.#context
+    const { state, term, calls } = this.#context
     const { attempt, operation, votes } = decision.record
-    commits.after(decision.seq, () => {
+    whenDurable(term, decision.seq, () => {
       for (const [partition, seq] of votes) {
         const handle = (response: ReplicaResponse): boolean => {
           if (response.kind === 'error' && response.code !== 'NOT_READY') decision.failedAt = state.now

@@ -19,6 +19,7 @@ import type { ReplicaResponse } from '../../protocol/effects.ts'
 import type { TwoPhaseRequest } from '../../state/inputs.ts'
 import { conditionFailed, definiteError } from '../../state/rejections.ts'
 import type { LeaderModule } from '../../state/term.ts'
+import { whenDurable } from './commits.ts'
 import type { TransactionContext } from './context.ts'
 import type { Decisions } from './decisions.ts'
 import type { GateVerdict } from './gate.ts'
@@ -117,12 +118,12 @@ export class Participant implements LeaderModule {
   }
 
   #onVerdict(request: TwoPhaseRequest, message: Message<'prepare'>, access: Access, verdict: GateVerdict): void {
-    const { state, term, gate, records, commits } = this.#context
+    const { state, term, gate, records } = this.#context
     if (verdict.kind === 'paused') return this.#postpone(request)
     if (verdict.kind === 'failed') {
       // The failure may rest on uncommitted entries, or on the stale log of a deposed leader.
       const response = conditionFailed(state, verdict.failed)
-      return commits.after(term.data.log.last, () => term.confirm(() => this.#respond(request, response)))
+      return whenDurable(term, term.data.log.last, () => term.confirm(() => this.#respond(request, response)))
     }
     if (verdict.kind === 'refused') return this.#respond(request, verdict.error)
     if (verdict.kind === 'backOff') return this.#reject(request, 'TRANSACTION_CONFLICT')
@@ -141,12 +142,12 @@ export class Participant implements LeaderModule {
   }
 
   #vote(request: TwoPhaseRequest, seq: number): void {
-    this.#context.commits.after(seq, () => this.#respond(request, { kind: 'done', seq }))
+    whenDurable(this.#context.term, seq, () => this.#respond(request, { kind: 'done', seq }))
   }
 
   /** Applies the writes of a committed transaction. Responds once they are durable, however often it is asked. */
   finish(request: TwoPhaseRequest, message: Message<'finish'>): void {
-    const { term, gate, records, commits, locks, reservations } = this.#context
+    const { term, gate, records, locks, reservations } = this.#context
     this.#requests.add(request)
     const prepared = this.#prepared.get(message.attempt)
     if (prepared?.seq !== message.seq) return this.#confirmFinished(request, message)
@@ -166,7 +167,7 @@ export class Participant implements LeaderModule {
         preparedAt: prepared.seq,
         erase: [prepared.slot]
       })
-      commits.after(prepared.finishSeq, () => {
+      whenDurable(term, prepared.finishSeq, () => {
         this.#prepared.delete(message.attempt)
         locks.release(prepared)
       })
@@ -175,7 +176,7 @@ export class Participant implements LeaderModule {
       // hold back only writes, which now follow the finish in the log.
       if (operations.length === 0) locks.release(prepared)
     }
-    commits.after(prepared.finishSeq, () => this.#respond(request, { kind: 'done', seq: prepared.finishSeq }))
+    whenDurable(term, prepared.finishSeq, () => this.#respond(request, { kind: 'done', seq: prepared.finishSeq }))
   }
 
   /** A missing record means that it was finished earlier, unless this leader is deposed and never saw it (rule X7). */
@@ -266,7 +267,7 @@ export class Participant implements LeaderModule {
   }
 
   #resolve(prepared: Prepared): void {
-    const { state, term, out, commits, locks } = this.#context
+    const { state, term, out, locks } = this.#context
     const { attempt, home, steps } = prepared.record
     prepared.resolveAt = Infinity
     out.call(home, { kind: 'resolve', attempt, seq: prepared.seq, participant: term.view.partition }, response => {
@@ -280,7 +281,7 @@ export class Participant implements LeaderModule {
       mark('two-phase: aborts an orphaned part')
       // The home gives the same response once the transaction has committed and a later leader of this partition has
       // finished it. A deposed leader must keep the lock, or it would serve the old values. It cannot commit the entry.
-      commits.after(this.#erase(prepared), () => locks.release(prepared))
+      whenDurable(term, this.#erase(prepared), () => locks.release(prepared))
     })
   }
 

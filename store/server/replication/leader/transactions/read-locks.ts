@@ -20,6 +20,7 @@ import type { ReplicaResponse } from '../../protocol/effects.ts'
 import type { ReserveRequest } from '../../state/inputs.ts'
 import { definiteError } from '../../state/rejections.ts'
 import type { LeaderModule } from '../../state/term.ts'
+import { whenDurable } from './commits.ts'
 import type { TransactionContext } from './context.ts'
 import { Access, type ReadLock } from '../guards/locks.ts'
 
@@ -59,7 +60,7 @@ export class ReadLocks implements LeaderModule {
   /** Puts those of the queued locks in force that overtake no write. */
   #admit(queued: readonly RequestedLock[]): void {
     if (queued.length === 0) return
-    const { state, term, locks, commits } = this.#context
+    const { state, term, locks } = this.#context
     const writes = locks.waitingForReaders()
     for (const lock of queued) {
       if (writes.some(({ access, youngest }) => youngest < lock.age && access.conflictsWith(lock.access))) continue
@@ -68,7 +69,7 @@ export class ReadLocks implements LeaderModule {
       lock.unchangedAfter = term.data.commit
       locks.acquireRead(lock)
       // An entry that commits after the read would fail its validation.
-      commits.after(term.data.log.last, () => this.#respond(lock, this.#done()))
+      whenDurable(term, term.data.log.last, () => this.#respond(lock, this.#done()))
     }
   }
 

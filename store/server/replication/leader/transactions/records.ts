@@ -125,6 +125,6 @@ export class TransactionRecords {
     const isOrdinary = failed === undefined && time === undefined
     return this.#conditions.append(
       isOrdinary ? body : { ...body, ...(failed !== undefined && { failed }), ...(time !== undefined && { time }) }
-    ).seq
+    )
   }
 }

@@ -25,7 +25,7 @@ import { conditionFailed, definiteError } from '../../state/rejections.ts'
 import type { ReplicaState } from '../../state/replica-state.ts'
 import type { LeaderModule, Term } from '../../state/term.ts'
 import { Calls } from './calls.ts'
-import { DurableCommits } from './commits.ts'
+import { whenDurable } from './commits.ts'
 import type { TransactionContext } from './context.ts'
 import { Coordinator, type RespondOnCommit } from './coordinator.ts'
 import { Decisions } from './decisions.ts'
@@ -72,8 +72,7 @@ export class Transactions implements LeaderModule {
       calls,
       reservations,
       gate: new TransactionGate(term, conditions, expiry, locks, reservations),
-      records: new TransactionRecords(term, conditions, expiry),
-      commits: new DurableCommits(term)
+      records: new TransactionRecords(term, conditions, expiry)
     })
     this.#lease = lease
     this.#decisions = new Decisions(context)
@@ -118,11 +117,6 @@ export class Transactions implements LeaderModule {
 
   decidedParts(): DecidedPart[] {
     return this.#decisions.decidedParts()
-  }
-
-  /** Called when the commit index has advanced. */
-  committed(): void {
-    this.#context.commits.advance()
   }
 
   /** Starts a transaction whose outcome is not in the log. */
@@ -188,7 +182,7 @@ export class Transactions implements LeaderModule {
 
   /** Tests that reads are still current (rules X9 and X14). */
   validate(request: ValidateRequest): void {
-    const { state, term, gate, commits } = this.#context
+    const { state, term, gate } = this.#context
     const { steps } = request
     this.#waiting.add(request)
     gate.enter({ ...plainClaim(Access.of(steps)), steps, locks: false, hasRead: true }, verdict => {
@@ -209,7 +203,7 @@ export class Transactions implements LeaderModule {
         else term.confirm(respond)
       }
       // The gate sees uncommitted entries, which may cause a failure or a key's absence, and then be lost.
-      if (verdict.kind === 'failed' || steps.some(expectsAbsence)) commits.after(term.data.log.last, confirm)
+      if (verdict.kind === 'failed' || steps.some(expectsAbsence)) whenDurable(term, term.data.log.last, confirm)
       else confirm()
     })
   }

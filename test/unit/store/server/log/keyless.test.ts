@@ -42,7 +42,7 @@ test.each(seedsToRun(8))('seed %i: the log agrees with its history, however it g
       const body = random.pick(random.next() < changeShare ? CHANGES : KEYLESS)
       const seq = history.push(body)
       if (random.next() < 0.3) data.installDelta([withoutValues({ seq, ballot: NO_BALLOT, body })])
-      else data.markInstalled(data.log.propose(NO_BALLOT, body).seq)
+      else data.markInstalled(data.log.propose(NO_BALLOT, body))
     }
     const bytes = data.log.bytesBetween(data.log.compactedIndex, data.log.last)
     data.beginInstall()()

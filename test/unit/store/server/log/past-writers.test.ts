@@ -14,7 +14,7 @@ const dataAfter = (index: number, logEntriesMax: number): ReplicaData =>
 function write(data: ReplicaData, client: string, isEmpty = false): void {
   const id = { client, number: data.commit, base: data.commit }
   const operations = isEmpty ? [] : [{ kind: 'del' as const, key: Uint8Array.of(1) }]
-  data.advanceCommit(data.log.propose(NO_BALLOT, { kind: 'write', id, operations }).seq)
+  data.advanceCommit(data.log.propose(NO_BALLOT, { kind: 'write', id, operations }))
   data.takeUnappliedWrites()
   data.markApplied(data.commit)
 }

@@ -4,8 +4,8 @@ import { expect, test } from 'vitest'
 import { StoreError } from '../../../../../store/base/errors.ts'
 import { BytePool } from '../../../../../store/server/log/byte-pool.ts'
 import { NUMBER_MAX } from '../../../../../store/server/log/entries.ts'
+import type { BlockAck } from '../../../../../store/server/plane/blocks.ts'
 import {
-  type BlockAck,
   decodeBlockMessage,
   encodeBlockMessage,
   linkIn,

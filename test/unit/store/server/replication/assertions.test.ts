@@ -6,8 +6,8 @@ import { describe, expect, test } from 'vitest'
 import { ERA_NUMBERS } from '../../../../../store/protocol/cluster/force-order.ts'
 import { NO_BALLOT } from '../../../../../store/server/log/entries.ts'
 import { ReplicaData } from '../../../../../store/server/log/replica-data.ts'
-import { FollowerProgress } from '../../../../../store/server/replication/leader/follower-progress.ts'
-import { RetryTimer } from '../../../../../store/server/replication/state/retry-timer.ts'
+import { FollowerProgress } from '../../../../../store/server/plane/follower-progress.ts'
+import { RetryTimer } from '../../../../../store/server/plane/retry-timer.ts'
 import { FakeHost } from './module-harness.ts'
 import { ballot, id, of, OPTIONS, ReplicaNet } from './replica-harness.ts'
 
@@ -100,7 +100,7 @@ describe('the indexes of a log that has 3 entries, of which 2 are committed and 
 
 describe("a follower's match", () => {
   test("never falls, and never passes the leader's log", () => {
-    const follower = new FollowerProgress(1, 1, 0, new RetryTimer(100, 8))
+    const follower = new FollowerProgress(id('B'), 1, 1, 0, new RetryTimer(100, 8))
     follower.acknowledged(0, 5, 0, 0, true, 5)
     follower.caughtUp(4, 5)
     const message = "invariant: a follower matches up to 6, beyond the leader's last entry 5"

@@ -10,9 +10,9 @@ import { id } from './replica-harness.ts'
 const ENTRIES = 30
 
 /** A leader with committed entries, each of which fills the window. */
-function leader(windows = new CatchUpWindows(() => {}), partition = 0) {
+function leader(windows = new CatchUpWindows(() => {}), partition = 0, base = 0) {
   const host = new FakeHost('A', 'ABCD')
-  const term = new FakeTerm(host.state)
+  const term = new FakeTerm(host.state, { ...GROUP, base })
   const resent: number[] = []
   const peers: Peers = {
     admit: (now, to, backlog) => windows.admit(now, partition, to, backlog),
@@ -29,7 +29,7 @@ function leader(windows = new CatchUpWindows(() => {}), partition = 0) {
   for (let number = 0; number < ENTRIES; number++)
     term.append({ kind: 'write', id: { client: 'c', number, base: 0 }, operations })
   term.data.advanceCommit(ENTRIES)
-  const followers = new Followers(host.state, term, host.out, host.disk)
+  const followers = new Followers(host.state, term, host.out, host.disk, term.lane)
   const header = { generation: 0, ballot: term.ballot, incarnation: 1 }
   /** Responds to an append after `prev` like a follower C that has only the first entry. */
   const respond = (now: number, prev: number): void => {
@@ -110,9 +110,8 @@ test("the entries before a new leader's first append do not count as resent", ()
 })
 
 test('a long history does not hold back the first entry of a generation', () => {
-  const { host, term, followers } = leader()
-  Object.defineProperty(term, 'group', { value: { ...GROUP, base: ENTRIES } })
-  const entry = term.append({ kind: 'noop' })
+  const { host, term, followers } = leader(undefined, 0, ENTRIES)
+  const entry = term.data.log.entry(term.append({ kind: 'noop' }))
   followers.inherit(0)
   followers.replicate(0)
   expect(host.sent()).toMatchObject([{ message: { entries: [entry] } }, { message: { entries: [entry] } }])

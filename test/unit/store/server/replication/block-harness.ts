@@ -6,14 +6,10 @@
 import type { StoreId } from '../../../../../membership/model/index.ts'
 import { NOT_LOGGED } from '../../../../../store/server/log/entry-block.ts'
 import type { StoreWrite } from '../../../../../store/server/log/store-writes.ts'
-import { BlockReceiver } from '../../../../../store/server/partitions/block-receiver.ts'
-import { BlockSender } from '../../../../../store/server/partitions/block-sender.ts'
-import {
-  appendedOf,
-  appendOfRun,
-  type BlockAck,
-  type BlockMessage
-} from '../../../../../store/server/peers/block-messages.ts'
+import { BlockReceiver } from '../../../../../store/server/plane/block-receiver.ts'
+import { BlockSender } from '../../../../../store/server/plane/block-sender.ts'
+import type { BlockAck, BlockMessage } from '../../../../../store/server/plane/blocks.ts'
+import { appendedOf, appendOfRun } from '../../../../../store/server/peers/block-messages.ts'
 import type { Durability } from '../../../../../store/server/replication/protocol/effects.ts'
 import type { GroupMessage } from '../../../../../store/server/replication/protocol/messages.ts'
 import type { Replica } from '../../../../../store/server/replication/replica.ts'
@@ -72,7 +68,8 @@ export class BlockNet extends ReplicaNet {
     if (input.kind !== 'flush') return super.input(name, input)
     const { sender } = this.#process(name)
     // A node flushes only the replicas that have something to send.
-    if (this.replica(name).hasUnsent) super.input(name, { kind: 'flush', block: sender })
+    if (this.store(name).up) this.replica(name).leader?.lane.flushInto(this.now, sender)
+    if (this.replica(name).hasUnsent) super.input(name, input)
     sender.close()
   }
 
@@ -94,14 +91,11 @@ export class BlockNet extends ReplicaNet {
 
   #start(name: string, replica: Replica): Process {
     const shared = {
-      peers: {
-        sendBlock: (to: StoreId, sent: BlockMessage<Uint8Array> | BlockAck) => {
-          if (sent.kind === 'block') this.#send(name, to, this.messageOf(sent.block, sent.incarnation, sent.number))
-          else if (sent.declined.length === 0) this.#send(name, to, this.#ackOf(sent))
-        },
-        hasLargeInFlight: () => false
+      send: (to: StoreId, sent: BlockMessage<Uint8Array> | BlockAck) => {
+        if (sent.kind === 'block') this.#send(name, to, this.messageOf(sent.block, sent.incarnation, sent.number))
+        else if (sent.declined.length === 0) this.#send(name, to, this.#ackOf(sent))
       },
-      ticks: { written: () => {}, touch: () => {} },
+      written: () => {},
       persist: (block: Uint8Array, _: unknown, done: () => void) => this.#persist(name, block, done),
       now: () => this.now
     }
@@ -109,25 +103,32 @@ export class BlockNet extends ReplicaNet {
       ...shared,
       self: id(name),
       nonce: 1_000_000 * (this.#processes.size + 1),
-      apply: (_, input) => {
-        this.reported.push(`${name} ${input.kind === 'message' ? input.message.kind : input.kind}`)
-        this.input(name, input)
+      hasLargeInFlight: () => false,
+      stalled: () => {},
+      advance: () => {
+        this.reported.push(`${name} advance`)
+        this.input(name, { kind: 'advance' })
+      },
+      asAppended: (from, run, ack) => {
+        this.reported.push(`${name} appended`)
+        this.input(name, { kind: 'message', from, message: appendedOf(run, ack) })
       }
     })
     const receiver = new BlockReceiver({
       ...shared,
-      replica: () => replica,
+      lane: () => replica.followerLane,
+      open: (now, _, run) => replica.openFor(now, run),
       admits: () => true,
       ackFor: to => ({
         incarnation: replica.state.incarnation,
         lease: replica.leases.numberFor(to),
         unsynced: !this.#isSynced
       }),
-      receive: (_, from, append) => super.receive(from, name, append),
-      perform: (_, effect) => {
-        if (effect.kind !== 'persist') throw new Error(`a run has caused the effect '${effect.kind}'`)
-        this.store(name).persists.push(effect)
+      asAppend: (from, message) => {
+        const append = appendOfRun(message)
+        return () => super.receive(from, name, append)
       },
+      apply: () => this.input(name, { kind: 'advance' }),
       failed: (_, error) => {
         throw error
       }

@@ -7,13 +7,8 @@ import { ReplicaData } from '../../../../../store/server/log/replica-data.ts'
 import { type Effect, EffectQueue } from '../../../../../store/server/replication/protocol/effects.ts'
 import type { StoreWrite } from '../../../../../store/server/log/store-writes.ts'
 import type { Ballot } from '../../../../../store/protocol/records/log-position.ts'
-import {
-  type Entry,
-  type EntryBody,
-  type Group,
-  inheritedBallot,
-  NO_BALLOT
-} from '../../../../../store/server/log/entries.ts'
+import { type EntryBody, type Group, inheritedBallot, NO_BALLOT } from '../../../../../store/server/log/entries.ts'
+import { LeaderLane } from '../../../../../store/server/plane/leader-lane.ts'
 import type { GroupMessage } from '../../../../../store/server/replication/protocol/messages.ts'
 import { ReplicaDisk } from '../../../../../store/server/replication/state/disk.ts'
 import type { ReplicaCallbacks, Request } from '../../../../../store/server/replication/state/inputs.ts'
@@ -133,6 +128,7 @@ export class FakeTerm implements Term {
   readonly settledEpoch = 1
   readonly members: MemberProgress = {
     stableIndex: Infinity,
+    isStable: () => true,
     matchIndex: () => 0,
     syncedIndex: () => Infinity,
     isLagging: () => false,
@@ -140,18 +136,22 @@ export class FakeTerm implements Term {
     caughtUp: () => {}
   }
 
+  readonly group: Group
+  readonly lane: LeaderLane
   readonly waiting: Request[] = []
   readonly #state: ReplicaState
 
-  constructor(state: ReplicaState) {
+  constructor(state: ReplicaState, group = state.group!) {
+    this.group = group
+    const disk = { log: () => {}, logRun: () => {} }
     this.#state = state
+    const resent = (bytes: number): void => state.peers.resent(bytes)
+    this.lane = new LeaderLane({ partition: 0, group, ballot: this.ballot, disk, resent }, state.options)
+    this.lane.open(this.data)
   }
 
   get serving(): boolean {
     return this.phase === 'serving' || this.phase === 'pausing'
-  }
-  get group(): Group {
-    return this.#state.group!
   }
   get view(): PartitionView {
     return this.#state.view!
@@ -165,10 +165,11 @@ export class FakeTerm implements Term {
   missing(): undefined {
     return undefined
   }
-  append(body: EntryBody): Entry {
-    const entry = { seq: this.data.log.last + 1, ballot: this.ballot, body }
-    this.data.log.append(entry)
-    return entry
+  append(body: EntryBody): number {
+    return this.lane.append(this.#state.now, body)
+  }
+  whenCommitted(seq: number, committed: () => void, abandoned?: () => void): void {
+    this.lane.whenCommitted(seq, committed, abandoned)
   }
 
   flush(): void {}

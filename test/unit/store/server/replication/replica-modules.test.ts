@@ -140,7 +140,7 @@ describe('the followers of a leader', () => {
     const host = new FakeHost('A')
     const { state, disk, out } = host
     const term = new FakeTerm(state)
-    const followers = new Followers(state, term, out, disk)
+    const followers = new Followers(state, term, out, disk, term.lane)
     followers.inherit(0)
     for (let count = 0; count < 3; count++) term.append({ kind: 'noop' })
     followers.replicate(0)
@@ -148,10 +148,10 @@ describe('the followers of a leader', () => {
       ['B', 3],
       ['C', 3]
     ])
-    followers.ownDurable(3)
-    expect(followers.committed()).toBe(-1)
+    term.lane.logged(3)
+    expect(term.lane.commit()).toBe(false)
     followers.appended(1, id('B'), appended(2))
-    expect(followers.committed()).toBe(2)
+    expect([term.lane.commit(), term.data.commit]).toEqual([true, 2])
     expect([followers.matchIndex(id('B')), followers.matchIndex(id('C'))]).toEqual([2, -1])
   })
 
@@ -159,7 +159,7 @@ describe('the followers of a leader', () => {
     const host = new FakeHost('A', 'AB')
     const { state, disk, out } = host
     const term = new FakeTerm(state)
-    const followers = new Followers(state, term, out, disk)
+    const followers = new Followers(state, term, out, disk, term.lane)
     followers.inherit(0)
     term.append({ kind: 'noop' })
     followers.replicate(0)
@@ -205,7 +205,7 @@ describe('the writes of a leader', () => {
     writes.request({ ...request, ticket: 2 })
     expect([term.data.log.last, writes.pending, out.take()]).toEqual([1, 2, []])
     term.data.advanceCommit(1)
-    writes.committed()
+    term.lane.notify()
     expect(out.take()).toEqual(
       [1, 2].map(ticket => ({ kind: 'respond', ticket, response: { kind: 'written', seq: 1 } }))
     )

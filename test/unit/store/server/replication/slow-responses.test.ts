@@ -5,7 +5,7 @@
  * Mutations caught: a timeout resends entries, or a lost entry is not resent.
  */
 import { describe, expect } from 'vitest'
-import { RetryTimer } from '../../../../../store/server/replication/state/retry-timer.ts'
+import { RetryTimer } from '../../../../../store/server/plane/retry-timer.ts'
 import { type Envelope, of, OPTIONS, type ReplicaNet } from './replica-harness.ts'
 import { formNet, test } from './routes.ts'
 

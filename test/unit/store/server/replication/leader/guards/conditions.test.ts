@@ -190,7 +190,7 @@ test('a version is current although the commit index was learned from a transfer
   const term = new FakeTerm(state)
   const conditions = new Conditions(term, out)
   const append = (number: number): number =>
-    term.append({ kind: 'write', id: { client: 'c', number, base: 0 }, operations: [put('x', 'any')] }).seq
+    term.append({ kind: 'write', id: { client: 'c', number, base: 0 }, operations: [put('x', 'any')] })
   expect(append(1)).toBe(conditions.stateOf(bytes('x'))?.version)
   term.data.advanceCommit(append(2))
   expect(conditions.stateOf(bytes('x'))?.version).toBe(2)

@@ -4,8 +4,8 @@
  * Mutations caught: the factor is unbounded, never decays, or is ignored by the retry timer.
  */
 import { expect, test } from 'vitest'
-import { SlowdownMeter } from '../../../../../../store/server/liveness/evidence/slowdown.ts'
-import { RetryTimer } from '../../../../../../store/server/replication/state/retry-timer.ts'
+import { SlowdownMeter } from '../../../../../store/server/liveness/evidence/slowdown.ts'
+import { RetryTimer } from '../../../../../store/server/plane/retry-timer.ts'
 
 test('punctual ticks mean no slowdown', () => {
   const pace = new SlowdownMeter(0, 100)

@@ -6,29 +6,30 @@
  * partition holds back nothing else.
  */
 import type { StoreId } from '../../../membership/model/index.ts'
-import { BLOCK_BYTES, type BlockTotals, BlockWriter } from '../log/entry-block.ts'
+import { BLOCK_BYTES, BlockWriter } from '../log/entry-block.ts'
 import type { PartitionLog } from '../log/log.ts'
-import { appendedOf, type BlockAck } from '../peers/block-messages.ts'
-import type { PeerChannel } from '../peers/channel.ts'
-import type { ReplicaInput } from '../replication/state/inputs.ts'
-import type { OpenBlock, PendingRun, RunFollower } from '../replication/protocol/open-block.ts'
-import type { TickSchedule } from './tick-schedule.ts'
+import type { BlockAck, BlockMessage, OpenBlock, PendingRun, PersistBlock, RunFollower } from './blocks.ts'
 
 /** A block's ack is ignored after this many ticks, by when the leaders have long been retransmitting. */
 const ACK_TICKS = 100
-
-const ADVANCE: ReplicaInput = Object.freeze({ kind: 'advance' })
 
 export interface BlockSenderComponents {
   readonly self: StoreId
   /** A random number up to 2^48, from which blocks are numbered. An ack may be meant for an earlier process. */
   readonly nonce: number
-  readonly peers: Pick<PeerChannel, 'sendBlock' | 'hasLargeInFlight'>
-  readonly ticks: Pick<TickSchedule, 'written' | 'touch'>
-  /** Hands a block to the disk, and calls `done` once it is durable. */
-  readonly persist: (block: Uint8Array, totals: BlockTotals, done: () => void) => void
+  readonly send: (to: StoreId, message: BlockMessage<Uint8Array>) => void
+  /** True while a large message of the partition is in flight to a store. */
+  readonly hasLargeInFlight: (to: StoreId, partition: number) => boolean
+  readonly persist: PersistBlock
   readonly now: () => number
-  readonly apply: (partition: number, input: ReplicaInput) => void
+  /** Called for each run that is logged. */
+  readonly written: (partition: number) => void
+  /** Gives a replica an `advance` input. */
+  readonly advance: (partition: number) => void
+  /** Passes an ack to a replica, as the `appended` message that it stands for. */
+  readonly asAppended: (from: StoreId, run: PendingRun, ack: BlockAck) => void
+  /** Called when a replica needs ticks, because it may have to retransmit a run. */
+  readonly stalled: (partition: number) => void
 }
 
 /** The part of a block that goes to one peer. */
@@ -47,7 +48,7 @@ interface Share {
 
 export class BlockSender implements OpenBlock {
   readonly count = { handed: 0, durable: 0 }
-  /** True if a block was sent since the last tick. */
+  /** True if a block may stall by the next tick. */
   needsTick = false
   readonly #components: BlockSenderComponents
   readonly #writer: BlockWriter
@@ -67,14 +68,14 @@ export class BlockSender implements OpenBlock {
     if (this.#writer.length >= BLOCK_BYTES) this.close()
     this.#writer.addRun(run.partition, dataId, run, log)
     this.#runs.push(run)
-    this.#components.ticks.written(run.partition)
+    this.#components.written(run.partition)
   }
 
-  sendRun(to: StoreId, follower: RunFollower): boolean {
+  sendRun(follower: RunFollower): boolean {
     const runs = this.#runs
-    const { incarnation } = follower
+    const { store: to, incarnation } = follower
     // The block would overtake the large message, and the follower would reject both.
-    if (this.#components.peers.hasLargeInFlight(to, runs[runs.length - 1]!.partition)) return false
+    if (this.#components.hasLargeInFlight(to, runs[runs.length - 1]!.partition)) return false
     let share = this.#shares.get(to)
     if (share === undefined)
       this.#shares.set(to, (share = { to, incarnation, runs, positions: [], followers: [], age: 0 }))
@@ -88,7 +89,7 @@ export class BlockSender implements OpenBlock {
   close(): void {
     const runs = this.#runs
     if (runs.length === 0) return
-    const { peers, persist, nonce, apply } = this.#components
+    const { send, persist, nonce, advance } = this.#components
     const writer = this.#writer
     const { totals } = writer
     const whole = writer.whole()
@@ -97,7 +98,7 @@ export class BlockSender implements OpenBlock {
       const block = positions.length === runs.length ? whole : writer.select(positions)
       this.#unacknowledged.set(++this.#sent, share)
       this.needsTick = true
-      peers.sendBlock(to, { kind: 'block', number: nonce + this.#sent, incarnation, block })
+      send(to, { kind: 'block', number: nonce + this.#sent, incarnation, block })
     }
     this.#shares.clear()
     this.#runs = []
@@ -105,12 +106,12 @@ export class BlockSender implements OpenBlock {
     this.count.handed++
     persist(whole, totals, () => {
       this.count.durable++
-      for (const run of runs) if (run.logged()) apply(run.partition, ADVANCE)
+      for (const run of runs) if (run.logged()) advance(run.partition)
     })
   }
 
   acknowledged(from: StoreId, ack: BlockAck): void {
-    const { nonce, ticks, apply } = this.#components
+    const { nonce, advance, asAppended } = this.#components
     const share = this.#unacknowledged.get(ack.number - nonce)
     if (share?.to !== from) return
     this.#unacknowledged.delete(ack.number - nonce)
@@ -121,22 +122,28 @@ export class BlockSender implements OpenBlock {
       if (declined < ack.declined.length && ack.declined[declined] === index) {
         declined++
         // The response to its append may be lost.
-        ticks.touch(run.partition)
+        this.#stall(run)
         continue
       }
       const need = run.acknowledged(now, followers[index]!, ack)
-      if (need === 'advance') apply(run.partition, ADVANCE)
-      else if (need === 'message') apply(run.partition, { kind: 'message', from, message: appendedOf(run, ack) })
+      if (need === 'advance') advance(run.partition)
+      else if (need === 'message') asAppended(from, run, ack)
     }
   }
 
-  /** Gives ticks to the leaders whose runs have no ack yet, so that they retransmit in time. */
+  /** Reports the runs that have had no ack for a whole tick, so that their leaders retransmit in time. */
   tick(ticks: number): void {
     this.needsTick = false
     for (const [number, share] of this.#unacknowledged) {
-      if (share.age === 0)
-        for (const position of share.positions) this.#components.ticks.touch(share.runs[position]!.partition)
-      if ((share.age += ticks) >= ACK_TICKS) this.#unacknowledged.delete(number)
+      // After a rest, the ticker makes up for ticks that have passed before the block was sent.
+      if (share.age === 0) this.needsTick = true
+      else if (share.age === 1) for (const position of share.positions) this.#stall(share.runs[position]!)
+      if ((share.age += share.age === 0 ? 1 : ticks) >= ACK_TICKS) this.#unacknowledged.delete(number)
     }
+  }
+
+  #stall(run: PendingRun): void {
+    run.stalled()
+    this.#components.stalled(run.partition)
   }
 }

@@ -8,7 +8,7 @@
  *
  * Pure.
  */
-import { NO_SLOWDOWN, type Slowdown } from '../../liveness/evidence/slowdown.ts'
+import { NO_SLOWDOWN, type Slowdown } from '../liveness/evidence/slowdown.ts'
 
 export class RetryTimer {
   readonly #delayMsMin: number

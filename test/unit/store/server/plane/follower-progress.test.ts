@@ -1,14 +1,15 @@
 /** The invariants of a leader's record of a follower, and the way back from lagging. */
 import { expect, test } from 'vitest'
-import { FollowerProgress } from '../../../../../../store/server/replication/leader/follower-progress.ts'
-import { RetryTimer } from '../../../../../../store/server/replication/state/retry-timer.ts'
-import { ReplicaNet } from '../replica-harness.ts'
+import { FollowerProgress } from '../../../../../store/server/plane/follower-progress.ts'
+import { RetryTimer } from '../../../../../store/server/plane/retry-timer.ts'
+import { id } from '../replication/replica-harness.ts'
+import { ReplicaNet } from '../replication/replica-harness.ts'
 
 const LAST = 5
 
 /** A follower that has acknowledged the entries 1 and 2, and has 3 and 4 in flight. */
 function replicating(): FollowerProgress {
-  const follower = new FollowerProgress(1, 1, 0, new RetryTimer(100, 8))
+  const follower = new FollowerProgress(id('B'), 1, 1, 0, new RetryTimer(100, 8))
   follower.recordSent(0, 2)
   follower.acknowledged(1, 2, 0, 0, true, LAST)
   follower.recordSent(2, 2)

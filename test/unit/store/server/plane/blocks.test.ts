@@ -1,13 +1,12 @@
 /** How a node collects the runs of its partitions into blocks, and how it distributes the runs of a received block. */
 import { describe, expect } from 'vitest'
-import type { StoreId } from '../../../../../membership/model/index.ts'
 import { BLOCK_BYTES, NOT_LOGGED } from '../../../../../store/server/log/entry-block.ts'
 import type { PartitionLog } from '../../../../../store/server/log/log.ts'
-import { BlockReceiver } from '../../../../../store/server/partitions/block-receiver.ts'
-import { BlockSender } from '../../../../../store/server/partitions/block-sender.ts'
-import type { BlockAck } from '../../../../../store/server/peers/block-messages.ts'
+import { BlockReceiver } from '../../../../../store/server/plane/block-receiver.ts'
+import { BlockSender } from '../../../../../store/server/plane/block-sender.ts'
+import { appendOfRun } from '../../../../../store/server/peers/block-messages.ts'
 import type { Replica } from '../../../../../store/server/replication/replica.ts'
-import type { PendingRun } from '../../../../../store/server/replication/protocol/open-block.ts'
+import type { BlockAck, PendingRun } from '../../../../../store/server/plane/blocks.ts'
 import { blockOf, LEADER, logOf, received, type Run, runOf, runsOf, writeOf } from '../log/blocks.ts'
 import { ballot, id } from '../replication/replica-harness.ts'
 import { createNet, test } from '../replication/routes.ts'
@@ -56,21 +55,18 @@ describe('BlockSender', () => {
       this.sender = new BlockSender({
         self: LEADER,
         nonce,
-        peers: {
-          sendBlock: (to, message) => {
-            if (message.kind !== 'block') throw new Error('a sender has sent an ack')
-            this.numbers.push(message.number)
-            this.record(`send ${partitionsOf(message.block)} to ${to}${message.incarnation}`)
-          },
-          hasLargeInFlight: (to, partition) => this.large.has(`${to} ${partition}`)
+        send: (to, message) => {
+          this.numbers.push(message.number)
+          this.record(`send ${partitionsOf(message.block)} to ${to}${message.incarnation}`)
         },
-        ticks: {
-          written: partition => this.written.push(partition),
-          touch: partition => this.record(`touch ${partition}`)
-        },
+        hasLargeInFlight: (to, partition) => this.large.has(`${to} ${partition}`),
+        written: partition => this.written.push(partition),
+        stalled: partition => this.record(`touch ${partition}`),
         persist: (block, _, done) => this.persist(partitionsOf(block), done),
         now: () => 1000,
-        apply: (partition, input) => this.inputs.push([partition, input])
+        advance: partition => this.inputs.push(`advance ${partition}`),
+        asAppended: (from, run, ack) =>
+          this.inputs.push(`ack of ${from}${ack.incarnation} for ${run.partition} up to ${run.last}`)
       })
     }
 
@@ -78,20 +74,21 @@ describe('BlockSender', () => {
     add(fields: Partial<Run>, peers: string, incarnation = 1): string[] {
       const run = runOf(fields)
       const { partition } = run
-      const followers = [...peers].map(peer => ({ peer, incarnation }))
+      const followers = [...peers].map(peer => ({ store: id(peer), incarnation }))
       const pending: PendingRun = {
         ...run,
         logged: () => {
           this.record(`logged ${partition} up to ${run.last}`)
           return this.needs.has(partition)
         },
+        stalled: () => this.record(`unsettle ${partition}`),
         acknowledged: (_, follower) => {
-          this.record(`${followers.find(own => own === follower)?.peer} has ${partition} up to ${run.last}`)
+          this.record(`${followers.find(own => own === follower)?.store} has ${partition} up to ${run.last}`)
           return this.needs.get(partition) ?? 'nothing'
         }
       }
       this.sender.addRun(pending, run.dataId, logOf(run) as PartitionLog)
-      return followers.filter(follower => !this.sender.sendRun(id(follower.peer), follower)).map(({ peer }) => peer)
+      return followers.filter(follower => !this.sender.sendRun(follower)).map(({ store }) => store)
     }
 
     /** Closes a block with a run of each partition, for B. Returns its number. */
@@ -164,14 +161,9 @@ describe('BlockSender', () => {
     const node = new Sending()
     node.needs.set(1, 'advance').set(2, 'message')
     node.ack('B', node.send(0, 1, 2), { incarnation: 3, unsynced: true })
-    const run = { generation: 0, ballot: ballot(1, 0, 'A'), seq: 2, commit: 1, settled: 0 }
-    const message = { kind: 'appended', ...run, incarnation: 3, lease: 7, unsynced: true }
-    expect(node.inputs.splice(0)).toEqual([
-      [1, { kind: 'advance' }],
-      [2, { kind: 'message', from: 'B', message }]
-    ])
+    expect(node.inputs.splice(0)).toEqual(['advance 1', 'ack of B3 for 2 up to 2'])
     node.sync()
-    expect(node.inputs).toEqual([1, 2].map(partition => [partition, { kind: 'advance' }]))
+    expect(node.inputs).toEqual(['advance 1', 'advance 2'])
   })
 
   test('takes acks in any order, and each only once', () => {
@@ -202,22 +194,26 @@ describe('BlockSender', () => {
     const node = new Sending()
     node.add({ partition: 9 }, '')
     expect(node.ack('B', node.send(0, 1, 2, 3), { declined: [0, 2, 7] })).toEqual([
+      'unsettle 0',
       'touch 0',
       'B has 1 up to 2',
+      'unsettle 2',
       'touch 2',
       'B has 3 up to 2'
     ])
   })
 
-  test('asks for a tick, at which it wakes the leaders of unacknowledged runs once', () => {
+  test('asks for ticks, and wakes the leaders of runs that have had no ack for a whole tick, once', () => {
     const node = new Sending()
     expect(node.sender.needsTick).toBe(false)
     node.ack('B', node.send(0))
     node.send(1, 2)
     expect(node.sender.needsTick).toBe(true)
+    node.sender.tick(10)
+    expect([node.take(), node.sender.needsTick]).toEqual([[], true])
     node.sender.tick(1)
     node.sender.tick(1)
-    expect([node.take(), node.sender.needsTick]).toEqual([['touch 1', 'touch 2'], false])
+    expect([node.take(), node.sender.needsTick]).toEqual([['unsettle 1', 'touch 1', 'unsettle 2', 'touch 2'], false])
   })
 
   test('forgets a block that has had no ack for 100 ticks', () => {
@@ -246,13 +242,11 @@ describe('BlockReceiver', () => {
     readonly acks: unknown[] = []
     readonly written: number[] = []
     readonly #receiver = new BlockReceiver({
-      peers: {
-        sendBlock: (to, ack) => {
-          this.acks.push(ack)
-          if (ack.kind === 'ack') this.record(`ack to ${to} without [${String(ack.declined)}]`)
-        }
+      send: (to, ack) => {
+        this.acks.push(ack)
+        this.record(`ack to ${to} without [${String(ack.declined)}]`)
       },
-      ticks: { written: partition => this.written.push(partition) },
+      written: partition => this.written.push(partition),
       ackFor: () => ({ incarnation: 4, lease: this.lease, unsynced: true }),
       persist: (block, _, done) => {
         const runs = runsOf(block).map(({ partition, dataId }) =>
@@ -261,13 +255,14 @@ describe('BlockReceiver', () => {
         this.persist(String(runs), done)
       },
       now: () => 1000,
-      replica: partition => this.replicas[partition],
+      lane: partition => this.replicas[partition]?.followerLane,
+      open: (now, partition, run) => this.replicas[partition]!.openFor(now, run),
       admits: () => this.isAdmitting,
-      receive: (partition, from: StoreId, message) => {
-        if (message.kind === 'append')
-          this.record(`append ${partition} after ${message.prev.seq} from ${from} for ${message.incarnation}`)
+      asAppend: (from, message) => {
+        const [{ partition }, { prev, incarnation }] = [message.block.cursor, appendOfRun(message)]
+        return () => this.record(`append ${partition} after ${prev.seq} from ${from} for ${incarnation}`)
       },
-      perform: (partition, { kind }) => this.record(`${kind} of ${partition}`),
+      apply: partition => this.record(`apply ${partition}`),
       failed: (partition, error) => this.record(`${partition} failed: ${String(error)}`)
     })
 
@@ -322,15 +317,15 @@ describe('BlockReceiver', () => {
     expect(node.replicas[0]!.data!.log.last).toBe(1)
   })
 
-  test('performs the batch that applies the entries which a run has committed', () => {
+  test('has a replica apply the entries that its runs have committed', () => {
     const node = new Receiving()
     const events = node.receive({ bodies: [...'wxyz'].map(key => writeOf(key)) }, { first: 6 })
-    expect(events, 'it follows the block').toEqual(['persist 0/1,0/1', 'persist of 0'])
+    expect(events, 'it follows the block').toEqual(['persist 0/1,0/1', 'apply 0'])
   })
 
   test('stops at a replica that throws, and logs nothing', () => {
     const node = new Receiving()
-    node.replicas[1]!.appendRun = () => {
+    node.replicas[1]!.openFor = () => {
       throw new Error('broken')
     }
     expect(node.receive({ partition: 0 }, { partition: 1 })).toEqual(['1 failed: Error: broken'])

@@ -1,6 +1,6 @@
 /**
  * A leader's record of one follower, like `Progress` in etcd/raft: how much of the log it has, and what is in flight to
- * it. followers.ts sends the messages. The record has three states, which change independently:
+ * it. Its lane and ../replication/leader/followers.ts send the messages. The record has three states, which change independently:
  *
  *     state   from                  to           when
  *     flow    probing               replicating  an ack reaches `next - 1`, or the leader starts a generation
@@ -18,8 +18,9 @@
  *
  * Pure.
  */
-import type { RunAck } from '../protocol/open-block.ts'
-import type { RetryTimer } from '../state/retry-timer.ts'
+import type { StoreId } from '../../../membership/model/index.ts'
+import type { RunAck } from './blocks.ts'
+import type { RetryTimer } from './retry-timer.ts'
 
 /**
  * A `replicating` follower is sent pipelined appends. A `probing` follower is sent one at a time, because its match
@@ -32,6 +33,9 @@ type Flow = { kind: Mode } | { readonly kind: 'lagging'; resumes: Mode }
 type Timer = { readonly kind: 'unset' } | { kind: 'running' | 'overdue'; since: number }
 
 export class FollowerProgress {
+  readonly store: StoreId
+  /** True while the store is in the leader's view. */
+  isLive = true
   flow: Flow = { kind: 'probing' }
   /** The next entries are at hand, wait for room in the node's window to the follower, or are being read from disk. */
   supply: 'ready' | 'held' | 'reading' = 'ready'
@@ -60,7 +64,8 @@ export class FollowerProgress {
   readonly target: number
   readonly retryTimer: RetryTimer
 
-  constructor(incarnation: number, next: number, target: number, retryTimer: RetryTimer) {
+  constructor(store: StoreId, incarnation: number, next: number, target: number, retryTimer: RetryTimer) {
+    this.store = store
     this.incarnation = incarnation
     this.next = next
     this.target = target
@@ -70,6 +75,16 @@ export class FollowerProgress {
   /** The follower's durable log matches the leader's up to this index. Undefined before its first ack. */
   get match(): number | undefined {
     return this.#match
+  }
+
+  /** The index up to which the follower counts towards a majority, or -1. */
+  get counted(): number {
+    return this.flow.kind === 'lagging' ? -1 : (this.#match ?? -1)
+  }
+
+  /** True if the follower is waiting for exactly the entries from `first` on, and may have them pipelined. */
+  isReadyFor(first: number): boolean {
+    return this.next === first && this.flow.kind === 'replicating' && this.supply !== 'reading'
   }
 
   /** The leader's log ends at `last`. */
