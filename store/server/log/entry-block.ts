@@ -15,7 +15,7 @@
  *
  * Pure.
  */
-import { h32Raw, VARINT_BYTES_MAX, VarintReader, writeVarint } from '../../../membership/base/index.ts'
+import { h32Range, VARINT_BYTES_MAX, VarintReader, writeVarint } from '../../../membership/base/index.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
 import { read16, read32, write16, write32 } from './big-endian.ts'
 import { ByteWriter, copyBytes } from './byte-writer.ts'
@@ -47,7 +47,8 @@ export interface RunHeader {
 }
 
 /** The checksum that precedes a body. For a body that fits in a block, it equals that of an entry logged alone. */
-export const bodyChecksum = (body: Uint8Array, seq: number): number => h32Raw(body, seq >>> 0)
+export const bodyChecksum = (bytes: Uint8Array, seq: number, start = 0, end = bytes.length): number =>
+  h32Range(bytes, start, end, seq >>> 0)
 
 /** What the write-ahead log needs to know about the entries of a block, so that it need not parse them again. */
 export class BlockTotals {

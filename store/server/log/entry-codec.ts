@@ -81,5 +81,8 @@ export function retainedBody(body: EntryBody, pool: BytePool): EntryBody {
 
 function copied(change: EntryChange): EntryChange {
   const key = new Uint8Array(change.key)
-  return change.kind === 'del' ? { kind: 'del', key } : { ...change, key, value: new Uint8Array(change.value) }
+  if (change.kind === 'del') return { kind: 'del', key }
+  // A client's operation may stand for a change, and its condition does not belong in the log.
+  const [value, expires] = [new Uint8Array(change.value), change.expires]
+  return expires === undefined ? { kind: 'put', key, value } : { kind: 'put', key, value, expires }
 }

@@ -57,16 +57,15 @@ export class ReceivedBlock {
   #checkEntry(): void {
     const { seq, ballot, lacksOutcome, summaryStart, summaryEnd, bodyStart, bodyEnd } = this.cursor
     const { bytes } = this.#memory
-    const encoded = this.#memory.view(bodyStart, bodyEnd)
-    if (encoded.length > BODY_BYTES_MAX) fail('its size')
-    if (bodyChecksum(encoded, seq) !== read32(bytes, bodyStart - 4)) fail('its checksum')
-    if (isOrdinaryKind(encoded[0])) {
+    if (bodyEnd - bodyStart > BODY_BYTES_MAX) fail('its size')
+    if (bodyChecksum(bytes, seq, bodyStart, bodyEnd) !== read32(bytes, bodyStart - 4)) fail('its checksum')
+    if (isOrdinaryKind(bytes[bodyStart])) {
       if (summaryEnd > summaryStart || lacksOutcome) fail('its summary')
       checkWrite(bytes, bodyStart, bodyEnd)
       this.entriesBytes += writeBytes(bytes, bodyStart)
       return
     }
-    const body = decodeBody(encoded)
+    const body = decodeBody(this.#memory.view(bodyStart, bodyEnd))
     if (body.kind !== 'write' || body.operations === null) fail('only writes with their values belong in a block')
     const summary = bytes.subarray(summaryStart, summaryEnd)
     if (entryOf({ seq, ballot, offset: 0, length: 0, lacksOutcome, body: summary }).body.kind !== 'write')

@@ -143,8 +143,9 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a leader counts a run of its earlier term',
     rule: 'S17',
     file: 'store/server/plane/leader-lane.ts',
-    find: 'this.#lane.logged(this.last)',
-    replace: '((globalThis as any).lanes?.get(this.#data) ?? this.#lane).logged(this.last)',
+    find: 'open(data: ReplicaData): void {',
+    replace:
+      "open(data: ReplicaData): void { const earlier = Reflect.get(data, 'lane'); Reflect.set(data, 'lane', this); if (earlier) earlier.logged = (seq: number) => this.logged(seq);",
     test: RUNS
   },
   {
@@ -264,7 +265,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: "a block's checksums are not verified",
     rule: 'S17',
     file: 'store/server/log/received-block.ts',
-    find: "if (bodyChecksum(encoded, seq) !== read32(bytes, bodyStart - 4)) fail('its checksum')",
+    find: "if (bodyChecksum(bytes, seq, bodyStart, bodyEnd) !== read32(bytes, bodyStart - 4)) fail('its checksum')",
     replace: '',
     test: CODEC
   },
@@ -452,6 +453,22 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     find: 'if (lane.usesBlocks) this.#disk.applyIfDue()',
     replace: '',
     test: RUNS
+  },
+  {
+    name: 'a lane stays steady although its run has stalled',
+    rule: 'S17',
+    file: 'store/server/plane/leader-lane.ts',
+    find: 'stalled(): void { this.#lane.unsettle()',
+    replace: 'stalled(): void {',
+    test: STEADY
+  },
+  {
+    name: 'a run may have an entry that is no write',
+    rule: 'S17',
+    file: 'store/server/plane/leader-lane.ts',
+    find: '|| before < this.#lastControl',
+    replace: '',
+    test: SIM
   },
   {
     name: 'a lost block does not wake its leaders',

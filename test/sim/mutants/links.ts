@@ -14,8 +14,8 @@ export const LINK_MUTANTS: readonly Mutant[] = [
   mutant(
     'a timeout resends appends',
     FOLLOWERS,
-    'this.#probe(now, member, follower) } else if',
-    'if (follower.match !== undefined) follower.rewind(follower.match + 1); this.#send(now, member, follower) } else if'
+    'this.#probe(now, follower) } else if',
+    'if (follower.match !== undefined) follower.rewind(follower.match + 1); this.#send(now, follower) } else if'
   ),
   mutant('a member without the base is sent entries', FOLLOWERS, 'this.#term.data.commit > follower.next', 'false'),
   mutant(

@@ -326,8 +326,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a condition ignores uncommitted entries',
     rule: 'S10',
     file: 'store/server/replication/leader/guards/conditions.ts',
-    find: 'const uncommitted = this.#uncommitted.get(keyText(key))',
-    replace: 'const uncommitted = [...this.#uncommitted.values()].find(() => false)',
+    find: 'this.#uncommitted.size === 0 ? undefined',
+    replace: 'this.#uncommitted.size >= 0 ? undefined',
     test: 'test/unit/store/server/replication/leader/guards/conditions.test.ts'
   },
   {

@@ -27,7 +27,7 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     'B1',
     'writes are acknowledged between two pins',
     'store/server/replication/leader/leader.ts',
-    '&& !this.barrier.stopsCommits',
+    '!this.barrier.stopsCommits &&',
     ''
   ),
   mutant(

@@ -42,14 +42,14 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: '1: a lock is released when the finish is logged',
     rule: 'X3',
     file: PARTICIPANT,
-    find: 'commits.after(prepared.finishSeq, () => { this.#prepared.delete',
-    replace: 'commits.after(0, () => { this.#prepared.delete'
+    find: 'whenDurable(term, prepared.finishSeq, () => { this.#prepared.delete',
+    replace: 'whenDurable(term, 0, () => { this.#prepared.delete'
   },
   {
     name: '1: a deposed participant releases its lock when the home has forgotten the transaction',
     rule: 'X3',
     file: PARTICIPANT,
-    find: 'commits.after(this.#erase(prepared), () => locks.release(prepared))',
+    find: 'whenDurable(term, this.#erase(prepared), () => locks.release(prepared))',
     replace: 'this.#erase(prepared); locks.release(prepared)'
   },
   {
@@ -71,7 +71,7 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
   {
     name: '2: a checked key is not locked',
     rule: 'X2',
-    file: LOCKS,
+    file: `${LEADER}/guards/access.ts`,
     find: "else if (step.kind === 'check') access.read([step.key])",
     replace: "else if (step.kind === 'check') continue"
   },
@@ -114,7 +114,7 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: '3: a participant votes when its record is logged',
     rule: 'X4',
     file: PARTICIPANT,
-    find: "this.#context.commits.after(seq, () => this.#respond(request, { kind: 'done', seq }))",
+    find: "whenDurable(this.#context.term, seq, () => this.#respond(request, { kind: 'done', seq }))",
     replace: "this.#respond(request, { kind: 'done', seq })"
   },
   {
@@ -149,7 +149,7 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: '5: a new home does not finish the decisions that it finds',
     rule: 'X5',
     file: TRANSACTIONS,
-    find: 'this.#decisions.add(record, slot, seq)',
+    find: 'this.#decisions.inherit(record, slot, seq)',
     replace: ''
   },
   {
@@ -270,7 +270,7 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: "checks: the client gets its response before the decision is synced, with durability 'os'",
     rule: 'X12',
     file: DECISIONS,
-    find: 'commits.after(seq, () => { if (requests.delete(request))',
+    find: 'whenDurable(term, seq, () => { if (requests.delete(request))',
     replace: ';((then: () => void) => then())(() => { if (requests.delete(request))'
   },
   {
@@ -413,8 +413,8 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: "a step is reported before it is synced, with durability 'os'",
     rule: 'X12',
     file: COMMITS,
-    find: 'else term.sync(notify)',
-    replace: 'else notify()'
+    find: 'if (term.members.isStable(seq)) then()',
+    replace: 'if (seq >= 0) then()'
   },
   {
     name: 'atomicity is switched off: each partition commits its part on its own',
@@ -446,8 +446,8 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: 'a decision that is not due at the first tick is never erased',
     rule: 'X7',
     file: DECISIONS,
-    find: '({ slot }) => slot) }) this.#wakeForErasure()',
-    replace: '({ slot }) => slot) }); this.#wakeAt = Infinity'
+    find: 'this.#alarm.keep(Math.min(next, this.#spareSlots[0]?.eraseAt ?? Infinity))',
+    replace: 'this.#alarm.keep(next)'
   },
   {
     name: 'call blocks: a restarted home takes a vote that was meant for its earlier process',
@@ -613,8 +613,8 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: 'atomic reads: a read lock is granted before earlier writes commit',
     rule: 'X15',
     file: READ_LOCKS,
-    find: 'commits.after(term.data.log.last,',
-    replace: 'commits.after(0,',
+    find: 'whenDurable(term, term.data.log.last,',
+    replace: 'whenDurable(term, 0,',
     test: STAGED_READS
   },
   {
@@ -677,8 +677,8 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: 'expiry: a commit judges reads again',
     rule: 'X16',
     file: GATE,
-    find: 'withoutReads(request.steps)',
-    replace: 'request.steps',
+    find: 'withoutReads(steps) :',
+    replace: 'steps :',
     test: 'test/sim/store/data/overdue.test.ts'
   }
 ]

@@ -57,6 +57,8 @@ export interface CallExchangeComponents {
 interface OpenCall {
   readonly to: Address
   readonly partition: number
+  /** The attempt, if the call is a prepare. */
+  readonly prepares: string | undefined
   readonly stream: number
   readonly timeoutMs: number
   readonly sentAt: number
@@ -91,6 +93,9 @@ export class CallExchange {
     this.#components = components
     this.#flushTask = new TurnEndTask(components.environment.clock, 'messages', () => this.#flush())
     this.#timer = new IoTimer(components.environment.clock, now => this.#review(now))
+    components.prepares.addSource(report => {
+      for (const call of this.#open.values()) if (call.prepares !== undefined) report(call.prepares, this.#idleMs(call))
+    })
   }
 
   changeView(members: ReadonlySet<Address>): void {
@@ -113,13 +118,10 @@ export class CallExchange {
     const stream = message.kind === 'prepare' && stepsBytes(message.steps) >= CALL_BLOCK_BYTES ? number : 0
     const now = clock.now()
     const dueAt = now + Math.min(timeoutMs, REVIEW_MS)
-    const untrack =
-      message.kind === 'prepare'
-        ? this.#components.prepares.track(message.attempt, () => this.#idleMs(open))
-        : undefined
     const open: OpenCall = {
       to,
       partition,
+      prepares: message.kind === 'prepare' ? message.attempt : undefined,
       stream,
       timeoutMs,
       sentAt: now,
@@ -127,10 +129,7 @@ export class CallExchange {
       aliveAt: now,
       idleMs: 0,
       dueAt,
-      then: (response, hasResponded) => {
-        untrack?.()
-        then(response, hasResponded)
-      }
+      then
     }
     this.#open.set(number, open)
     this.#timer.fireBy(dueAt)

@@ -7,6 +7,7 @@
  * Owns the requests, and one timer for all of them.
  */
 import { type Clock, IoTimer } from '../../../../membership/environment/index.ts'
+import type { PrepareProgress } from '../../partitions/prepare-progress.ts'
 import type { LeaderVerifier } from '../../partitions/reads/leader-verifier.ts'
 import type { ReplicaResponse, Ticket } from '../../replication/protocol/effects.ts'
 
@@ -19,6 +20,11 @@ export interface LocalCallsComponents {
   readonly verifier: Pick<LeaderVerifier, 'verify'>
   /** True if this node serves the partition, and data has moved between it and a quorum since that time. */
   readonly isReplicating: (partition: number, since: number) => boolean
+  /** The commit index of a partition's replica. */
+  readonly commitOf: (partition: number) => number | undefined
+  /** When data last moved between this node and the followers that it needs for a partition. */
+  readonly replicatedAt: (partition: number) => number
+  readonly prepares: PrepareProgress
   /** Must end the call. */
   readonly onStalled: (ticket: Ticket) => void
 }
@@ -29,6 +35,11 @@ interface LocalCall {
   readonly partition: number | undefined
   /** When the call started, or its replica last showed that it leads. */
   aliveAt: number
+  /** The attempt, if the call is a prepare. */
+  readonly prepares: string | undefined
+  /** The commit index when a prepare was last found to make progress, and that time. */
+  commit: number | undefined
+  progressAt: number
 }
 
 export class LocalCalls {
@@ -42,16 +53,33 @@ export class LocalCalls {
     this.#components = components
     this.#timeoutMs = timeoutMs
     this.#timer = new IoTimer(components.clock, now => this.#review(now))
+    components.prepares.addSource(report => {
+      for (const call of this.#calls.values())
+        if (call.prepares !== undefined) report(call.prepares, this.#idleMs(call))
+    })
+  }
+
+  /** A prepare at a replica makes progress while data moves to a quorum, or the commit index advances. */
+  #idleMs(call: LocalCall): number {
+    const { clock, commitOf, replicatedAt } = this.#components
+    const [now, commit] = [clock.now(), commitOf(call.partition!)]
+    call.progressAt = Math.max(commit === call.commit ? call.progressAt : now, replicatedAt(call.partition!))
+    call.commit = commit
+    return now - call.progressAt
   }
 
   get tickets(): Ticket[] {
     return [...this.#calls.keys()]
   }
 
-  /** @param partition given for a two-phase call */
-  add(ticket: Ticket, then: Callback, partition?: number): void {
+  /**
+   * @param partition given for a two-phase call
+   * @param prepares the attempt, if the call is a prepare
+   */
+  add(ticket: Ticket, then: Callback, partition?: number, prepares?: string): void {
     const now = this.#components.clock.now()
-    this.#calls.set(ticket, { then, partition, aliveAt: now })
+    const commit = prepares === undefined ? undefined : this.#components.commitOf(partition!)
+    this.#calls.set(ticket, { then, partition, aliveAt: now, prepares, commit, progressAt: now })
     if (partition !== undefined) this.#scheduleReview(now)
   }
 

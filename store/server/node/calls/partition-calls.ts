@@ -44,13 +44,11 @@ const RELAY_MARGIN_MS = 250
 
 type Callback = (response: ReplicaResponse) => void
 
-export interface PartitionCallsComponents extends Pick<LocalCallsComponents, 'isReplicating'> {
+export interface PartitionCallsComponents extends Pick<LocalCallsComponents, 'isReplicating' | 'replicatedAt'> {
   readonly environment: Pick<Environment, 'clock' | 'random' | 'transport'>
   readonly host: PartitionHost
   readonly relay: Relay
   readonly responder: Responder
-  /** When data last moved between this node and the followers that it needs for a partition. */
-  readonly replicatedAt: (partition: number) => number
   readonly nextTicket: () => Ticket
   /** Returns the error for a request that this node must not pass to a replica. */
   readonly refusal: (request: PartitionRequest, view: AgreedView) => ReplicaErrorResponse | undefined
@@ -75,7 +73,7 @@ export class PartitionCalls {
   #operations = 0
 
   constructor(components: PartitionCallsComponents) {
-    const { environment, host, responder, isReplicating } = components
+    const { environment, host, responder, isReplicating, replicatedAt } = components
     this.#components = components
     this.detours = new Detours(host.liveness.contacts)
     host.liveness.contacts.onSuspicion = (store, reporters) => this.#passOn(store, reporters)
@@ -83,7 +81,15 @@ export class PartitionCalls {
     const onStalled = (ticket: Ticket): void =>
       this.respond(ticket, responder.error('NOT_LEADER', 'the leader cannot reach a quorum', false))
     this.#local = new LocalCalls(
-      { clock: environment.clock, verifier: host.reads.verifier, isReplicating, onStalled },
+      {
+        clock: environment.clock,
+        verifier: host.reads.verifier,
+        prepares: host.prepares,
+        commitOf: partition => host.replica(partition)?.data?.commit,
+        isReplicating,
+        replicatedAt,
+        onStalled
+      },
       TIMEOUT_MS
     )
     this.exchange = new CallExchange({
@@ -176,12 +182,16 @@ export class PartitionCalls {
   #firstTarget(partition: number): StoreId | undefined {
     const replica = this.#components.host.replica(partition)
     if (replica?.isLeading === true) return replica.self
-    const known = [this.#targets.get(partition), replica?.expectedLeader]
-    const slow = this.#components.host.liveness.slow.stores
     return (
-      known.find(store => store !== undefined && this.#addresses.has(store) && !slow.has(store)) ??
+      this.#ifFit(this.#targets.get(partition)) ??
+      this.#ifFit(replica?.expectedLeader) ??
       this.#candidates(partition)[0]
     )
+  }
+
+  #ifFit(store: StoreId | undefined): StoreId | undefined {
+    const slow = this.#components.host.liveness.slow.stores
+    return store !== undefined && this.#addresses.has(store) && !slow.has(store) ? store : undefined
   }
 
   /** The live stores that may hold a partition. During a rebalance it can still be with its former holders. */
@@ -220,30 +230,8 @@ export class PartitionCalls {
       return then({ ...responder.error('NOT_OWNER', 'this node has no replica of the partition'), hints })
     }
     const ticket = nextTicket()
-    this.#local.add(
-      ticket,
-      message.kind === 'prepare' ? this.#track(partition, message.attempt, then) : then,
-      partition
-    )
+    this.#local.add(ticket, then, partition, message.kind === 'prepare' ? message.attempt : undefined)
     host.apply(partition, { kind: 'twoPhase', ticket, message })
-  }
-
-  /** A prepare at a replica makes progress while data moves to a quorum, or the commit index advances. */
-  #track(partition: number, attempt: string, then: Callback): Callback {
-    const { environment, host, replicatedAt } = this.#components
-    let lastCommit = host.replica(partition)?.data?.commit
-    let progressAt = environment.clock.now()
-    const untrack = host.prepares.track(attempt, () => {
-      const now = environment.clock.now()
-      const commit = host.replica(partition)?.data?.commit
-      progressAt = Math.max(commit === lastCommit ? progressAt : now, replicatedAt(partition))
-      lastCommit = commit
-      return now - progressAt
-    })
-    return response => {
-      untrack()
-      then(response)
-    }
   }
 
   #sendToPeer(partition: number, message: TwoPhaseMessage, to: StoreId, then: Callback, relays = 1): void {

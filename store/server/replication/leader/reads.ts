@@ -22,7 +22,8 @@ import type { LeaderModule, Term } from '../state/term.ts'
 import type { Conditions } from './guards/conditions.ts'
 import { type Expiry, remainingMs } from './guards/expiry.ts'
 import type { ReadLease } from './guards/read-lease.ts'
-import { Access, type LockTable, plainClaim } from './guards/locks.ts'
+import { Access } from './guards/access.ts'
+import { type LockTable, plainClaim } from './guards/locks.ts'
 
 const NO_KEYS: readonly Uint8Array[] = Object.freeze([])
 

@@ -27,7 +27,8 @@ import type { Expiry } from './guards/expiry.ts'
 import type { CommandReads } from './command-reads.ts'
 import { changedSinceRead } from './guards/stale-reads.ts'
 import { cancelled, conditionFailed, definiteError, indefiniteError, leadershipMoved } from '../state/rejections.ts'
-import { Access, type LockTable, plainClaim } from './guards/locks.ts'
+import { Access } from './guards/access.ts'
+import { type LockTable, plainClaim } from './guards/locks.ts'
 import type { Transactions } from './transactions/transactions.ts'
 
 /** A write, or a read by a command. */

@@ -91,7 +91,7 @@ export class Conditions implements LeaderModule {
   /** Returns a key's item at the end of the log, null if it is deleted, or undefined if the disk must be read. */
   latest(key: Uint8Array): StoredValues[number] | undefined {
     this.#index()
-    const uncommitted = this.#uncommitted.get(keyText(key))
+    const uncommitted = this.#uncommitted.size === 0 ? undefined : this.#uncommitted.get(keyText(key))
     // Committed changes are forgotten only now and then.
     if (uncommitted !== undefined && uncommitted.seq > this.#term.data.commit) {
       const { seq, change } = uncommitted
@@ -143,6 +143,13 @@ export class Conditions implements LeaderModule {
     const text = keyText(key)
     const { version, expires } = this.#reading.get(text) ?? {}
     return version === undefined ? this.#cached.get(text) : { version, expires }
+  }
+
+  /** True if `unknown` would return no key. */
+  knows(operations: readonly Conditional[]): boolean {
+    for (const operation of operations)
+      if (needsState(operation) && this.#version(operation.key) === undefined) return false
+    return true
   }
 
   /** Returns the keys that must be read before conditions can be evaluated and TTLs can be kept. */

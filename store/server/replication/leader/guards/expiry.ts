@@ -37,7 +37,8 @@ import type { ReplicaState } from '../../state/replica-state.ts'
 import type { LeaderModule, Term } from '../../state/term.ts'
 import { type Conditional, type Conditions, type KeyState, observesValue } from './conditions.ts'
 import type { Doubt, PartitionClock } from './partition-clock.ts'
-import { Access, LOCK_WAIT_MS_MAX, type LockTable, plainClaim, removalClaim } from './locks.ts'
+import { Access } from './access.ts'
+import { LOCK_WAIT_MS_MAX, type LockTable, plainClaim, removalClaim } from './locks.ts'
 import { mark } from '../../protocol/marks.ts'
 
 /**
@@ -314,6 +315,7 @@ export class Expiry implements LeaderModule {
     operations: readonly Operation[],
     preparedAt = Infinity
   ): { readonly operations: readonly EntryChange[]; readonly time?: number } {
+    if (!operations.some(mayExpire)) return { operations }
     // This may skip time, so it comes before anything reads the time.
     for (const operation of operations) if (setsTtl(operation)) this.beforeTtl(operation.key)
     const { skips } = this.#clock
@@ -607,6 +609,8 @@ const deletionOf = ({ key, seq }: ExpiryRecord): Operation => ({ kind: 'del', ke
 
 const setsTtl = (step: TransactionStep): boolean => step.kind === 'put' && step.ttlMs !== undefined
 
+const mayExpire = (operation: Operation): boolean =>
+  operation.kind === 'put' && (operation.ttlMs ?? operation.keepTtl ?? operation.session) !== undefined
 const keepsTtl = (operation: Operation): boolean => operation.kind === 'put' && operation.keepTtl === true
 
 /**

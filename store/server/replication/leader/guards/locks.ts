@@ -16,7 +16,7 @@
 import type { KeyVisitor } from '../../../log/entry-list.ts'
 import type { ReplicaData } from '../../../log/replica-data.ts'
 import type { TransactionStep } from '../../../../protocol/client-messages.ts'
-import { isBelow, isWithin, type KeyRange, keyText } from '../../../../protocol/records/key-range.ts'
+import { Access } from './access.ts'
 import type { ReplicaErrorResponse } from '../../protocol/effects.ts'
 import { definiteError } from '../../state/rejections.ts'
 import type { ReplicaState } from '../../state/replica-state.ts'
@@ -36,65 +36,6 @@ export const STUCK_MS = 500
 
 /** The age of everything that is not a transaction. No transaction takes a lock that such a request waits for. */
 const OLDEST = -1
-
-/** The keys and ranges that a request reads and writes. */
-export class Access {
-  readonly #writes = new Map<string, Uint8Array>()
-  readonly #reads = new Set<string>()
-  readonly #ranges: KeyRange[] = []
-
-  static of(steps: readonly TransactionStep[]): Access {
-    const access = new Access()
-    for (const step of steps) {
-      if (step.kind === 'checkRange') access.readRange({ from: step.key, to: step.to })
-      else if (step.kind === 'check') access.read([step.key])
-      else access.write(step.key)
-    }
-    return access
-  }
-
-  write(key: Uint8Array): void {
-    this.#writes.set(keyText(key), key)
-  }
-
-  read(keys: readonly Uint8Array[]): this {
-    for (const key of keys) this.#reads.add(keyText(key))
-    return this
-  }
-
-  readRange(range: KeyRange): this {
-    if (isBelow(range.from, range.to)) this.#ranges.push(range)
-    return this
-  }
-
-  /** True if it reads the key or the whole range of a check. */
-  covers(step: TransactionStep): boolean {
-    if (step.kind !== 'checkRange') return this.#reads.has(keyText(step.key))
-    return this.#ranges.some(
-      range => isWithin(step.key, range) && (range.to === null || (step.to !== null && !isBelow(range.to, step.to)))
-    )
-  }
-
-  conflictsWith(other: Access): boolean {
-    return this.#writesInto(other) || other.#writesInto(this)
-  }
-
-  #writesInto(other: Access): boolean {
-    const writes = this.#writes
-    if (writes.size === 0) return false
-    if (intersect(writes, other.#writes) || intersect(writes, other.#reads)) return true
-    for (const range of other.#ranges) for (const key of writes.values()) if (isWithin(key, range)) return true
-    return false
-  }
-}
-
-type KeySet = Pick<ReadonlySet<string>, 'size' | 'has' | 'keys'>
-
-function intersect(a: KeySet, b: KeySet): boolean {
-  if (a.size > b.size) return intersect(b, a)
-  for (const key of a.keys()) if (b.has(key)) return true
-  return false
-}
 
 /** What a request needs from the lock table. */
 export interface LockClaim {
@@ -176,6 +117,10 @@ export class LockTable implements LeaderModule {
     return this.#isLoaded && this.#held.size === 0 && this.#readLocks.size === 0
   }
 
+  get hasReaders(): boolean {
+    return this.#readLocks.size > 0
+  }
+
   get held(): ReadonlySet<TransactionLock> {
     return this.#held
   }
@@ -238,7 +183,12 @@ export class LockTable implements LeaderModule {
   }
 
   blocksClaim(claim: LockClaim): boolean {
-    return !this.#isLoaded || this.#holdersOf(claim.access).length > 0 || this.#isRead(claim)
+    return !this.#isLoaded || this.#isHeld(claim.access) || this.#isRead(claim)
+  }
+
+  #isHeld(access: Access): boolean {
+    for (const lock of this.#held) if (lock.access.conflictsWith(access)) return true
+    return false
   }
 
   #isRead(claim: LockClaim): boolean {
@@ -266,9 +216,10 @@ export class LockTable implements LeaderModule {
     if (!this.#isLoaded) return 'wait'
     // The reader may be waiting for one of the transaction's locks.
     if (this.#isRead(claim)) return holdsLocks ? 'backOff' : 'wait'
-    const holders = this.#holdersOf(access)
-    if (holders.length > 0)
-      return holdsLocks && holders.some(lock => lock.age <= age && !lock.isFinishing) ? 'backOff' : 'wait'
+    if (this.#isHeld(access))
+      return holdsLocks && this.#holdersOf(access).some(lock => lock.age <= age && !lock.isFinishing)
+        ? 'backOff'
+        : 'wait'
     if (locks && this.#isAwaited(access, age)) return holdsLocks ? 'backOff' : 'wait'
     return 'proceed'
   }

@@ -29,10 +29,11 @@ import type { ReplicaResponse } from '../../protocol/effects.ts'
 import type { TransactionRequest } from '../../state/inputs.ts'
 import { cancelled, definiteError } from '../../state/rejections.ts'
 import type { LeaderModule, Term } from '../../state/term.ts'
+import { Alarm } from './alarm.ts'
 import type { TransactionContext } from './context.ts'
 import type { Decisions } from './decisions.ts'
 import type { GateVerdict } from './gate.ts'
-import { Access } from '../guards/locks.ts'
+import { Access } from '../guards/access.ts'
 import { mark } from '../../protocol/marks.ts'
 
 /** The timeout of a transaction's first attempt. It doubles after each attempt that times out. */
@@ -103,11 +104,13 @@ export class Coordinator implements LeaderModule {
   readonly #respondOnCommit: RespondOnCommit
   /** By the name of the client's operation. */
   readonly #open = new Map<string, OpenTransaction>()
+  readonly #alarm: Alarm
   #attempts = 0
   #termName: string | undefined
 
   constructor(context: TransactionContext, decisions: Decisions, respondOnCommit: RespondOnCommit) {
     this.#context = context
+    this.#alarm = new Alarm(context.state, context.out)
     this.#decisions = decisions
     this.#respondOnCommit = respondOnCommit
   }
@@ -148,6 +151,7 @@ export class Coordinator implements LeaderModule {
     const attempt: CommitAttempt = { id, asked: new Set(), votes: new Map(), hasStalled: false }
     transaction.attempt = attempt
     transaction.dueAt = state.now + transaction.timeoutMs
+    this.#alarm.set(transaction.dueAt)
     const { remote } = transaction.requests[0]
     // Waiting here is safe, because the attempt holds no locks yet. Most conflicts are found without a message.
     this.#enterGate(transaction, attempt, () => {
@@ -257,7 +261,7 @@ export class Coordinator implements LeaderModule {
   }
 
   #retryLater(transaction: OpenTransaction): void {
-    const { state, term, out } = this.#context
+    const { state, term } = this.#context
     if (state.now >= transaction.giveUpAt) {
       mark('two-phase: the home gives up')
       const message = 'the transaction kept waiting for locks or for other partitions'
@@ -267,9 +271,9 @@ export class Coordinator implements LeaderModule {
     // The age serves as jitter, which keeps transactions that backed off together from returning together.
     const jitter = 0.5 + (transaction.age % AGE_RANKS) / AGE_RANKS
     const delayMs = backoff(transaction.retries++, BACKOFF_FIRST_MS, BACKOFF_MAX_MS, jitter)
-    // A timer may fire a fraction of a millisecond early.
+    // The alarm adds a millisecond.
     transaction.dueAt = state.now + delayMs - 1
-    out.wake(delayMs)
+    this.#alarm.set(transaction.dueAt)
   }
 
   #reject(transaction: OpenTransaction, response: ReplicaResponse): void {
@@ -299,11 +303,8 @@ export class Coordinator implements LeaderModule {
     return this.#open.size === 0
   }
 
-  get canDeferTick(): boolean {
-    return this.quiescent
-  }
-
   tick(now: number): void {
+    if (!this.#alarm.rings()) return
     for (const transaction of this.#open.values()) {
       if (now < transaction.dueAt) continue
       if (transaction.attempt === undefined) this.#startAttempt(transaction)
@@ -313,6 +314,7 @@ export class Coordinator implements LeaderModule {
         this.#retryLater(transaction)
       }
     }
+    this.#alarm.keep(this.#open.values().reduce((first, { dueAt }) => Math.min(first, dueAt), Infinity))
   }
 
   /** An overdue attempt keeps other partitions locked, so each of its open prepares must be making progress. */

@@ -24,6 +24,7 @@ import type { TransactionRequest } from '../../state/inputs.ts'
 import { indefiniteError } from '../../state/rejections.ts'
 import type { LeaderModule } from '../../state/term.ts'
 import { whenDurable } from './commits.ts'
+import { Alarm } from './alarm.ts'
 import type { TransactionContext } from './context.ts'
 import { mark } from '../../protocol/marks.ts'
 
@@ -58,11 +59,11 @@ export class Decisions implements LeaderModule {
   readonly #unfinished = new Map<string, UnfinishedDecision>()
   /** The slots of finished decisions and when to erase each, earliest first. */
   readonly #spareSlots: { readonly slot: number; readonly eraseAt: number }[] = []
-  /** When the requested tick is due. Invariant: finite while there is a spare slot. */
-  #wakeAt = Infinity
+  readonly #alarm: Alarm
 
   constructor(context: TransactionContext) {
     this.#context = context
+    this.#alarm = new Alarm(context.state, context.out)
   }
 
   /** True if a decision in the log commits the prepared record that a participant has at `seq`. */
@@ -94,12 +95,17 @@ export class Decisions implements LeaderModule {
     const slot = this.takeSlot()
     if (slot === undefined) return undefined
     const seq = records.append({ id, operations, store: { slot, record } })
-    this.#start(this.add(record, slot, seq))
+    this.#start(this.#add(record, slot, seq))
     return seq
   }
 
   /** Takes over a decision that is in the log. The next tick starts to finish it. */
-  add(record: CommitRecord, slot: number | undefined, seq: number): UnfinishedDecision {
+  inherit(record: CommitRecord, slot: number, seq: number): void {
+    this.#add(record, slot, seq)
+    this.#alarm.set(this.#context.state.now)
+  }
+
+  #add(record: CommitRecord, slot: number | undefined, seq: number): UnfinishedDecision {
     const decision: UnfinishedDecision = {
       record,
       slot,
@@ -124,9 +130,10 @@ export class Decisions implements LeaderModule {
       mark('two-phase: a retry arrives after the finish')
       // This is a late retry. No prepared record has the index 0, so these finishes change nothing.
       const votes = new Map(request.remote.map(({ partition }) => [partition, 0]))
-      decision = this.add({ kind: 'decision', attempt: '', operation, votes }, undefined, seq)
+      decision = this.#add({ kind: 'decision', attempt: '', operation, votes }, undefined, seq)
     }
     decision.requests.set(request, state.now)
+    this.#alarm.set(state.now + FINISH_WAIT_MS_MAX)
     this.#start(decision)
     // A late retry has no votes to report, and waits for the participants' log indexes.
     if (decision.slot === undefined || hasRemoteWrites(request)) return
@@ -169,36 +176,29 @@ export class Decisions implements LeaderModule {
     requests.clear()
     if (slot === undefined) return
     this.#spareSlots.push({ slot, eraseAt: state.now + ERASE_AFTER_MS })
-    if (this.#wakeAt === Infinity) this.#wakeForErasure()
-  }
-
-  #wakeForErasure(): void {
-    const { state, out } = this.#context
-    this.#wakeAt = this.#spareSlots[0]?.eraseAt ?? Infinity
-    if (this.#wakeAt < Infinity) out.wake(this.#wakeAt - state.now + 1)
+    this.#alarm.set(state.now + ERASE_AFTER_MS)
   }
 
   get quiescent(): boolean {
     return this.#unfinished.size === 0 && this.#spareSlots.length === 0
   }
 
-  get canDeferTick(): boolean {
-    return this.#unfinished.size === 0 && this.#context.state.now < this.#wakeAt
-  }
-
   tick(now: number): void {
+    if (!this.#alarm.rings()) return
     const { term, records } = this.#context
-    if (!term.serving) return
+    if (!term.serving) return this.#alarm.keep(now)
+    let next = Infinity
     for (const decision of this.#unfinished.values()) {
       this.#start(decision)
-      for (const [request, since] of decision.requests)
+      for (const [request, since] of decision.requests) {
         if (this.#hasWaitedEnough(decision, request, since + FINISH_WAIT_MS_MAX)) this.#timeOut(decision, request)
+        else next = Math.min(next, since + FINISH_WAIT_MS_MAX)
+      }
     }
-    if (now < this.#wakeAt || term.phase !== 'serving') return
     // If one record is due, the others go with it, so that a burst of transactions costs one entry.
-    if (now >= (this.#spareSlots[0]?.eraseAt ?? Infinity))
+    if (term.phase === 'serving' && now >= (this.#spareSlots[0]?.eraseAt ?? Infinity))
       records.append({ erase: this.#spareSlots.splice(0).map(({ slot }) => slot) })
-    this.#wakeForErasure()
+    this.#alarm.keep(Math.min(next, this.#spareSlots[0]?.eraseAt ?? Infinity))
   }
 
   #hasWaitedEnough({ failedAt }: UnfinishedDecision, request: TransactionRequest, dueAt: number): boolean {

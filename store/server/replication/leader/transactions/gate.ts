@@ -9,7 +9,7 @@
  * Pure.
  */
 import type { FailedCondition } from '../../../../base/errors.ts'
-import { isWrite, type TransactionStep } from '../../../../protocol/client-messages.ts'
+import { isWrite, type Operation, type TransactionStep } from '../../../../protocol/client-messages.ts'
 import { ephemeralExpiry } from '../../../../protocol/records/ephemeral-records.ts'
 import { isInternalKey } from '../../../../protocol/records/internal-keys.ts'
 import { isLockKey } from '../../../../protocol/records/lock-records.ts'
@@ -18,7 +18,8 @@ import { changedSinceRead } from '../guards/stale-reads.ts'
 import type { Expiry } from '../guards/expiry.ts'
 import type { ReplicaErrorResponse } from '../../protocol/effects.ts'
 import type { Term } from '../../state/term.ts'
-import { Access, type LockClaim, type LockTable } from '../guards/locks.ts'
+import { Access } from '../guards/access.ts'
+import type { LockClaim, LockTable } from '../guards/locks.ts'
 import type { Reservations } from './reservations.ts'
 
 /** A leader remembers this many renewals. A check from before them fails, and its client commits again. */
@@ -96,7 +97,7 @@ export class TransactionGate {
       if (request.yields === true && this.#reservations.blocks(request.access, request.age))
         return then({ kind: 'failed', failed: { operation: 0, version: 0 } })
       if (!proceeds(request, request.locks) || !this.hasVersions(request.steps, attempt)) return
-      const overdue = this.#expiry.overdueFor(request.hasRead === true ? withoutReads(request.steps) : request.steps)
+      const overdue = this.#overdueFor(request)
       const error = this.#expiry.refusal(overdue, request.steps)
       if (error !== undefined) return then({ kind: 'refused', error })
       // A check shares its key with other transactions, but the removal does not.
@@ -113,9 +114,14 @@ export class TransactionGate {
     }
   }
 
+  #overdueFor({ steps, hasRead }: GateRequest): readonly Operation[] {
+    const leavesOutReads = hasRead === true && this.#expiry.overdueTime() !== undefined
+    return this.#expiry.overdueFor(leavesOutReads ? withoutReads(steps) : steps)
+  }
+
   /** Moves the checks whose reads have left the log in memory ahead, as far as read locks have seen no change. */
   #withinLog(steps: readonly TransactionStep[]): readonly TransactionStep[] {
-    if (this.#locks.isFree) return steps
+    if (!this.#locks.hasReaders) return steps
     const { archivedIndex } = this.#term.data.log
     return steps.map(step =>
       'since' in step && step.since! < archivedIndex
@@ -140,7 +146,7 @@ export class TransactionGate {
 
   /** True if the versions and TTLs that the steps depend on are in memory. Otherwise reads them and calls `retry`. */
   hasVersions(steps: readonly TransactionStep[], retry: () => void): boolean {
-    if (this.#conditions.unknown(steps).length === 0) return true
+    if (this.#conditions.knows(steps)) return true
     // Reads the known keys too, which keeps their versions in memory until the disk has responded.
     this.#conditions.readVersions(
       steps.filter(needsState).map(({ key }) => key),

@@ -20,10 +20,12 @@ import type { TwoPhaseRequest } from '../../state/inputs.ts'
 import { conditionFailed, definiteError } from '../../state/rejections.ts'
 import type { LeaderModule } from '../../state/term.ts'
 import { whenDurable } from './commits.ts'
+import { Alarm } from './alarm.ts'
 import type { TransactionContext } from './context.ts'
 import type { Decisions } from './decisions.ts'
 import type { GateVerdict } from './gate.ts'
-import { Access, type TransactionLock } from '../guards/locks.ts'
+import { Access } from '../guards/access.ts'
+import type { TransactionLock } from '../guards/locks.ts'
 import { SLOTS_MAX } from '../../../../protocol/transaction-records.ts'
 import { mark } from '../../protocol/marks.ts'
 
@@ -57,6 +59,7 @@ interface Prepared extends TransactionLock, LockedPart {
 export class Participant implements LeaderModule {
   readonly #context: TransactionContext
   readonly #slots: Pick<Decisions, 'takeSlot'>
+  readonly #alarm: Alarm
   /** By attempt. */
   readonly #prepared = new Map<string, Prepared>()
   /** Prepares that wait at the gate, by attempt. */
@@ -67,6 +70,7 @@ export class Participant implements LeaderModule {
   constructor(context: TransactionContext, slots: Pick<Decisions, 'takeSlot'>) {
     this.#context = context
     this.#slots = slots
+    this.#alarm = new Alarm(context.state, context.out)
   }
 
   /** Takes the lock of a record that is in the log. */
@@ -76,6 +80,7 @@ export class Participant implements LeaderModule {
     const resolveAt = since + RESOLVE_AFTER_MS
     const prepared = { record, slot, seq, access, age, home, since, resolveAt, isFinishing: false, finishSeq: 0 }
     this.#prepared.set(attempt, prepared)
+    this.#alarm.set(resolveAt)
     this.#context.locks.acquire(prepared)
   }
 
@@ -256,14 +261,15 @@ export class Participant implements LeaderModule {
     return this.#prepared.size === 0 && this.#requests.size === 0
   }
 
-  get canDeferTick(): boolean {
-    return this.quiescent
-  }
-
   tick(now: number): void {
-    if (this.#context.term.phase !== 'serving') return
-    for (const prepared of this.#prepared.values())
-      if (now >= prepared.resolveAt && !prepared.isFinishing) this.#resolve(prepared)
+    if (!this.#alarm.rings()) return
+    let next = Infinity
+    for (const prepared of this.#prepared.values()) {
+      if (prepared.isFinishing) continue
+      if (now >= prepared.resolveAt && this.#context.term.phase === 'serving') this.#resolve(prepared)
+      next = Math.min(next, prepared.resolveAt)
+    }
+    this.#alarm.keep(next)
   }
 
   #resolve(prepared: Prepared): void {
@@ -271,8 +277,10 @@ export class Participant implements LeaderModule {
     const { attempt, home, steps } = prepared.record
     prepared.resolveAt = Infinity
     out.call(home, { kind: 'resolve', attempt, seq: prepared.seq, participant: term.view.partition }, response => {
+      if (term.ended || this.#prepared.get(attempt) !== prepared) return
       prepared.resolveAt = state.now + RESOLVE_AFTER_MS
-      if (term.ended || term.phase !== 'serving' || this.#prepared.get(attempt) !== prepared) return
+      this.#alarm.set(prepared.resolveAt)
+      if (term.phase !== 'serving') return
       if (response.kind !== 'resolved' || !response.aborted || prepared.isFinishing) return
       if (response.forced === true || this.#wasForcedAfter(prepared.seq)) {
         const keys = steps.slice(0, LOGGED_KEYS_MAX).map(({ key }) => Buffer.from(key).toString())
@@ -295,8 +303,11 @@ export class Participant implements LeaderModule {
 
 /** The operation id that a finish is logged under: the client's, with the prepared record's index as its base. */
 function finishId({ operation, seq }: Message<'finish'>): OperationId | undefined {
-  const [, client, number] = /^(.+)\/(\d+)$/s.exec(operation ?? '') ?? []
-  return client === undefined ? undefined : { client, number: Number(number), base: seq }
+  const slash = operation?.lastIndexOf('/') ?? -1
+  const number = slash > 0 ? Number(operation!.slice(slash + 1)) : NaN
+  return Number.isSafeInteger(number) && number >= 0
+    ? { client: operation!.slice(0, slash), number, base: seq }
+    : undefined
 }
 
 const TORN_BY_ABORT =

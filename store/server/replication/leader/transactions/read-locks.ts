@@ -22,7 +22,8 @@ import { definiteError } from '../../state/rejections.ts'
 import type { LeaderModule } from '../../state/term.ts'
 import { whenDurable } from './commits.ts'
 import type { TransactionContext } from './context.ts'
-import { Access, type ReadLock } from '../guards/locks.ts'
+import { Access } from '../guards/access.ts'
+import type { ReadLock } from '../guards/locks.ts'
 
 interface RequestedLock extends ReadLock {
   readonly holdMs: number

@@ -18,7 +18,7 @@ import type { ReserveRequest } from '../../state/inputs.ts'
 import { definiteError } from '../../state/rejections.ts'
 import type { ReplicaState } from '../../state/replica-state.ts'
 import type { LeaderModule, Term } from '../../state/term.ts'
-import { Access } from '../guards/locks.ts'
+import { Access } from '../guards/access.ts'
 
 interface KeyReservation {
   readonly access: Access

@@ -30,7 +30,8 @@ import type { TransactionContext } from './context.ts'
 import { Coordinator, type RespondOnCommit } from './coordinator.ts'
 import { Decisions } from './decisions.ts'
 import { TransactionGate } from './gate.ts'
-import { Access, type LockTable, plainClaim } from '../guards/locks.ts'
+import { Access } from '../guards/access.ts'
+import { type LockTable, plainClaim } from '../guards/locks.ts'
 import { type LockedPart, Participant } from './participant.ts'
 import { ReadLocks } from './read-locks.ts'
 import { TransactionRecords } from './records.ts'
@@ -103,7 +104,7 @@ export class Transactions implements LeaderModule {
         if (record.kind === 'prepared') this.#participant.hold(record, slot, seq)
         else {
           mark('two-phase: a new leader resumes a decision')
-          this.#decisions.add(record, slot, seq)
+          this.#decisions.inherit(record, slot, seq)
         }
       }
       this.#isLoading = false

@@ -32,7 +32,7 @@ class Peer {
     responder.cluster = cluster
     this.exchange = new CallExchange({
       links: new LinkProgress({}),
-      prepares: new PrepareProgress(),
+      prepares: new PrepareProgress(() => this.clock.now()),
       environment: {
         clock: this.clock,
         random: new SeededRandom(seed),

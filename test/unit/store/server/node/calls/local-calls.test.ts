@@ -1,6 +1,7 @@
 /** A two-phase call at a replica of this node lasts for as long as the replica shows that it leads. */
 import { expect, test } from 'vitest'
 import { LocalCalls } from '../../../../../../store/server/node/calls/local-calls.ts'
+import { PrepareProgress } from '../../../../../../store/server/partitions/prepare-progress.ts'
 import { ManualClock } from '../../../client/fixture.ts'
 
 test.each(['verification', 'moving data'])('a call ends one timeout after the last %s', async sign => {
@@ -13,6 +14,9 @@ test.each(['verification', 'moving data'])('a call ends one timeout after the la
         verify: (partitions, listener) => listener(isLeading && sign === 'verification' ? partitions : [], [])
       },
       isReplicating: () => isLeading && sign === 'moving data',
+      commitOf: () => 0,
+      replicatedAt: () => -Infinity,
+      prepares: new PrepareProgress(() => clock.now()),
       onStalled: ticket => void calls.take(ticket)
     },
     2500

@@ -5,6 +5,7 @@ import {
   PartitionCalls,
   type PartitionCallsComponents
 } from '../../../../../../store/server/node/calls/partition-calls.ts'
+import { PrepareProgress } from '../../../../../../store/server/partitions/prepare-progress.ts'
 import type { ReplicaResponse } from '../../../../../../store/server/replication/protocol/effects.ts'
 
 const MESSAGE = { kind: 'abort', attempt: 'a' } as const
@@ -33,6 +34,7 @@ function node(level: number, replica?: object, response?: ReplicaResponse) {
       self: 'self',
       level,
       reads: {},
+      prepares: new PrepareProgress(() => 0),
       links: new LinkProgress({}),
       liveness: { slow: { stores: new Set() }, contacts, reportSilence: () => {} },
       replica: () => replica,
