@@ -38,6 +38,7 @@ test.each([
   ['bench/main.js', ['failover', '--only', 'nothing'], /^--only must be one of kill, vanish, .*, not nothing\n$/u],
   ['bench/main.js', ['matrix', '--only', 'get,gte*'], /^--only must be a list of get, .*, not 'gte\*'\n$/u],
   ['bench/main.js', ['matrix', '--keys', 'short'], /^--keys must be one of sequential, uuid, long, not 'short'\n$/u],
+  ['bench/main.js', ['compare', '--batch-keys', '1001'], /^--batch-keys must be at most 1000, not 1001\n$/u],
   ['bench/main.js', ['ycsb', '--only', 'A,G'], /^--only must be a list of load, A, .*, not 'G'\n$/u],
   ['bench/main.js', ['ycsb', '--n', '1000,'], /^--n must be a positive integer, not ''\n$/u],
   ['bench/main.js', ['rebalance', '--gigabytes', '1GB'], /^--gigabytes must be a positive number, not '1GB'\n$/u],

@@ -73,7 +73,16 @@ const OPTIONS = {
   record: { type: 'boolean', default: false },
   functions: { type: 'string' },
   nodes: { type: 'string' },
-  'warm-up': { type: 'string' }
+  partitions: { type: 'string' },
+  durability: { type: 'string' },
+  secret: { type: 'boolean', default: false },
+  concurrency: { type: 'string' },
+  clients: { type: 'string' },
+  'key-bytes': { type: 'string' },
+  'batch-keys': { type: 'string' },
+  quick: { type: 'boolean', default: false },
+  'warm-up': { type: 'string' },
+  'warm-up-limit': { type: 'string' }
 } as const
 
 const progress = (text: string): void => {
@@ -81,6 +90,9 @@ const progress = (text: string): void => {
 }
 
 type Values = ReturnType<typeof parseArgs<{ options: typeof OPTIONS; allowPositionals: true }>>['values']
+
+/** The names of the options that take one value. */
+type TextOption = { [Name in keyof Values]-?: Values[Name] extends string | undefined ? Name : never }[keyof Values]
 
 interface Benchmark {
   /** The partition count of its clusters, for the output. A row may state another. */
@@ -93,7 +105,7 @@ interface Benchmark {
 /** Parses an integer option, or returns `otherwise` if it is absent. */
 const integerOption = <Default extends number | undefined>(
   values: Values,
-  name: 'functions' | 'n' | 'nodes' | 'runs' | 'seconds' | 'seeds' | 'value-bytes' | 'warm-up',
+  name: TextOption,
   otherwise: Default
 ): number | Default => {
   const text = values[name]
@@ -101,7 +113,7 @@ const integerOption = <Default extends number | undefined>(
 }
 
 /** Parses an option in seconds, which may be fractional, and returns milliseconds. */
-function durationOption(values: Values, name: 'seconds' | 'put-seconds'): number | undefined {
+function durationOption(values: Values, name: TextOption): number | undefined {
   const text = values[name]
   return text === undefined ? undefined : positiveNumber(name, text) * 1000
 }
@@ -151,6 +163,36 @@ async function scale(values: Values): Promise<readonly object[]> {
   return await inScratchDirectory(() => scaleBench({ records, valueBytes, windowMs, directory, until, progress }))
 }
 
+async function compare(values: Values): Promise<readonly object[]> {
+  if (values.quick && values.counts) throw new UsageError('--quick and --counts exclude each other: give one of them')
+  const durability = (['sync', 'os'] as const).find(choice => choice === values.durability)
+  if (durability !== values.durability)
+    throw new UsageError(`--durability must be sync or os, not '${values.durability}'`)
+  return await inScratchDirectory(() =>
+    compareBench({
+      mode: (['quick', 'counts'] as const).find(name => values[name]),
+      against: values.against,
+      etcd: values.etcd,
+      postgres: values.postgres,
+      workloads: choicesOption(values, WORKLOAD_NAMES),
+      nodes: integerOption(values, 'nodes', undefined),
+      partitions: integerOption(values, 'partitions', undefined),
+      durability,
+      secret: values.secret,
+      concurrency: integerOption(values, 'concurrency', undefined),
+      clients: integerOption(values, 'clients', undefined),
+      keyBytes: integerOption(values, 'key-bytes', undefined),
+      valueBytes: integerOption(values, 'value-bytes', undefined),
+      batchKeys: integerOption(values, 'batch-keys', undefined),
+      records: integerOption(values, 'n', undefined),
+      windows: integerOption(values, 'runs', undefined),
+      windowMs: durationOption(values, 'seconds'),
+      warmUpLimitMs: durationOption(values, 'warm-up-limit'),
+      progress
+    })
+  )
+}
+
 async function cost(values: Values): Promise<readonly object[]> {
   const [mode = 'counts', other] = (['cpu', 'check', 'record'] as const).filter(name => values[name])
   if (other !== undefined) throw new UsageError(`--${mode} and --${other} exclude each other: give one of them`)
@@ -191,23 +233,9 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     run: matrix
   },
   compare: {
-    partitions: PARTITIONS,
     summary:
-      'this checkout beside other built checkouts and etcd (--against DIRECTORY, --etcd, --only WORKLOAD,..., --counts, --nodes N, --n RECORDS, --runs WINDOWS, --seconds S)',
-    run: values =>
-      inScratchDirectory(() =>
-        compareBench({
-          against: values.against,
-          etcd: values.etcd,
-          counts: values.counts,
-          workloads: choicesOption(values, WORKLOAD_NAMES),
-          nodes: integerOption(values, 'nodes', undefined),
-          records: integerOption(values, 'n', undefined),
-          windows: integerOption(values, 'runs', undefined),
-          windowMs: durationOption(values, 'seconds'),
-          progress
-        })
-      )
+      'this checkout beside other built checkouts, etcd and PostgreSQL (--against DIRECTORY, --etcd, --postgres DIRECTORY_OF_PROGRAMS, --only WORKLOAD,..., --quick, --counts, --runs WINDOWS, --seconds S, --warm-up-limit S, --nodes N, --partitions N, --secret, --durability sync|os, --concurrency N, --clients N, --key-bytes N, --value-bytes N, --batch-keys N, --n RECORDS)',
+    run: compare
   },
   cost: {
     partitions: PARTITIONS,

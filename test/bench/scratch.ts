@@ -1,5 +1,5 @@
 /** A temporary directory for benchmarks that write gigabytes. It is removed even if the benchmark is interrupted. */
-import { mkdtempSync, rmSync } from 'node:fs'
+import { chmodSync, mkdtempSync, rmSync } from 'node:fs'
 import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
 
@@ -19,6 +19,8 @@ export function exitOnSignals(): void {
 export async function inScratchDirectory<Result>(run: () => Promise<Result>): Promise<Result> {
   exitOnSignals()
   const directory = mkdtempSync(join(tmpdir(), 'coterie-bench-'))
+  // PostgreSQL does not run as root, and its user must reach the directory that it gets in here.
+  chmodSync(directory, 0o711)
   // Windows reads TEMP.
   process.env.TMPDIR = process.env.TEMP = directory
   // Servers that are still shutting down can create files meanwhile, hence the retries.

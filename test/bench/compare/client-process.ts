@@ -1,32 +1,38 @@
 /**
- * The client of one checkout, in a process of its own, so that it shares neither a heap nor compiled code with another.
+ * The clients of one checkout, in a process that shares neither a heap nor compiled code with another checkout.
  * The parent calls the methods of `ClientCalls` by message, one at a time. An error ends the process.
  */
-import type { Client } from '../../../store/index.ts'
 import { loadRecords } from '../large/workloads.ts'
 import { type LoopOptions, measure, type Measurement } from '../store/closed-loop.ts'
 import { importStore } from './checkout.ts'
-import { type Job, type LoopName, WORKLOADS } from './workloads.ts'
+import { type Db, type Inputs, type Job, type LoopName, workloadOf } from './workloads.ts'
 
-let db: Client<string, Uint8Array>
+let connect: () => Promise<Db>
+const clients: Db[] = []
 let job: Job
+let nextClient: () => Db
 let loaded = 0
 
 const calls = {
   async connect(root: string, addresses: readonly string[], token?: string): Promise<void> {
-    db = await (await importStore(root)).connect(addresses, { valueEncoding: 'view', ...(token && { token }) })
+    const store = await importStore(root)
+    connect = () => store.connect(addresses, { valueEncoding: 'view', ...(token && { token }) })
+    clients.push(await connect())
   },
-  async prepare(name: LoopName): Promise<void> {
-    job = await WORKLOADS[name].prepare(db)
+  async prepare(name: LoopName, inputs: Inputs): Promise<void> {
+    while (clients.length < inputs.clients) clients.push(await connect())
+    let turn = 0
+    nextClient = () => clients[turn++ % inputs.clients]!
+    job = await workloadOf(name).prepare(clients[0]!, inputs)
   },
   /** Sends `'edge'` when the window begins, and when it ends. */
   run: (options: LoopOptions): Promise<Measurement> =>
-    measure(job.operation, { ...options, edge: () => process.send!('edge') }),
+    measure(() => job.operation(nextClient()), { ...options, edge: () => process.send!('edge') }),
   async finish(): Promise<void> {
     await job.finish?.()
   },
   /** Each call loads new keys. */
-  load: (records: number): Promise<number> => loadRecords(db, records, (loaded += records) - records)
+  load: (records: number): Promise<number> => loadRecords(clients[0]!, records, (loaded += records) - records)
 }
 
 export type ClientCalls = typeof calls

@@ -1,149 +1,154 @@
 /**
- * Benchmark: this checkout beside other built checkouts and etcd.
+ * Benchmark: this checkout beside other built checkouts, etcd and PostgreSQL.
  *
- * All clusters of a workload run at once, and take turns under load. A machine's speed can change by a factor of two
- * within minutes, so only windows of the same round are compared.
+ * All clusters run at once, and take turns under load. A machine's speed can change by a factor of two within minutes,
+ * so only windows of the same round are compared.
  */
-import { untilIdle } from '../large/usage.ts'
-import { EtcdCluster } from '../peers/etcd-cluster.ts'
-import { EtcdDriver } from '../peers/etcd-driver.ts'
 import { UsageError } from '../../program.ts'
+import { untilIdle } from '../large/usage.ts'
+import { BATCH_CONCURRENCY } from '../large/records.ts'
+import { Driver, type PeerName } from '../peers/driver.ts'
+import { EtcdCluster } from '../peers/etcd-cluster.ts'
+import { missingProgram, PostgresCluster } from '../peers/postgres-cluster.ts'
 import { findCheckout, THIS_CHECKOUT } from './checkout.ts'
-import type { Contender, Window } from './contender.ts'
+import type { Contender } from './contender.ts'
 import { CoterieContender } from './coterie-contender.ts'
 import { type CountRow, countWorkload } from './counts.ts'
-import { EtcdContender } from './etcd-contender.ts'
-import { type TimingRow, timingRows } from './rows.ts'
-import { type LoopName, type Setup, type Workload, WORKLOAD_NAMES, type WorkloadName, WORKLOADS } from './workloads.ts'
+import { type PeerCluster, PeerContender } from './peer-contender.ts'
+import { type Series, type TimingRow, timingRows } from './rows.ts'
+import { type Mode, type Settings, settingsOf, type SettingsOptions } from './settings.ts'
+import { WarmUp } from './warm-up.ts'
+import { inputsOf, type Inputs, LOOP_NAMES, type LoopName, workloadOf } from './workloads.ts'
 
-export interface CompareOptions {
+export interface CompareOptions extends SettingsOptions {
+  /** @default 'full' */
+  readonly mode?: Mode | undefined
   /** The directories of other built checkouts. */
   readonly against?: readonly string[] | undefined
   readonly etcd?: boolean | undefined
-  /** Counts the work per operation instead of timing it. */
-  readonly counts?: boolean | undefined
-  /** @default all for timing, and `put` for counts */
-  readonly workloads?: readonly WorkloadName[] | undefined
-  /** The size of the cluster, for workloads that have none of their own. @default 3 */
-  readonly nodes?: number | undefined
-  /** The size of the bulk load. @default 100,000 */
-  readonly records?: number | undefined
-  /** @default 3 */
-  readonly windows?: number | undefined
-  /** @default 2000 */
-  readonly windowMs?: number | undefined
-  /** The JIT compiler needs 8 to 12 s. @default 10,000 */
-  readonly warmUpMs?: number
-  readonly progress?: (text: string) => void
+  /** The directory of PostgreSQL's programs. */
+  readonly postgres?: string | undefined
+  readonly progress?: Progress
 }
 
-type Settings = { readonly [Name in keyof CompareOptions]-?: NonNullable<CompareOptions[Name]> }
+export type SettingsRow = Omit<Settings, 'workloads'> & { readonly table: 'settings' }
+export type CompareRow = SettingsRow | TimingRow | CountRow
 
-/** The share of the warm-up for code that is compiled already: etcd, or a family of workloads that has run before. */
-const SHORT_WARM_UP = 0.2
-/** One operation at a time would take minutes to warm up a node. */
+type Progress = (text: string) => void
+
+interface System {
+  readonly name: string
+  readonly kind: 'checkout' | 'peer'
+  start(): Promise<Contender>
+}
+
+/** A running system, with what has been measured of it in one workload. */
+interface Entrant extends Series {
+  readonly kind: System['kind']
+  readonly contender: Contender
+}
+
+/** Few operations at a time would take many minutes to warm up a node. */
 const WARM_UP_CONCURRENCY = 64
 /** Nodes defer some work, so each window follows this many window lengths of the same load. */
 const LEAD_IN_WINDOWS = 0.75
 /** The longest wait for a system's background work before the next system is measured, in window lengths. */
 const REST_WINDOWS = 1.5
+const REPLICAS = 3
 
 class Comparison {
   readonly #settings: Settings
-  /** The root of each checkout, by its name in the rows. */
-  readonly #checkouts: ReadonlyMap<string, string>
-  readonly #driver: EtcdDriver | undefined
+  /** This checkout is the first. */
+  readonly #systems: readonly System[]
+  readonly #progress: Progress
 
-  constructor(settings: Settings, checkouts: ReadonlyMap<string, string>, driver: EtcdDriver | undefined) {
+  constructor(settings: Settings, systems: readonly System[], progress: Progress) {
     this.#settings = settings
-    this.#checkouts = checkouts
-    this.#driver = driver
+    this.#systems = systems
+    this.#progress = progress
   }
 
   async measure(): Promise<TimingRow[]> {
     const { workloads } = this.#settings
-    const loops = (Object.keys(WORKLOADS) as LoopName[]).filter(name => workloads.includes(name))
-    const shared = loops.filter(name => !('setup' in WORKLOADS[name]))
-    const groups = [shared, ...loops.filter(name => !shared.includes(name)).map(name => [name])]
-    const rows: TimingRow[] = []
-    for (const group of groups) if (group.length > 0) rows.push(...(await this.#measureGroup(group)))
-    if (workloads.includes('load')) rows.push(...(await this.#measureLoad()))
-    return rows
-  }
-
-  /** A function that starts each system. etcd takes part only beside three nodes. */
-  #starters(setup: Setup | undefined, hasEtcd: boolean): (() => Promise<Contender>)[] {
-    const { nodes = this.#settings.nodes } = setup ?? {}
-    const driver = this.#driver
-    const starters = [...this.#checkouts].map(
-      ([name, root]) =>
-        (): Promise<Contender> =>
-          CoterieContender.start(name, root, { ...setup, nodes })
-    )
-    if (driver !== undefined && hasEtcd && nodes === 3)
-      starters.push(async () => new EtcdContender(await EtcdCluster.start(), driver))
-    return starters
+    const rows = await this.#measureLoops(LOOP_NAMES.filter(name => workloads.includes(name)))
+    return workloads.includes('load') ? [...rows, ...(await this.#measureLoad())] : rows
   }
 
   /** Measures workloads one after another on the same clusters. */
-  async #measureGroup(names: readonly LoopName[]): Promise<TimingRow[]> {
-    const workloads: Workload[] = names.map(name => WORKLOADS[name])
-    const contenders: Contender[] = []
+  async #measureLoops(names: readonly LoopName[]): Promise<TimingRow[]> {
+    const running = new Map<System, Contender>()
     try {
-      const hasEtcd = workloads.some(({ etcd }) => etcd !== undefined)
-      for (const start of this.#starters(workloads[0]!.setup, hasEtcd)) contenders.push(await start())
+      for (const system of this.#systems)
+        if (names.some(name => canRun(system, name))) running.set(system, await system.start())
       const rows: TimingRow[] = []
-      for (const [index, { family, etcd }] of workloads.entries()) {
-        const isWarm = family !== undefined && workloads.slice(0, index).some(earlier => earlier.family === family)
-        const able = contenders.filter(contender => etcd !== undefined || !(contender instanceof EtcdContender))
-        rows.push(...(await this.#measureLoop(names[index]!, able, isWarm)))
+      for (const name of names) {
+        const entrants = [...running]
+          .filter(([system]) => canRun(system, name))
+          .map(([system, contender]) => ({ ...emptySeries(system), kind: system.kind, contender }))
+        rows.push(...(await this.#measureLoop(name, entrants)))
       }
       return rows
     } finally {
-      await Promise.all(contenders.map(contender => contender.close()))
+      await Promise.all(running.values().map(contender => contender.close()))
     }
   }
 
-  async #measureLoop(name: LoopName, contenders: readonly Contender[], isWarm: boolean): Promise<TimingRow[]> {
-    const { warmUpMs, windowMs, windows, progress } = this.#settings
-    const { concurrency, family }: Workload = WORKLOADS[name]
-    const run = async (contender: Contender, atOnce: number, leadInMs: number, ms: number): Promise<Window> => {
-      const window = await contender.run({ concurrency: atOnce, warmUpMs: leadInMs, windowMs: ms, windows: 1 })
-      await untilIdle(contender.pids, REST_WINDOWS * windowMs)
-      return window
-    }
-    for (const contender of contenders) {
-      progress(`${name}: warming up ${contender.name}`)
-      const isCompiled = isWarm || contender instanceof EtcdContender
-      if (!isCompiled && family !== undefined && concurrency < WARM_UP_CONCURRENCY) {
-        await contender.prepare(family)
-        await run(contender, WARM_UP_CONCURRENCY, 0, warmUpMs)
-        await contender.finish()
+  async #measureLoop(name: LoopName, entrants: readonly Entrant[]): Promise<TimingRow[]> {
+    const { windowMs, windows: rounds } = this.#settings
+    const inputs = inputsOf(name, this.#settings)
+    const loop = { concurrency: inputs.concurrency, warmUpMs: LEAD_IN_WINDOWS * windowMs, windowMs, windows: 1 }
+    // The checkouts come last, because V8 discards the optimized code of a process that waits for long.
+    const peers = entrants.filter(({ kind }) => kind === 'peer')
+    await this.#warmUp(peers, name, inputs, 0)
+    const checkouts = entrants.filter(({ kind }) => kind === 'checkout')
+    await this.#warmUpCheckouts(checkouts, name, inputs)
+    for (let round = 0; round < rounds; round++) {
+      this.#progress(`${name}: round ${round + 1} of ${rounds}`)
+      for (const { contender, windows } of inTurn(entrants, round)) {
+        windows.push(await contender.run(loop))
+        await untilIdle(contender.pids, REST_WINDOWS * windowMs)
       }
-      await contender.prepare(name)
-      const isShort = isCompiled || (family !== undefined && concurrency < WARM_UP_CONCURRENCY)
-      await run(contender, concurrency, 0, isShort ? SHORT_WARM_UP * warmUpMs : warmUpMs)
     }
-    const measured = new Map(contenders.map(contender => [contender.name, [] as Window[]]))
-    for (let round = 0; round < windows; round++) {
-      for (const contender of inTurn(contenders, round))
-        measured.get(contender.name)!.push(await run(contender, concurrency, LEAD_IN_WINDOWS * windowMs, windowMs))
+    for (const { contender } of entrants) await contender.finish()
+    return this.#report(name, entrants)
+  }
+
+  /** A slow workload needs two stages: a fast one with the same code reaches the count, and then it runs itself. */
+  async #warmUpCheckouts(checkouts: readonly Entrant[], name: LoopName, inputs: Inputs): Promise<void> {
+    const { warmsUpOn = name, warmUpOperations } = workloadOf(name)
+    // In a larger cluster, each node sees only a share of the operations.
+    const operations = warmUpOperations * Math.max(1, this.#settings.nodes / REPLICAS)
+    const concurrency = Math.max(WARM_UP_CONCURRENCY, this.#settings.concurrency)
+    const fastInputs = inputsOf(warmsUpOn, { ...this.#settings, concurrency })
+    await this.#warmUp(checkouts, warmsUpOn, fastInputs, operations)
+    if (warmsUpOn === name && fastInputs.concurrency === inputs.concurrency) return
+    for (const { contender } of checkouts) await contender.finish()
+    await this.#warmUp(checkouts, name, inputs, 0)
+  }
+
+  /** Prepares a workload, and lets systems take turns with it until none is still warming up. */
+  async #warmUp(entrants: readonly Entrant[], name: LoopName, inputs: Inputs, operationsMin: number): Promise<void> {
+    const { windowMs, warmUpLimitMs } = this.#settings
+    const loop = { concurrency: inputs.concurrency, warmUpMs: 0, windowMs, windows: 1 }
+    for (const { system, contender, warmUps } of entrants) {
+      this.#progress(`warming up ${system} on ${name}`)
+      await contender.prepare(name, inputs)
+      warmUps.push(new WarmUp(operationsMin, warmUpLimitMs))
     }
-    for (const contender of contenders) await contender.finish()
-    return this.#report(name, measured)
+    while (entrants.some(({ warmUps }) => warmUps.at(-1)!.state === 'warming'))
+      for (const { contender, warmUps } of entrants) warmUps.at(-1)!.record(await contender.run(loop), windowMs)
   }
 
   /** Each round loads a new cluster without a warm-up, and then loads as much again. */
   async #measureLoad(): Promise<TimingRow[]> {
-    const { windows, records, progress } = this.#settings
-    const [cold, warm] = [new Map<string, Window[]>(), new Map<string, Window[]>()]
-    for (let round = 0; round < windows; round++) {
-      for (const start of inTurn(this.#starters(undefined, true), round)) {
-        const contender = await start()
-        progress(`load: ${contender.name}`)
+    const { windows: rounds, records } = this.#settings
+    const [cold, warm] = [this.#systems.map(emptySeries), this.#systems.map(emptySeries)]
+    for (let round = 0; round < rounds; round++) {
+      for (const [index, system] of inTurn([...this.#systems.entries()], round)) {
+        const contender = await system.start()
+        this.#progress(`load: ${system.name}`)
         try {
-          for (const measured of [cold, warm])
-            measured.set(contender.name, [...(measured.get(contender.name) ?? []), await contender.load(records)])
+          for (const series of [cold, warm]) series[index]!.windows.push(await contender.load(records))
         } finally {
           await contender.close()
         }
@@ -152,29 +157,56 @@ class Comparison {
     return [...this.#report('load', cold), ...this.#report('load, second window', warm)]
   }
 
-  #report(name: string, measured: ReadonlyMap<string, readonly Window[]>): TimingRow[] {
-    const rows = timingRows(name, measured)
-    for (const row of rows) this.#settings.progress(JSON.stringify(row))
+  #report(name: string, series: readonly Series[]): TimingRow[] {
+    const rows = timingRows(name, series)
+    for (const row of rows) this.#progress(JSON.stringify(row))
     return rows
   }
 }
 
+const canRun = ({ kind }: System, name: LoopName): boolean => kind === 'checkout' || workloadOf(name).peer !== undefined
+
+const emptySeries = ({ name }: System): Series => ({ system: name, windows: [], warmUps: [] })
+
 /** Reverses the order in every other round, so that a drift in the machine's speed favors no system. */
 const inTurn = <Item>(items: readonly Item[], round: number): readonly Item[] =>
-  round % 2 === 0 ? items : [...items].reverse()
+  round % 2 === 0 ? items : items.toReversed()
 
-/** @throws {UsageError} if a checkout has not been built, or if etcd is requested and cannot run */
-export async function compareBench(options: CompareOptions = {}): Promise<TimingRow[] | CountRow[]> {
-  const { against = [], etcd = false, counts = false, workloads = counts ? ['put'] : WORKLOAD_NAMES } = options
-  const { nodes = 3, records = 100_000, windows = 3, windowMs = 2000, warmUpMs = 10_000, progress = () => {} } = options
-  const settings = { against, etcd, counts, workloads, nodes, records, windows, windowMs, warmUpMs, progress }
+/** @throws {UsageError} if a peer is requested and cannot run */
+async function peersOf({ etcd, postgres }: CompareOptions, settings: Settings, progress: Progress): Promise<System[]> {
+  const peer = async (name: PeerName, startCluster: () => Promise<PeerCluster>): Promise<System> => {
+    const { driver, note } = await Driver.build(name, progress)
+    if (driver === undefined) throw new UsageError(`--${name}: ${note}`)
+    return { name, kind: 'peer', start: async () => new PeerContender(name, await startCluster(), driver) }
+  }
+  const peers: System[] = []
+  if (postgres !== undefined) {
+    if (process.platform !== 'linux') throw new UsageError('--postgres needs Linux')
+    const missing = missingProgram(postgres)
+    if (missing !== undefined) throw new UsageError(`--postgres: cannot run ${missing}`)
+    const workers = Math.max(BATCH_CONCURRENCY, ...LOOP_NAMES.map(name => inputsOf(name, settings).concurrency))
+    peers.push(await peer('postgres', () => PostgresCluster.start(postgres, workers)))
+  }
+  if (etcd === true) peers.unshift(await peer('etcd', () => EtcdCluster.start()))
+  return peers
+}
+
+/**
+ * The first row has the settings.
+ * @throws {UsageError} if a checkout has not been built, a size is too large, or a peer is requested and cannot run
+ */
+export async function compareBench(options: CompareOptions = {}): Promise<CompareRow[]> {
+  const { mode = 'full', against = [], etcd = false, postgres, progress = () => {}, ...given } = options
+  const settings = settingsOf(mode, given)
+  const { workloads, ...stated } = settings
+  const rows: CompareRow[] = [{ table: 'settings', ...stated }]
   const checkouts = new Map([
     ['this checkout', THIS_CHECKOUT],
     ...against.map(findCheckout).map(root => [root, root] as const)
   ])
-  if (counts) {
-    if (etcd) throw new UsageError('--counts cannot look into etcd: leave out --etcd')
-    const rows: CountRow[] = []
+  if (mode === 'counts') {
+    if (etcd || postgres !== undefined)
+      throw new UsageError('--counts cannot look into other systems: leave out --etcd and --postgres')
     for (const workload of workloads) {
       for (const [name, root] of checkouts) {
         progress(`${workload}: counting in ${name}`)
@@ -183,7 +215,9 @@ export async function compareBench(options: CompareOptions = {}): Promise<Timing
     }
     return rows
   }
-  const { driver, note } = etcd ? await EtcdDriver.build(progress) : {}
-  if (note !== undefined) throw new UsageError(`--etcd: ${note}`)
-  return await new Comparison(settings, checkouts, driver).measure()
+  const systems = [...checkouts].map(
+    ([name, root]): System => ({ name, kind: 'checkout', start: () => CoterieContender.start(name, root, settings) })
+  )
+  systems.push(...(await peersOf(options, settings, progress)))
+  return [...rows, ...(await new Comparison(settings, systems, progress).measure())]
 }

@@ -1,23 +1,22 @@
 /** What the `compare` benchmark needs from each system: a cluster with its client. */
-import { sum } from '../large/usage.ts'
 import type { LoopOptions, Measurement } from '../store/closed-loop.ts'
-import { cpuTimeMs } from '../store/cpu-time.ts'
-import type { LoopName } from './workloads.ts'
+import type { Inputs, LoopName } from './workloads.ts'
 
 /** One measured window. CPU times are NaN where the operating system does not report them. */
 export interface Window extends Pick<Measurement, 'opsPerSecond' | 'operations' | 'errors'> {
   readonly p50Ms?: number
   readonly p99Ms?: number
-  readonly serverCpuMs: number
+  /** The CPU time of each server. */
+  readonly serverCpuMs: readonly number[]
   readonly clientCpuMs: number
 }
 
 export interface Contender {
   readonly name: string
-  /** The servers' processes. */
+  /** The servers' processes that do background work. */
   readonly pids: readonly number[]
   /** Selects the workload that `run` runs, and writes the keys that it reads. */
-  prepare(workload: LoopName): Promise<void>
+  prepare(workload: LoopName, inputs: Inputs): Promise<void>
   run(options: LoopOptions): Promise<Window>
   /** Ends the workload. @throws {Error} if its operations did not have their effect */
   finish(): Promise<void>
@@ -26,20 +25,21 @@ export interface Contender {
   close(): Promise<void>
 }
 
-/** Measures the CPU time of some processes between the last two calls of `mark`. */
+/** Measures the CPU time of each of some servers or clients between the last two calls of `mark`. */
 export class CpuMeter {
-  readonly #pids: readonly number[]
-  #totalMs = NaN
-  elapsedMs = NaN
+  readonly #read: () => readonly number[]
+  #totalsMs: readonly number[] = []
+  elapsedMs: readonly number[] = []
 
-  constructor(pids: readonly number[]) {
-    this.#pids = pids
+  /** @param read returns their CPU times so far */
+  constructor(read: () => readonly number[]) {
+    this.#read = read
   }
 
   readonly mark = (): void => {
-    const totalMs = sum(this.#pids.map(pid => cpuTimeMs(pid) ?? NaN))
-    this.elapsedMs = totalMs - this.#totalMs
-    this.#totalMs = totalMs
+    const totalsMs = this.#read()
+    this.elapsedMs = totalsMs.map((totalMs, index) => totalMs - (this.#totalsMs[index] ?? NaN))
+    this.#totalsMs = totalsMs
   }
 }
 

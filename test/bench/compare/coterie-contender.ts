@@ -11,11 +11,12 @@ import { join } from 'node:path'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { killOnExit } from '../peers/server.ts'
 import type { LoopOptions } from '../store/closed-loop.ts'
+import { cpuTimesMs } from '../store/cpu-time.ts'
 import { builtModule, cliOf, importStore } from './checkout.ts'
 import type { ClientCalls } from './client-process.ts'
 import { type Contender, CpuMeter, loadResult, type Window } from './contender.ts'
-import { KEY_PREFIX, type LoopName, type Setup } from './workloads.ts'
-import { PARTITIONS } from '../partition-count.ts'
+import type { Setup } from './settings.ts'
+import { type Inputs, type LoopName, WRITTEN_PREFIXES } from './workloads.ts'
 
 type Result<Name extends keyof ClientCalls> = Awaited<ReturnType<ClientCalls[Name]>>
 
@@ -37,24 +38,24 @@ export class CoterieContender implements Contender {
     this.#client = fork(builtModule('client-process'), { execArgv: nodeArgs, serialization: 'advanced' })
     killOnExit(this.#client)
     this.#exited = once(this.#client, 'exit')
-    this.#meters = [new CpuMeter(this.pids), new CpuMeter([this.clientPid])]
+    this.#meters = [new CpuMeter(() => cpuTimesMs(this.pids)), new CpuMeter(() => cpuTimesMs([this.clientPid]))]
   }
 
   /** @param nodeArgs Node.js options for the nodes and the client */
   static async start(name: string, root: string, setup: Setup, nodeArgs: string[] = []): Promise<CoterieContender> {
-    const { nodes = 3, durability, isSecured = false } = setup
+    const { nodes, partitions, durability } = setup
     const store = await importStore(root)
-    const secret = isSecured ? store.createSecret() : undefined
+    const secret = setup.secret ? store.createSecret() : undefined
     const folder = await mkdtemp(join(tmpdir(), 'coterie-secret-'))
     let cluster: ProcessCluster | undefined
     let contender: CoterieContender | undefined
     try {
-      const args = durability === undefined ? [] : ['--durability', durability]
+      const args = ['--durability', durability]
       if (secret !== undefined) {
         await writeFile(join(folder, 'secret'), secret, { mode: 0o600 })
         args.push('--secret-file', join(folder, 'secret'))
       }
-      const options = { nodes, partitions: PARTITIONS, args, nodeArgs, cli: cliOf(root), waitsForMissingNodes: true }
+      const options = { nodes, partitions, args, nodeArgs, cli: cliOf(root), waitsForMissingNodes: true }
       cluster = await ProcessCluster.form(options)
       const admin = await store.connect(
         cluster.addresses,
@@ -62,7 +63,7 @@ export class CoterieContender implements Contender {
       )
       await cluster.settled(admin).finally(() => admin.close())
       contender = new CoterieContender(name, cluster, folder, nodeArgs)
-      const token = secret && store.createToken('bench', { secret, write: [KEY_PREFIX] })
+      const token = secret && store.createToken('bench', { secret, read: [''], write: WRITTEN_PREFIXES })
       await contender.#call('connect', root, cluster.addresses, token)
       return contender
     } catch (error) {
@@ -81,7 +82,7 @@ export class CoterieContender implements Contender {
   }
 
   get #cpu(): Pick<Window, 'serverCpuMs' | 'clientCpuMs'> {
-    return { serverCpuMs: this.#meters[0].elapsedMs, clientCpuMs: this.#meters[1].elapsedMs }
+    return { serverCpuMs: this.#meters[0].elapsedMs, clientCpuMs: this.#meters[1].elapsedMs[0]! }
   }
 
   async #call<Name extends keyof ClientCalls>(
@@ -100,8 +101,8 @@ export class CoterieContender implements Contender {
     return await Promise.race([responded(), failed])
   }
 
-  prepare(workload: LoopName): Promise<void> {
-    return this.#call('prepare', workload)
+  prepare(workload: LoopName, inputs: Inputs): Promise<void> {
+    return this.#call('prepare', workload, inputs)
   }
 
   async run(options: LoopOptions): Promise<Window> {

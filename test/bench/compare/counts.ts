@@ -26,7 +26,8 @@ import { builtModule } from './checkout.ts'
 import type { Window } from './contender.ts'
 import { CoterieContender } from './coterie-contender.ts'
 import type { Counts, ProbeCommand } from './probe.ts'
-import { type Workload, type WorkloadName, WORKLOADS } from './workloads.ts'
+import type { Settings } from './settings.ts'
+import { inputsOf, type WorkloadName } from './workloads.ts'
 
 const TOTALS = [
   'replicaInputs',
@@ -43,6 +44,7 @@ const TOTALS = [
 
 /** Counts per operation, summed over the nodes. A count that cannot be taken is null. `name.kind` is a part of `name`. */
 export type CountRow = Readonly<Record<(typeof TOTALS)[number], number | null>> & {
+  readonly table: 'counts'
   readonly workload: WorkloadName
   readonly system: string
   readonly operations: number
@@ -51,13 +53,6 @@ export type CountRow = Readonly<Record<(typeof TOTALS)[number], number | null>> 
   readonly files: number | null
   readonly serverFiles: number | null
   readonly [part: `${string}.${string}`]: number
-}
-
-export interface CountSettings {
-  readonly nodes: number
-  readonly records: number
-  readonly warmUpMs: number
-  readonly windowMs: number
 }
 
 /** Counting starts and ends this many window lengths after the load, so that deferred work is counted once. */
@@ -130,8 +125,9 @@ async function count(
   contender: CoterieContender,
   directory: string,
   workload: WorkloadName,
-  { records, warmUpMs, windowMs }: CountSettings
+  settings: Settings
 ): Promise<CountRow> {
+  const { records, warmUpLimitMs, windowMs } = settings
   const [servers, client] = [contender.pids, [contender.clientPid]]
   const run = async (concurrency: number, ms: number): Promise<number> =>
     operationsOf(await contender.run({ concurrency, warmUpMs: 0, windowMs: ms, windows: 1, drain: true }))
@@ -139,8 +135,9 @@ async function count(
 
   await ask(directory, servers, 'install')
   if (workload !== 'load') {
-    await contender.prepare(workload)
-    await run(WORKLOADS[workload].concurrency, warmUpMs)
+    const inputs = inputsOf(workload, settings)
+    await contender.prepare(workload, inputs)
+    await run(inputs.concurrency, warmUpLimitMs)
   }
   await rest()
   const systemCalls = trackSystemCalls(servers)
@@ -148,7 +145,7 @@ async function count(
   const operations =
     workload === 'load'
       ? operationsOf(await contender.load(records))
-      : await run(WORKLOADS[workload].concurrency, COUNTED_WINDOWS * windowMs)
+      : await run(inputsOf(workload, settings).concurrency, COUNTED_WINDOWS * windowMs)
   await rest()
   const totals = { ...(await systemCalls()), ...(await ask(directory, servers, 'takeCounts')) }
   const clientTotals = await ask(directory, client, 'takeCounts')
@@ -161,6 +158,7 @@ async function count(
     await contender.finish()
   }
   return {
+    table: 'counts',
     workload,
     system: contender.name,
     operations,
@@ -176,13 +174,12 @@ export async function countWorkload(
   workload: WorkloadName,
   name: string,
   root: string,
-  settings: CountSettings
+  settings: Settings
 ): Promise<CountRow> {
   const directory = await mkdtemp(join(tmpdir(), 'probe-'))
   const probe = `${pathToFileURL(builtModule('probe')).href}?${String(new URLSearchParams({ root, directory }))}`
-  const setup = { nodes: settings.nodes, ...(workload !== 'load' && (WORKLOADS[workload] as Workload).setup) }
   try {
-    const contender = await CoterieContender.start(name, root, setup, ['--import', probe])
+    const contender = await CoterieContender.start(name, root, settings, ['--import', probe])
     return await count(contender, directory, workload, settings).finally(() => contender.close())
   } finally {
     await rm(directory, { recursive: true })

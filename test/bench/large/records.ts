@@ -36,6 +36,10 @@ export function keyOf(index: number): string {
   return `user${String((hash ^ (hash >>> 13)) >>> 0).padStart(10, '0')}`
 }
 
+/** Puts zeros between a prefix and a name, if the key would be shorter than `bytes`. */
+export const paddedKey = (prefix: string, name: string, bytes: number): string =>
+  prefix + name.padStart(bytes - prefix.length, '0')
+
 /** The indexes of the batch that begins at `first`, below `end`. */
 export function indexesFrom(first: number, end: number, batchRecords = BATCH_RECORDS): number[] {
   return Array.from({ length: Math.min(batchRecords, end - first) }, (_, offset) => first + offset)

@@ -7,7 +7,7 @@ import { connect } from '../../../store/index.ts'
 import { REPLICATION_DEFAULTS } from '../../../store/server/node/setup/options.ts'
 import { ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { EtcdCluster } from '../peers/etcd-cluster.ts'
-import type { EtcdDriver } from '../peers/etcd-driver.ts'
+import type { Driver } from '../peers/driver.ts'
 import { median } from '../samples.ts'
 import { type LoopOptions, measure, type Measurement } from '../store/closed-loop.ts'
 import { BATCH_CONCURRENCY } from './records.ts'
@@ -107,25 +107,20 @@ export class CoterieSubject implements Subject {
   }
 }
 
-export async function startEtcdSubject(driver: EtcdDriver): Promise<Subject> {
+export async function startEtcdSubject(driver: Driver): Promise<Subject> {
   const cluster = await EtcdCluster.start()
   const data: DataSet = { records: 0, inserted: 0 }
-  // Heavy load can cause an election.
-  const leaderUrl = async (): Promise<string> => {
-    await cluster.findLeader()
-    return cluster.leaderUrl
-  }
   return {
     data,
     pids: cluster.pids,
     directories: cluster.directories,
     load: async records => {
       data.records = records
-      return (await driver.load(await leaderUrl(), records, BATCH_CONCURRENCY)).elapsedMs
+      return (await driver.load(await cluster.endpoint(), records, BATCH_CONCURRENCY)).elapsedMs
     },
     run: async (workload, options) => {
       const { inserted, ...measurement } = await driver.run(
-        { endpoint: await leaderUrl(), workload, ...data, timeoutMs: TIMEOUT_MS },
+        { endpoint: await cluster.endpoint(), workload, ...data, timeoutMs: TIMEOUT_MS },
         options
       )
       data.inserted = inserted

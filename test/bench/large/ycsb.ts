@@ -12,7 +12,7 @@
  * `diskOverLive` counts allocated blocks after the puts, without compacting etcd's history. `writtenPerByte` includes
  * compactions. A short run understates it, so raise `--put-seconds` until `putMb` is several times the write buffer.
  */
-import { EtcdDriver } from '../peers/etcd-driver.ts'
+import { Driver, ETCD_CLIENT } from '../peers/driver.ts'
 import { ratio } from '../samples.ts'
 import type { LoopOptions, Measurement } from '../store/closed-loop.ts'
 import { BATCH_RECORDS, RECORD_BYTES } from './records.ts'
@@ -85,13 +85,13 @@ function throughputRow(workload: string, records: number, { coterie, etcd }: Pai
 /** One run over all sizes. */
 class Run {
   readonly #options: YcsbOptions
-  readonly #driver: EtcdDriver | undefined
+  readonly #driver: Driver | undefined
   readonly #report: (row: Row) => void
   readonly #loop: LoopOptions
   #emptyRestartMs: number | undefined
   #smallestPutsPerSecond: number | undefined
 
-  constructor(options: YcsbOptions, driver: EtcdDriver | undefined, report: (row: Row) => void) {
+  constructor(options: YcsbOptions, driver: Driver | undefined, report: (row: Row) => void) {
     const { windowMs = 2000 } = options
     this.#options = options
     this.#driver = driver
@@ -245,8 +245,8 @@ class Run {
 /** Takes about ten minutes per run. */
 export async function ycsbBench(options: YcsbOptions = {}): Promise<Row[]> {
   const { runs = 1, progress = () => {} } = options
-  const { driver, note } = await EtcdDriver.build(progress)
-  const label = driver === undefined ? { note } : { etcdClient: EtcdDriver.CLIENT }
+  const { driver, note } = await Driver.build('etcd', progress)
+  const label = driver === undefined ? { note } : { etcdClient: ETCD_CLIENT }
   return await repeat(runs, progress, report =>
     new Run(options, driver, row => {
       report('ratioToEtcd' in row ? { ...row, ...label } : row)

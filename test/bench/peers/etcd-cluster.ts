@@ -5,6 +5,7 @@
  */
 import { Etcd3 } from 'etcd3'
 import { eventually, WAIT_TIMEOUT_MS } from '../../../store/testing/verify/eventually.ts'
+import { cpuTimesMs } from '../store/cpu-time.ts'
 import { freePorts, Server } from './server.ts'
 
 const SERVERS = 3
@@ -75,6 +76,17 @@ export class EtcdCluster {
   }
   get leader(): Etcd3 {
     return this.#clients[this.#leader]!
+  }
+
+  /** The CPU time of each server so far. */
+  cpuMs(): number[] {
+    return cpuTimesMs(this.pids)
+  }
+
+  /** Finds the leader again, because heavy load can cause an election, and returns its URL. */
+  async endpoint(): Promise<string> {
+    await this.findLeader()
+    return this.leaderUrl
   }
 
   /** Waits until there is a leader, and updates `leader` and `leaderUrl`. */

@@ -11,7 +11,7 @@ import { CoterieSubject } from '../large/subjects.ts'
 import { median, rounded } from '../samples.ts'
 import { closedLoop, type LoopOptions, type LoopResult } from '../store/closed-loop.ts'
 import { EtcdCluster } from './etcd-cluster.ts'
-import { EtcdDriver } from './etcd-driver.ts'
+import { Driver, type DriverJob } from './driver.ts'
 import { Transfers } from './transfers.ts'
 import { PARTITIONS } from '../partition-count.ts'
 
@@ -64,7 +64,7 @@ function batchInTwoPartitions(db: Db): Promise<void> {
 export async function transactionsBench(options: TransactionsBenchOptions = {}): Promise<TransactionRow[]> {
   const { parts = TRANSACTION_PARTS, windows = 5, windowMs = 2000, progress = () => {} } = options
   const needsEtcd = parts.some(part => part in ACCOUNTS)
-  const { driver, note } = needsEtcd ? await EtcdDriver.build(progress) : {}
+  const { driver, note } = needsEtcd ? await Driver.build('etcd', progress) : {}
 
   const measure = async (
     part: TransactionPart,
@@ -104,12 +104,13 @@ export async function transactionsBench(options: TransactionsBenchOptions = {}):
     const transfers = new Transfers(db, ACCOUNTS[part], CONCURRENCY)
     await transfers.open()
     let [failed, etcdFailed] = [0, 0]
-    const throughEtcd: Variant = async loop => {
+    const etcdJob = async (): Promise<DriverJob> => {
       etcd ??= await EtcdCluster.start()
-      const result = await driver!.run(
-        { endpoint: etcd.leaderUrl, workload: 'transfer', records: ACCOUNTS[part] },
-        loop
-      )
+      return { endpoint: await etcd.endpoint(), workload: 'transfer', records: ACCOUNTS[part] }
+    }
+    await driver?.prepare(await etcdJob())
+    const throughEtcd: Variant = async loop => {
+      const result = await driver!.run(await etcdJob(), loop)
       etcdFailed += Object.values(result.errors).reduce((sum, count) => sum + count, 0)
       return result
     }

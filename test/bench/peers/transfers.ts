@@ -1,11 +1,13 @@
-/** Transfers between two random accounts, as in the Go driver. A missing account has a balance of 0. */
+/** Transfers between two random accounts, as in the Go driver. */
 import type { Client } from '../../../store/index.ts'
-import { randomBelow } from '../large/records.ts'
+import { paddedKey, randomBelow } from '../large/records.ts'
 import { rounded } from '../samples.ts'
 
 type Db = Client<string, Uint8Array>
 
 const TEXT = Object.freeze({ valueEncoding: 'utf8' })
+/** For the calls on all accounts at once, which are not measured, and which can take long on a loaded machine. */
+const PATIENT = Object.freeze({ deadlineMs: 60_000 })
 
 export class Transfers {
   readonly #db: Db
@@ -16,9 +18,11 @@ export class Transfers {
   #runs = 0
   #slowestMs = 0
 
-  constructor(db: Db, accounts: number, concurrency: number) {
+  constructor(db: Db, accounts: number, concurrency: number, keyBytes = 0) {
     this.#db = db
-    this.#accounts = Array.from({ length: accounts }, (_, index) => `account-${accounts}-${index}`)
+    this.#accounts = Array.from({ length: accounts }, (_, index) =>
+      paddedKey(`account-${accounts}-`, String(index), keyBytes)
+    )
     this.#idleWorkers = Array.from({ length: concurrency }, (_, worker) => worker)
     this.#commits = new Array<number>(concurrency).fill(0)
   }
@@ -27,18 +31,18 @@ export class Transfers {
     const value = Buffer.from('0')
     await this.#db.batch(
       this.#accounts.map(key => ({ type: 'put', key, value })),
-      { atomic: false }
+      { ...PATIENT, atomic: false }
     )
   }
 
-  async transfer(): Promise<void> {
+  async transfer(db: Db = this.#db): Promise<void> {
     const { length } = this.#accounts
     const first = randomBelow(length)
     const [from, to] = [this.#accounts[first]!, this.#accounts[(first + 1 + randomBelow(length - 1)) % length]!]
     const worker = this.#idleWorkers.pop()!
     const startedMs = performance.now()
     try {
-      await this.#db.transaction(async tx => {
+      await db.transaction(async tx => {
         this.#runs++
         const [source, target] = await tx.getMany<string, string>([from, to], TEXT)
         await tx.put(from, String(Number(source) - 1), TEXT)
@@ -53,7 +57,7 @@ export class Transfers {
 
   /** @throws {Error} if the balances do not add up to 0 */
   async summary(): Promise<{ runsPerCommit: number; commitsOfSlowestWorker: number; slowestMs: number }> {
-    const balances = await this.#db.getMany<string, string>(this.#accounts, TEXT)
+    const balances = await this.#db.getMany<string, string>(this.#accounts, { ...PATIENT, ...TEXT })
     const total = balances.reduce((sum, balance) => sum + Number(balance), 0)
     if (total !== 0) throw new Error(`the accounts add up to ${total}`)
     return {

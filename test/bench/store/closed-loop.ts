@@ -29,7 +29,7 @@ export interface LoopOptions {
   readonly windows: number
   /** For a single window: extends it until the operations in flight have completed, so that slow operations count. */
   readonly drain?: boolean
-  /** Called at the start of the first window, and after the last window. */
+  /** Called at the start of the first window, and at the end of the last, so that work after it is not charged to it. */
   readonly edge?: () => void
   /** If given, a failed operation is reported here and left out of the result, and the loop continues. */
   readonly onError?: (error: unknown) => void
@@ -67,9 +67,11 @@ export async function closedLoop(operation: () => Promise<unknown>, options: Loo
   const workers = Promise.all(Array.from({ length: concurrency }, worker))
   await delay(warmUpMs)
   edge?.()
-  await workers
+  const leftMs = Math.max(0, endsMs - performance.now())
+  await (drain ? workers : Promise.race([workers, delay(leftMs, undefined, { ref: false })]))
   const elapsedMs = performance.now() - beganMs
   edge?.()
+  await workers
   if (failed !== undefined) throw failed
   return summarize(
     tookMs.map(times => times.sort((a, b) => a - b)),

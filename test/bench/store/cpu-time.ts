@@ -15,6 +15,25 @@ export function cpuTimeMs(pid: number, { withChildren = false } = {}): number | 
   return timeMsIn(`/proc/${pid}/stat`, withChildren ? [...OWN_FIELDS, ...CHILD_FIELDS] : OWN_FIELDS)
 }
 
+/** Returns the CPU time of each process, which is NaN outside Linux. */
+export const cpuTimesMs = (pids: readonly number[]): number[] => pids.map(pid => cpuTimeMs(pid) ?? NaN)
+
+/** Returns the CPU time of a process and its children, whether they still run or not. Linux only. */
+export function familyCpuMs(pid: number): number {
+  const children = (): string => readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8')
+  // A child's time moves to its parent when it is reaped. If that happens meanwhile, the sum has it twice or not at all.
+  for (;;) {
+    const before = children()
+    try {
+      const times = cpuTimesMs(before.split(' ').filter(Boolean).map(Number))
+      const totalMs = times.reduce((sum, ms) => sum + ms, cpuTimeMs(pid, { withChildren: true })!)
+      if (children() === before) return totalMs
+    } catch (error) {
+      if (children() === before) throw error
+    }
+  }
+}
+
 /** Returns the CPU time of one thread of a process. Linux only. */
 export const threadCpuMs = (pid: number, thread: number): number =>
   timeMsIn(`/proc/${pid}/task/${thread}/stat`, OWN_FIELDS)

@@ -7,13 +7,16 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { growthBench } from '../../bench/large/growth.ts'
 import { movesBench } from '../../bench/large/moves.ts'
 import { partitionsBench } from '../../bench/large/partitions.ts'
-import { keyOf, RECORD_BYTES, VALUE_BYTES } from '../../bench/large/records.ts'
+import { keyOf, paddedKey, RECORD_BYTES, VALUE_BYTES } from '../../bench/large/records.ts'
 import type { Row } from '../../bench/large/report.ts'
 import { scaleBench } from '../../bench/large/scale.ts'
 import { untilIdle } from '../../bench/large/usage.ts'
 import { ycsbBench } from '../../bench/large/ycsb.ts'
+import { missingProgram, TABLE } from '../../bench/peers/postgres-cluster.ts'
+import { PostgresServer } from '../../bench/peers/postgres-server.ts'
+import { freePorts } from '../../bench/peers/server.ts'
 import { EtcdCluster } from '../../bench/peers/etcd-cluster.ts'
-import { EtcdDriver } from '../../bench/peers/etcd-driver.ts'
+import { Driver } from '../../bench/peers/driver.ts'
 import { cpuTimeMs } from '../../bench/store/cpu-time.ts'
 import { LINUX } from '../../platform.ts'
 
@@ -96,9 +99,30 @@ test('scale runs every phase, also in several parts, and verifies the restored r
 }, 600_000)
 
 // The first build of the Go driver takes about a minute.
+test('PostgreSQL, where it is installed: transfers use the same keys as on Coterie, and a wrong total fails', async ({
+  skip
+}) => {
+  if (!LINUX || missingProgram('') !== undefined) return skip('PostgreSQL is not on the PATH')
+  const { driver, note } = await Driver.build('postgres', () => {})
+  if (driver === undefined) return skip(note)
+  const server = await PostgresServer.start({ programs: '', port: (await freePorts(1))[0]! })
+  onTestFinished(() => server.close())
+  await server.query(TABLE)
+  const job = { endpoint: server.url, workload: 'transfer', records: 2, keyBytes: 20 }
+  await driver.prepare(job)
+  const { errors } = await driver.run(job, { concurrency: 4, warmUpMs: 0, windowMs: 200, windows: 1 })
+  expect(errors).toEqual({})
+  await driver.check(job)
+  expect(await server.query('SELECT key FROM items WHERE version > 1 ORDER BY key')).toEqual(
+    ['0', '1'].map(name => paddedKey('account-2-', name, 20))
+  )
+  await server.query("UPDATE items SET value = '1'")
+  await expect(driver.check(job)).rejects.toThrow('the accounts add up to 2')
+})
+
 describe('with etcd, where it is installed', () => {
   test('the Go driver writes the same records as the benchmark of Coterie', async ({ skip }) => {
-    const { driver, note } = await EtcdDriver.build(() => {})
+    const { driver, note } = await Driver.build('etcd', () => {})
     if (driver === undefined) return skip(note)
     const cluster = await EtcdCluster.start()
     onTestFinished(() => cluster.close())

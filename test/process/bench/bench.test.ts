@@ -2,8 +2,6 @@
 import { describe, expect, test } from 'vitest'
 import { THIS_CHECKOUT } from '../../bench/compare/checkout.ts'
 import { compareBench } from '../../bench/compare/compare.ts'
-import type { CountRow } from '../../bench/compare/counts.ts'
-import type { TimingRow } from '../../bench/compare/rows.ts'
 import { matrixBench } from '../../bench/matrix/matrix.ts'
 import { queueBench } from '../../bench/peers/queue.ts'
 import { enginesBench } from '../../bench/store/engines.ts'
@@ -40,14 +38,22 @@ describe('benchmarks', () => {
     for (const { cpuMs } of rows) expect(cpuMs).toBeGreaterThan(0)
   })
 
-  test('compare: has a row for each workload and checkout', async () => {
-    const options = { against: [THIS_CHECKOUT], nodes: 1, warmUpMs: 300, windows: 1, windowMs: 500 }
-    const rows = (await compareBench({ ...options, workloads: ['put-if', 'put-watched'] })) as TimingRow[]
-    expect(rows.map(({ workload }) => workload)).toEqual(['put-if', 'put-if', 'put-watched', 'put-watched'])
-    for (const [index, { errors, opsPerSecond, rateRatio }] of rows.entries()) {
-      expect(errors).toBe(0)
-      expect(rateRatio).toBeCloseTo(rows[index - (index % 2)]!.opsPerSecond! / opsPerSecond!, 1)
-    }
+  test('compare: has figures for each workload and checkout, and ratios to the other checkout', async () => {
+    const inputs = { nodes: 1, partitions: 8, secret: true, clients: 2, keyBytes: 40 }
+    const options = { ...inputs, against: [THIS_CHECKOUT], warmUpLimitMs: 300, windows: 1, windowMs: 400 }
+    const rows = await compareBench({ ...options, workloads: ['put-if', 'put-watched'] })
+    expect(rows[0]).toMatchObject({ table: 'settings', ...inputs, warmUpLimitMs: 300 })
+    const figures = rows.filter(row => row.table === 'figures')
+    expect(figures).toMatchObject(
+      ['put-if', 'put-if', 'put-watched', 'put-watched'].map(workload => ({
+        workload,
+        errors: 0,
+        warmUp: 'limit reached'
+      }))
+    )
+    expect(rows.filter(row => row.table === 'ratios').map(({ rateRatio }) => rateRatio)).toEqual(
+      [0, 2].map(index => expect.closeTo(figures[index]!.opsPerSecond! / figures[index + 1]!.opsPerSecond!, 1))
+    )
   })
 
   test('compare: refuses a directory that is not a built checkout', async () => {
@@ -55,7 +61,8 @@ describe('benchmarks', () => {
   })
 
   test.runIf(POSIX)('compare: the probe finds everything that it counts', async () => {
-    const [row] = (await compareBench({ counts: true, warmUpMs: 300, windowMs: 400 })) as CountRow[]
+    const rows = await compareBench({ mode: 'counts', warmUpLimitMs: 300, windowMs: 400 })
+    const row = rows.find(row => row.table === 'counts')
     // System calls need perf.
     expect(Object.entries(row!).filter(([name, count]) => !count && name !== 'systemCalls')).toEqual([])
     // At least two nodes log each value of 100 bytes.

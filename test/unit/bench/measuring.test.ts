@@ -2,7 +2,8 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import type { Window } from '../../bench/compare/contender.ts'
-import { timingRows } from '../../bench/compare/rows.ts'
+import { type Series, timingRows } from '../../bench/compare/rows.ts'
+import { WarmUp } from '../../bench/compare/warm-up.ts'
 import { KEY_BYTES, keyOf, zipfian } from '../../bench/large/records.ts'
 import { medianRows, ratio } from '../../bench/samples.ts'
 import { closedLoop, summarize } from '../../bench/store/closed-loop.ts'
@@ -71,25 +72,52 @@ const windowOf = (opsPerSecond: number, changes: Partial<Window> = {}): Window =
   operations: opsPerSecond,
   p50Ms: 1,
   p99Ms: 1000 / opsPerSecond,
-  serverCpuMs: 10,
+  serverCpuMs: [2, 6, 2],
   clientCpuMs: 1,
   errors: {},
   ...changes
 })
 
+const seriesOf = (system: string, windows: Window[]): Series => ({ system, windows, warmUps: [] })
+
 test('a comparison divides windows of the same round, so that a change in speed cancels out', () => {
   const ours = [200, 400, 100].map(rate => windowOf(rate))
-  const theirs = [windowOf(100), windowOf(200), windowOf(400, { errors: { TIMEOUT: 2 } })]
-  expect(timingRows('put', new Map(Object.entries({ ours, theirs })))).toMatchObject([
-    { system: 'ours', opsPerSecond: 200, rateRatio: 1, serverCpuUs: 50, clientCpuUs: 5, errors: 0 },
-    { system: 'theirs', opsPerSecond: 200, rateRatio: 2, p99Ratio: 0.5, errors: 2, causes: 'TIMEOUT' }
+  const theirs = [100, 200, 400].map(rate => windowOf(rate, { serverCpuMs: [4, 3, 3], errors: { TIMEOUT: 2 } }))
+  expect(timingRows('put', [seriesOf('ours', ours), seriesOf('theirs', theirs)])).toMatchObject([
+    { system: 'ours', opsPerSecond: 200, serverCpuUs: 50, busiestCpuUs: 30, clientCpuUs: 5, errors: 0 },
+    { system: 'theirs', opsPerSecond: 200, errors: 6, causes: 'TIMEOUT' },
+    {
+      system: 'theirs',
+      rateRatio: 2,
+      rateRange: '0.25 to 2.00',
+      p99Ratio: 0.5,
+      serverCpuRatio: 0.5,
+      busiestCpuRatio: 0.75
+    }
   ])
 })
 
 test('a comparison reports null for what it could not measure', () => {
-  const windows = { ours: [windowOf(100, { serverCpuMs: NaN })], stalled: [windowOf(0, { p50Ms: 0, p99Ms: 0 })] }
-  expect(timingRows('put', new Map(Object.entries(windows)))).toMatchObject([
+  const ours = seriesOf('ours', [windowOf(100, { serverCpuMs: [NaN] })])
+  const stalled = seriesOf('stalled', [windowOf(0, { p50Ms: 0, p99Ms: 0 })])
+  expect(timingRows('put', [ours, stalled])).toMatchObject([
     { serverCpuUs: null, clientCpuUs: 10 },
-    { opsPerSecond: 0, rateRatio: null, p99Ms: null, p99Ratio: null, clientCpuUs: null }
+    { opsPerSecond: 0, p99Ms: null, clientCpuUs: null },
+    { rateRatio: null, rateRange: null, p99Ratio: null, serverCpuRatio: null }
   ])
+})
+
+test.each([
+  { when: 'the rate is flat', rates: [9, 9, 9, 9, 9, 9], operationsMin: 0, state: 'warm' },
+  { when: 'the rate stops rising', rates: [1, 2, 9, 9, 9, 9, 9], operationsMin: 0, state: 'warm' },
+  { when: 'the count is reached', rates: [9, 9, 9, 9, 9, 9, 9, 9], operationsMin: 70, state: 'warm' },
+  { when: 'the rate still rises', rates: [1, 2, 3, 4, 5, 6, 7, 8, 9], operationsMin: 0, state: 'limit reached' },
+  { when: 'nothing completes', rates: [0, 0, 0, 0, 0, 0, 0, 0, 0], operationsMin: 0, state: 'limit reached' }
+])('a warm-up ends as $state when $when', ({ rates, operationsMin, state }) => {
+  const warmUp = new WarmUp(operationsMin, 9000)
+  for (const rate of rates) {
+    expect(warmUp.state).toBe('warming')
+    warmUp.record(windowOf(rate), 1000)
+  }
+  expect(warmUp.state).toBe(state)
 })
