@@ -4,7 +4,7 @@
 import { existsSync } from 'node:fs'
 import { basename, dirname, join, normalize } from 'node:path/posix'
 import ts from 'typescript'
-import { describe, expect, test } from 'vitest'
+import { afterAll, describe, expect, test } from 'vitest'
 import { LAYERS, parse, paths, read, ROOT, within } from './repository.ts'
 
 const sources = paths.filter(path => path.endsWith('.ts'))
@@ -18,6 +18,8 @@ interface Import {
 }
 
 const parsed = new Map(sources.map(path => [path, parse(path)]))
+// The process goes on to other files, whose every garbage collection would visit these trees.
+afterAll(() => parsed.clear())
 
 /** Whether an import or export statement names only types. */
 function isTypesOnly(statement: ts.ImportDeclaration | ts.ExportDeclaration): boolean {

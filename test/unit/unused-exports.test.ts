@@ -12,8 +12,6 @@ const ENTRY_POINTS = [...read('package.json').matchAll(/"types": "\.\/dist\/(.+)
 /** Nodes load this module by its path, as they load a user's index. */
 const LOADED_BY_PATH = 'store/testing/verify/index-program.ts'
 
-const sources = paths.filter(path => path.endsWith('.ts')).map(parse)
-
 function descendants(root: ts.Node): ts.Node[] {
   const nodes = [root]
   for (const node of nodes) ts.forEachChild(node, child => void nodes.push(child))
@@ -96,6 +94,7 @@ function unusedExports(files: readonly ts.SourceFile[]): string[] {
 }
 
 test('every export is imported by another file', () => {
+  const sources = paths.filter(path => path.endsWith('.ts')).map(parse)
   expect(unusedExports(sources), 'remove the keyword `export`, or delete the code').toEqual([])
 })
 

@@ -84,15 +84,14 @@ const config = ts.parseJsonConfigFileContent(
   ts.sys,
   ROOT
 )
-const program = ts.createProgram([SOURCE], config.options)
-const checker = program.getTypeChecker()
-const holders = checker.getTypeAtLocation(program.getSourceFile(SOURCE)!.statements.find(ts.isInterfaceDeclaration)!)
 
 const namesIn = (type: ts.Type): string[] =>
   type.isUnion() ? type.types.flatMap(namesIn) : type.getProperties().map(({ name }) => name)
 
 /** By public method, the names of the options of each overload that has any, except those of abstract-level. */
-function overloadsOf(holder: string): Map<string, string[][]> {
+function overloadsOf(program: ts.Program, holder: string): Map<string, string[][]> {
+  const checker = program.getTypeChecker()
+  const holders = checker.getTypeAtLocation(program.getSourceFile(SOURCE)!.statements.find(ts.isInterfaceDeclaration)!)
   const methods = checker.getTypeOfSymbol(holders.getProperty(holder)!).getProperties()
   const entries = methods.map(method => {
     const signatures = checker
@@ -105,8 +104,16 @@ function overloadsOf(holder: string): Map<string, string[][]> {
   return new Map(entries.filter(([name, overloads]) => /^[a-z]/.test(name) && overloads.length > 0))
 }
 
+/** Only the results are kept, because the process goes on to other files, and a program fills the heap. */
+function overloadsByHolder(): Map<string, Map<string, string[][]>> {
+  const program = ts.createProgram([SOURCE], config.options)
+  return new Map(Object.keys(TABLES).map(holder => [holder, overloadsOf(program, holder)]))
+}
+
+const OVERLOADS = overloadsByHolder()
+
 test.each(Object.entries(TABLES))('%s', (holder, tables) => {
-  const methods = overloadsOf(holder)
+  const methods = OVERLOADS.get(holder)!
   expect.soft([...methods.keys()].sort()).toEqual(Object.keys(tables).sort())
   const problems = new Set<string>()
   for (const [method, table] of Object.entries(tables)) {
