@@ -35,9 +35,9 @@ class WaitingFirst extends BaseSequencer {
   }
 }
 
-/** The long files from which CI omits some tests. */
+/** The files from which CI omits some tests. */
 const partlyExtended = (): string[] =>
-  globSync(LONG_FILES)
+  globSync('test/**/*.test.ts')
     .filter(file => readFileSync(file, 'utf8').includes("/extended.ts'"))
     .map(file => file.replaceAll('\\', '/'))
 
@@ -62,7 +62,7 @@ export default defineConfig(({ mode }) => ({
       ...(process.env['CPU_TIMES'] ? ['test/cpu-time.ts'] : []),
       ...(process.env['MUTANTS'] ? ['test/sim/mutants/no-shrinking.ts'] : [])
     ],
-    env: { short: FAST_START, long: { ...FAST_START, OMIT_EXTENDED: '1' } }[mode] ?? {},
+    env: mode === 'short' || mode === 'long' ? { ...FAST_START, OMIT_EXTENDED: '1' } : {},
     server: { deps: { external: [BUILT] } },
     // These end what hangs and prove nothing: no test is to meet them on a machine that is slow, or busy with other
     // things as well. They are longer than any wait inside of a test (WAIT_TIMEOUT_MS), which can say what it waited

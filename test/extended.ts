@@ -1,5 +1,5 @@
 /**
- * Declares the tests of a long file that CI omits. `npm run test:extended` runs them, and so does `npx vitest run PATH`.
+ * Declares the tests of a file that CI omits. `npm run test:extended` runs them, and so does `npx vitest run PATH`.
  *
  * An omitted test is not registered at all, because CI treats a skipped test as a failure. `npm run mutants` omits these
  * tests too, so a mutant that only they catch survives.

@@ -39,7 +39,7 @@ export const LONG_FILES = [
   'test/unit/store/client/snapshot/snapshot',
   'test/unit/store/client/sessions/ephemeral-keys',
   'test/unit/store/client/writes/fenced-writes',
-  'test/unit/store/client/{abstract-level,named-level}',
+  'test/unit/store/client/abstract-level',
   'test/unit/store/server/access/{cluster,rotation}',
   'test/unit/store/server/replication/transfer/unsynced-entries',
   'test/unit/store/server/replication/{any-message,message-limits}',
@@ -63,7 +63,7 @@ export const LONG_FILES = [
 export const EXTENDED_FILES = [
   'test/page/{faults,play}',
   'test/process/bench/{bench,bench-large,cost}',
-  'test/process/cluster/{force,founding,job-clocks,join,leave,leave-on-stop,restart,tunnel,update}',
+  'test/process/cluster/{declared-indexes,force,founding,job-clocks,join,leave,leave-on-stop,restart,tunnel,update}',
   'test/process/embedding/{handover-memory,member-service,own-detector,worker}',
   'test/process/model/model-unguarded',
   'test/process/operations/{backup,ctrl-c,import-memory}',
@@ -71,12 +71,13 @@ export const EXTENDED_FILES = [
   'test/process/upgrade/{released-rollback,released-upgrade}',
   'test/sim/membership/{random-histories,restart-traffic}',
   'test/sim/store/failures/{gap,relay}',
+  'test/sim/store/liveness/slow-link',
   'test/sim/store/primitives/worker-values',
   'test/sim/store/rebalance/{grace,growth,restart-moves}',
   'test/sim/store/upgrade/{released-levels,upgrade-power}',
   'test/unit/bench/membership-bench',
   'test/unit/store/backup/under-faults',
   'test/unit/store/cli/planned-changes',
-  'test/unit/store/client/{quadstore,queue/costs,routing/lockout-cluster}',
+  'test/unit/store/client/{named-level,quadstore,queue/costs,routing/lockout-cluster}',
   'test/unit/store/large-transactions'
 ].map(pattern => `${pattern}.test.ts`)

@@ -12,6 +12,6 @@ export function buildSeparateModules(directory: string, root = '.'): void {
   cpSync(join(root, script), join(directory, 'dist', script))
   symlinkSync(resolve(root, 'node_modules'), join(directory, 'node_modules'), 'junction')
   const compiler = ['node_modules/typescript-native/bin/tsc', '-p', 'test/build-scripts/tsconfig.package.json']
-  const options = ['--declaration', 'false', '--outDir', resolve(directory, 'dist')]
+  const options = ['--noCheck', '--declaration', 'false', '--outDir', resolve(directory, 'dist')]
   execFileSync(process.execPath, [...compiler, ...options], { cwd: root, stdio: 'inherit' })
 }

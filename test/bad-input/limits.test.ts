@@ -256,7 +256,7 @@ describe('a queue', () => {
   })
 })
 
-test('services', async () => {
+extendedTest('services', async () => {
   const bytesMax = 32 * MIB - KIB - OVERHEAD
   const states: unknown[] = []
   const options = {

@@ -4,6 +4,7 @@ import { resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, onTestFinished, test } from 'vitest'
 import { seedsToRun } from '../effort.ts'
+import { ifExtended } from '../extended.ts'
 import { Nodes } from './nodes.ts'
 import type { FuzzResult } from './value-fuzzer.ts'
 
@@ -21,7 +22,7 @@ async function runWithSmallHeap(program: string, args: readonly string[]): Promi
 }
 
 test('random values take at most 200 bytes for each value in them, and bounded time and output', async () => {
-  const seeds = seedsToRun(60)
+  const seeds = seedsToRun(ifExtended(60, 15))
   const results = (await runWithSmallHeap('value-fuzzer.js', seeds.map(String))) as FuzzResult[]
   expect(results.map(({ seed }) => seed)).toEqual(seeds)
   const isCostly = ({ bytes, values, heapBytes, outputBytes, cpuMs }: FuzzResult): boolean =>

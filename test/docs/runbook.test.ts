@@ -33,7 +33,7 @@ const directoryOf = (name: Name): string => join(project.directory, 'data', name
 /** Runs a `coterie start` in the background, and waits until the node serves or waits for an operator. */
 async function start(command: string, waits = /--restored|--join-timeout/.test(command)): Promise<void> {
   const name = /--directory data\/(\w)/.exec(command)![1] as Name
-  const env = { PATH: process.env['PATH'] }
+  const env = { PATH: process.env['PATH'], NODE_COMPILE_CACHE: process.env['NODE_COMPILE_CACHE'] }
   const child = spawn('bash', ['-c', `${WITH_COTERIE}exec ${command}`], { cwd: project.directory, env })
   const node = { child, exited: once(child, 'close'), output: '' }
   for (const stream of [child.stdout, child.stderr]) stream.on('data', (text: Buffer) => (node.output += String(text)))
@@ -161,9 +161,9 @@ test.runIf(POSIX)('rebuilds a lost cluster from the backup', async () => {
   await lose(...NAMES)
   // The procedure begins with a link to this command, which runs on each machine.
   const section = read('store/docs/operations/deploy.md').split('\n## Start a cluster\n')[1]!
-  // The other procedures omit the credentials, which loopback does not need.
+  // The other procedures omit the credentials, which loopback does not need. Few partitions save CPU time.
   const command = blocksOf(section)[0]!
-    .code.replace(' --secret-file secret', '')
+    .code.replace('--secret-file secret', '--partitions 8')
     .replace(/10\.0\.0\.(\d):7000/g, (_, n) => addresses[NAMES[Number(n) - 1]!])
   await Promise.all(
     NAMES.map(name =>

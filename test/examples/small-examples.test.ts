@@ -69,7 +69,10 @@ const EXAMPLES: Readonly<Record<string, readonly (string | RegExp)[]>> = {
 }
 
 /** CI omits these. Each starts a cluster and injects faults, as `accounts` does. */
-const OMITTED = ifExtended([], ['observe-rebalance', 'storage-engines', 'shop/main', 'jobs/main', 'counters/main'])
+const OMITTED = ifExtended(
+  [],
+  ['observe-rebalance', 'storage-engines', 'shop/main', 'search/main', 'jobs/main', 'counters/main']
+)
 
 const HAS_NGINX = POSIX && findProgram('nginx') !== undefined
 

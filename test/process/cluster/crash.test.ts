@@ -12,7 +12,7 @@ import { checkHistory } from '../../../store/testing/verify/checker.ts'
 import type { WorkloadResult } from '../../../store/testing/verify/workload.ts'
 import type { ClusterOptions, ProcessCluster } from '../../../store/testing/verify/process-cluster.ts'
 import { sleep } from '../../../store/testing/verify/eventually.ts'
-import { extendedTest } from '../../extended.ts'
+import { extendedTest, ifExtended } from '../../extended.ts'
 import { POSIX } from '../../platform.ts'
 import { connected, formCluster, startTraffic } from '../harness/cluster.ts'
 import { setTransferRate, settledUnder, slowTransfers } from '../harness/rebalance.ts'
@@ -56,7 +56,7 @@ async function survives(
 test('stays linearizable and loses no write when killed nodes return before or during their removal', async () => {
   await survives(1, async (cluster, observer, traffic) => {
     // Kill the bootstrap node first, to show that it has no special role afterwards.
-    for (const victim of [0, 2]) {
+    for (const victim of ifExtended([0, 2], [0])) {
       await cluster.node(victim).kill()
       cluster.restart(victim)
       await cluster.settled(observer)

@@ -5,13 +5,16 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { test } from 'vitest'
+import { extendedCases } from '../../extended.ts'
 
 test.concurrent.for([
   ['closes its client when the operations have ended', 'closes', 'STORE_CLOSED'],
   ['never closes its client', 'forgets', 'STORE_CLOSED'],
-  ['starts the node again after a timer', 'sleeps', 'done'],
   ['starts the node again after a read has failed', 'reads', 'done'],
-  ["starts the node again after another client's queue operations have failed", 'queues', 'done']
+  ...extendedCases(
+    ['starts the node again after a timer', 'sleeps', 'done'],
+    ["starts the node again after another client's queue operations have failed", 'queues', 'done']
+  )
 ] as const)('a program exits with 0 if it %s', async ([, mode, outcome], { expect, onTestFinished, signal }) => {
   const directory = await mkdtemp(join(tmpdir(), 'coterie-orphan-'))
   onTestFinished(() => rm(directory, { recursive: true }))

@@ -7,7 +7,7 @@
 import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { seedsToRun } from '../../effort.ts'
-import { extendedCases, extendedTest } from '../../extended.ts'
+import { extendedTest } from '../../extended.ts'
 import { applyMutant } from '../../sim/mutants/mutant.ts'
 import { FULL_RUN_MEGABYTES, MEGABYTES_MIN, replayCommand, runModel, type RunOptions, type RunReport } from './run.ts'
 import { UNGUARDED } from './unguarded.ts'
@@ -37,9 +37,16 @@ extendedTest.each(seedsToRun(1))(
 )
 
 /** Each engine and each cluster size occurs. Only the long version has the time for all six combinations. */
-const SMALL_RUNS = [['level', 1], ...extendedCases(['sqlite', 1], ['lmdb', 1], ['level', 3])] as const
+const SMALL_RUNS = [
+  ['level', 1],
+  ['sqlite', 1],
+  ['lmdb', 1],
+  ['level', 3]
+] as const
 
-test.each(SMALL_RUNS.flatMap(([engine, nodes], at) => seedsToRun(1, 2 + at).map(seed => ({ engine, nodes, seed }))))(
+extendedTest.each(
+  SMALL_RUNS.flatMap(([engine, nodes], at) => seedsToRun(1, 2 + at).map(seed => ({ engine, nodes, seed })))
+)(
   'engine $engine, cluster of $nodes, seed $seed: agrees with a map',
   async options => {
     await agrees({ ...options, megabytes: MEGABYTES_MIN })

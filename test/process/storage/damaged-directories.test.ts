@@ -30,6 +30,7 @@ import {
 } from '../../../store/server/storage/base/layout.ts'
 import { UpgradeCheck } from '../../../store/server/storage/directory/upgrade-check.ts'
 import { weightOf } from '../../../store/server/storage/segments/segment-table.ts'
+import { extendedCases, extendedTest } from '../../extended.ts'
 import { freeAddress } from '../../real-io.ts'
 import { KEYS, type ScenarioName, SCENARIOS } from '../harness/damaged-contents.ts'
 
@@ -196,10 +197,7 @@ test('recounts a segment whose values were subtracted twice, so that the collect
   await withLevel(directory, expectExactCounts)
 })
 
-test.each([
-  ['cluster-dropped-deletions', 'undeleted'],
-  ['cluster-lost-values', 'lost']
-] as const)(
+test.each([['cluster-dropped-deletions', 'undeleted'], ...extendedCases(['cluster-lost-values', 'lost'])] as const)(
   'repairs %s from the other replicas, after a restart and without scrubbing',
   async (name, problem) => {
     const { directory, wrong } = await copyOf(name)
@@ -233,7 +231,7 @@ async function killedStart(directory: string, step: number): Promise<boolean> {
   return signal !== null
 }
 
-test.each(['hidden-deletions', 'dropped-pointers'] as const)(
+extendedTest.each(['hidden-deletions', 'dropped-pointers'] as const)(
   'survives a kill at each step: %s',
   async name => {
     let step = 0

@@ -7,7 +7,7 @@
 import { expect, onTestFinished, test } from 'vitest'
 import { ENGINES } from '../../../examples/engines/index.ts'
 import { checkHistory } from '../../../store/testing/verify/checker.ts'
-import { extendedCases } from '../../extended.ts'
+import { extendedCases, ifExtended } from '../../extended.ts'
 import { connected } from '../harness/cluster.ts'
 import { EngineCluster } from '../harness/engine-cluster.ts'
 import { load, missing, Traffic } from '../harness/traffic.ts'
@@ -22,7 +22,7 @@ test.each(CLUSTERS)('%s, %s, %s: loses no acknowledged write when all nodes are 
   const client = await connected(cluster.addresses)
   await load(client)
   const traffic = new Traffic([client], 1)
-  for (let kill = 0; kill < 3; kill++) {
+  for (let kill = 0; kill < ifExtended(3, 1); kill++) {
     await traffic.progress(200)
     await cluster.kill()
     await cluster.restart()

@@ -15,6 +15,7 @@ import { sqliteStorage } from '../../../store/engines/sqlite.ts'
 import { backup, levelStorage, startNode } from '../../../store/index.ts'
 import { startTestCluster } from '../../../store/testing/index.ts'
 import { NodeProcess, runCli } from '../../../store/testing/verify/node-process.ts'
+import { extendedCases } from '../../extended.ts'
 import { findProgram } from '../../programs.ts'
 
 const [READER, STRANGER] = [61_001, 61_002]
@@ -97,8 +98,12 @@ describe.skipIf(process.getuid?.() !== 0 || findProgram('setfacl') === undefined
     process.umask(umask)
   })
 
-  test.each(Object.entries(SETUPS))('a directory with %s shares its new files', async (_name, setup) => {
-    const root = directoryWith(setup)
+  test.each([
+    'a setgid group',
+    'a default ACL',
+    ...extendedCases('a setgid group, open to others', 'a group without setgid', 'a default ACL, open to others')
+  ] as const)('a directory with %s shares its new files', async name => {
+    const root = directoryWith(SETUPS[name])
     await Promise.all([useApi(root), useCli(root)])
     expectReaders(root, true)
     expect(Math.max(...filesIn(join(root, 'linked')).map(path => statSync(path).nlink))).toBe(2)

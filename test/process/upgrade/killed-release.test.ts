@@ -19,7 +19,7 @@ import { startTestCluster } from '../../../store/testing/index.ts'
 import { WAIT_TIMEOUT_MS } from '../../../store/testing/verify/eventually.ts'
 import { NodeProcess, runCli } from '../../../store/testing/verify/node-process.ts'
 import { StoppedDirectory } from '../../../store/testing/verify/stopped-directory.ts'
-import { extendedTest } from '../../extended.ts'
+import { extendedTest, ifExtended } from '../../extended.ts'
 import { freeAddress } from '../../real-io.ts'
 import {
   type Acknowledged,
@@ -46,6 +46,7 @@ const RELEASES = [
 /** The level from which a cluster has recorded its clocks, so that downtime counts toward TTLs. */
 const DOWNTIME_LEVEL = 6
 const DOWNTIME_MS = 365 * 86_400_000
+const ttlAfterDowntime = (level: number): number => LONG_TTL_MS - (level < DOWNTIME_LEVEL ? 0 : DOWNTIME_MS)
 
 async function newRoot(): Promise<string> {
   const root = await mkdtemp(join(tmpdir(), 'coterie-killed-'))
@@ -121,14 +122,28 @@ async function expectRecords(client: Client): Promise<void> {
   await expect.poll(() => client.get(EPHEMERAL_KEY)).toBeUndefined()
 }
 
-test.each(RELEASES)(
+async function expectOpensWhole(root: string, level: number, flags?: readonly string[]): Promise<void> {
+  const old = JSON.parse(await readFile(join(root, 'acknowledged.json'), 'utf8')) as Acknowledged
+  await setClocks(root)
+  const { client } = await start(root, NODES, flags)
+  await expectWhole(client, 'old', old, ttlAfterDowntime(level))
+  // Level 1 had no jobs or ephemeral keys.
+  if (level > 1) await expectRecords(client)
+  expect(await client.check()).toMatchObject({ ok: true, damage: [] })
+}
+
+test.each(RELEASES.slice(0, -1))('a killed cluster of $version opens whole', async ({ version, level }) => {
+  await expectOpensWhole(await unpack(version), level)
+})
+
+test.each(ifExtended(RELEASES, RELEASES.slice(-1)))(
   'a killed cluster of $version opens whole, is upgraded, and survives another kill',
   async release => {
     const { version, level } = release
     const root = await unpack(version)
     const old = JSON.parse(await readFile(join(root, 'acknowledged.json'), 'utf8')) as Acknowledged
     await setClocks(root)
-    const ttlMs = LONG_TTL_MS - (level < DOWNTIME_LEVEL ? 0 : DOWNTIME_MS)
+    const ttlMs = ttlAfterDowntime(level)
 
     const first = await start(root)
     const recovered = await expectWhole(first.client, 'old', old, ttlMs)
@@ -187,12 +202,7 @@ test('a killed cluster of 0.8.0 on SQLite, which libsql wrote, opens whole', asy
   // Each node has data both in its database file and in SQLite's log.
   const input = brotliDecompressSync(await readFile('test/fixtures/killed-0.8.0-sqlite.tar.br'))
   execFileSync('tar', ['-x', '-C', root], { input })
-  const old = JSON.parse(await readFile(join(root, 'acknowledged.json'), 'utf8')) as Acknowledged
-  await setClocks(root)
-  const { client } = await start(root, NODES, ['--storage', 'sqlite'])
-  await expectWhole(client, 'old', old, LONG_TTL_MS - DOWNTIME_MS)
-  await expectRecords(client)
-  expect(await client.check()).toMatchObject({ ok: true, damage: [] })
+  await expectOpensWhole(root, 6, ['--storage', 'sqlite'])
 })
 
 test('the killed cluster of 0.3.0 holds the ephemeral key that its restart must delete', async () => {

@@ -12,6 +12,7 @@ import { connect, formerHomes } from '../../../store/index.ts'
 import { LEVELS } from '../../../store/protocol/cluster/levels.ts'
 import { WAIT_TIMEOUT_MS } from '../../../store/testing/verify/eventually.ts'
 import { NodeProcess, runCli } from '../../../store/testing/verify/node-process.ts'
+import { extendedTest, ifExtended } from '../../extended.ts'
 import { blocksOf, fileNameOf } from '../../docs/markdown.ts'
 import { Project } from '../../docs/project.ts'
 import { POSIX } from '../../platform.ts'
@@ -70,17 +71,20 @@ const totals = (runs: readonly number[][]): number[] =>
   runs.reduce((sums, run) => sums.map((sum, index) => sum + run[index]!))
 
 describe.runIf(POSIX)('the script that copies the rows of a service with data', () => {
-  test.each(STEPS)('finds every acknowledged row once after a kill at the step %s', async step => {
-    const { copy, expected, stored, movingRows } = await upgraded(step)
-    const runs = await Promise.all(NODES.map((_, index) => copy(index)))
-    expect(await stored()).toEqual(expected)
-    expect(totals(runs)).toEqual([expected.size, PARTITIONS, 0])
-    expect([...expected].filter(row => row.every(text => text.includes('\0')))).not.toEqual([])
-    const copies = movingRows().filter(rows => rows > 0)
-    expect(copies, 'the files keep their rows, even leftovers').toHaveLength(step === 'dropped' ? 1 : 2)
-  })
+  test.each(ifExtended<readonly Step[]>(STEPS, ['switching']))(
+    'finds every acknowledged row once after a kill at the step %s',
+    async step => {
+      const { copy, expected, stored, movingRows } = await upgraded(step)
+      const runs = await Promise.all(NODES.map((_, index) => copy(index)))
+      expect(await stored()).toEqual(expected)
+      expect(totals(runs)).toEqual([expected.size, PARTITIONS, 0])
+      expect([...expected].filter(row => row.every(text => text.includes('\0')))).not.toEqual([])
+      const copies = movingRows().filter(rows => rows > 0)
+      expect(copies, 'the files keep their rows, even leftovers').toHaveLength(step === 'dropped' ? 1 : 2)
+    }
+  )
 
-  test('works after the level was raised, and keeps newer writes when it is repeated', async () => {
+  extendedTest('works after the level was raised, and keeps newer writes when it is repeated', async () => {
     const { db, seed, copy, expected, stored } = await upgraded('switched')
     const { stdout } = await runCli(['upgrade', '--node', seed, '--deadline', `${WAIT_TIMEOUT_MS}ms`, '--json'])
     expect(JSON.parse(stdout)).toMatchObject({ raised: true, to: LEVELS.max })

@@ -1,5 +1,6 @@
 /** The ordinary events of a cluster's life are harmless to queries, and build no more than they must. Times are virtual. */
 import { expect, test } from 'vitest'
+import { extendedTest } from '../../extended.ts'
 import { COUNTING, IndexedWorld } from './indexed-world.ts'
 
 const DOCUMENTS = 4000
@@ -7,7 +8,7 @@ const DOCUMENTS = 4000
 const STORE = Object.freeze({ ...COUNTING, changeMs: 0.4, batchSize: 60 })
 const SLOWER_MS_MAX = 150
 
-test('no query is wrong, fails or is much slower than a scan, and only what is new is built', async () => {
+extendedTest('no query is wrong, fails or is much slower than a scan, and only what is new is built', async () => {
   const cluster = new IndexedWorld(STORE)
   const { world, nodes, files } = cluster
   async function through(name: string, builds: number, event: () => Promise<unknown>): Promise<number> {

@@ -3,6 +3,7 @@ import { describe, expect, test } from 'vitest'
 import type { ClusterId } from '../../../membership/model/configuration.ts'
 import type { MembershipOptions } from '../../../membership/model/options.ts'
 import { seedsToRun } from '../../effort.ts'
+import { ifExtended } from '../../extended.ts'
 import { runBootstrapScenario } from './bootstrap-scenario.ts'
 import { addressOf, MembershipCluster, type Process } from './harness.ts'
 
@@ -52,7 +53,7 @@ describe('identical processes', () => {
 
   test('bootstrap one cluster despite crashes, lost disks and partitions', async () => {
     const sums = { crashes: 0, lostDisks: 0, partitions: 0 }
-    for (const seed of seedsToRun(100)) {
+    for (const seed of seedsToRun(ifExtended(100, 30))) {
       const { clusters, crashes, lostDisks, partitions } = await runBootstrapScenario(seed)
       expect(clusters).toBe(1)
       sums.crashes += crashes

@@ -11,7 +11,7 @@ import { describe, expect, test } from 'vitest'
 import type { MembershipMessage } from '../../../membership/protocol/messages.ts'
 import type { MembershipOptions } from '../../../membership/model/options.ts'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
-import { extendedTest } from '../../extended.ts'
+import { extendedTest, ifExtended } from '../../extended.ts'
 import { addressOf, MembershipCluster, type Process } from './harness.ts'
 import type { Tampering } from '../store/scenarios/tampering.ts'
 import { WIRE_VERSIONS } from '../../../membership/base/versions.ts'
@@ -168,7 +168,7 @@ describe('joiners that change during the join', () => {
 
   test('a joiner that crashes at any point of its join is removed as quickly as any member', async () => {
     let admitted = 0
-    for (const seed of seedsToRun(5)) {
+    for (const seed of seedsToRun(ifExtended(5, 2))) {
       for (let aliveMs = 100; aliveMs <= 500; aliveMs += 50) {
         const cluster = await formed(seed % 2 === 0 ? 5 : 12, seed)
         const size = cluster.processes.size

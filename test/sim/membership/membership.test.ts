@@ -10,6 +10,7 @@
 import { describe, expect, test } from 'vitest'
 import { LAN } from '../../../membership/model/options.ts'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../effort.ts'
+import { extendedTest } from '../../extended.ts'
 import { addressOf, MembershipCluster } from './harness.ts'
 
 /** Enough for two failed probes, an alert, a quiet window and a vote, but less than a full probe window. */
@@ -104,7 +105,7 @@ describe('formation (rule M8)', () => {
 })
 
 describe('joins (section 4.1, rule M6)', () => {
-  test('20 processes that join 100 at once enter in one view change', async () => {
+  extendedTest('20 processes that join 100 at once enter in one view change', async () => {
     for (const unicastMembersMax of [11, 128]) {
       const cluster = await MembershipCluster.formed({ seed: 1, size: 100, idleMs: 1000 }, { unicastMembersMax })
       for (let i = 100; i < 120; i++) cluster.start(addressOf(i), { unicastMembersMax })

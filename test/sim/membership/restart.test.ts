@@ -19,6 +19,7 @@ import type { StoredState } from '../../../membership/protocol/effects.ts'
 import type { MembershipMessage } from '../../../membership/protocol/messages.ts'
 import { LAN } from '../../../membership/model/options.ts'
 import { seedsToRun } from '../../effort.ts'
+import { ifExtended } from '../../extended.ts'
 import { addressOf, MembershipCluster } from './harness.ts'
 
 const range = (count: number): number[] => Array.from({ length: count }, (_, index) => index)
@@ -379,7 +380,7 @@ describe('disks and addresses', () => {
 
 describe('crashes at random moments', () => {
   test('any sequence of crashes and restarts gives one history, which continues once a majority is back', async () => {
-    for (const seed of seedsToRun(40)) {
+    for (const seed of seedsToRun(ifExtended(40, 10))) {
       const network = { lossProbability: (seed % 3) * 0.01, duplicateProbability: 0.05, reorderProbability: 0.05 }
       const cluster = new MembershipCluster({ seed, network })
       const { simulation } = cluster

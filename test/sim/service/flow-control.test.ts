@@ -5,6 +5,7 @@
  */
 import { describe, expect, test } from 'vitest'
 import { seedsToRun } from '../../effort.ts'
+import { extendedCases } from '../../extended.ts'
 import { distinct, inScene, type Outcome } from './scene.ts'
 
 const MB = 1_000_000
@@ -16,11 +17,13 @@ describe.each(seedsToRun(1))('seed %i', seed => {
     { path: 'directly', isCut: false },
     { path: 'through a relay whose second link is slower', isCut: true }
   ])('$path', ({ isCut }) => {
-    test.each([
+    test.each<readonly [string, number, object]>([
       ['150 calls of 1 MB', 150, { padding: new Uint8Array(MB) }],
-      ['150 answers of 1 MB', 150, { answerBytes: MB }],
       ['2,000 calls of 50 kB', 2000, { padding: new Uint8Array(50_000) }],
-      ['4 calls and answers of 30 MB', 4, { padding: new Uint8Array(30 * MB), answerBytes: 30 * MB }]
+      ...extendedCases(
+        ['150 answers of 1 MB', 150, { answerBytes: MB }],
+        ['4 calls and answers of 30 MB', 4, { padding: new Uint8Array(30 * MB), answerBytes: 30 * MB }]
+      )
     ])('a burst of %s succeeds', async (_what, count, shape) => {
       await inScene(seed, NAMES, async (scene, world) => {
         await scene.serve()

@@ -12,6 +12,7 @@ import { SeededRandom } from '../../../membership/environment/seeded-random.ts'
 import { foldPlacement, type FoldState, type PartitionIndex, plan, type RosterEntry } from '../../../ring/index.ts'
 import { scaled } from '../../effort.ts'
 import { entry, flat, partitionIndexes, racks, roster, storeId } from '../../../store/testing/plugins/rosters.ts'
+import { ifExtended } from '../../extended.ts'
 import { counts, expectRules, expectStep } from './model.ts'
 
 /**
@@ -83,7 +84,7 @@ describe('ten zones of ten, Q = 1024, R = 3', () => {
     let present = pool.slice(0, 100)
     let state = formed(present)
     let [moves, bound] = [0, 0]
-    for (let step = 0; step < scaled(200); step++) {
+    for (let step = 0; step < scaled(ifExtended(200, 50)); step++) {
       const size = 1 + Math.floor(random.next() * 4)
       const away = pool.filter(member => !present.includes(member))
       present =
@@ -263,7 +264,7 @@ test('any sequence of configurations keeps every rule', async () => {
       )
       follow(formed(configurations[0]!, partitions, replicas), ...configurations.slice(1))
     }),
-    { numRuns: scaled(400) }
+    { numRuns: scaled(ifExtended(400, 100)) }
   )
 })
 

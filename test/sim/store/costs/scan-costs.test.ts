@@ -2,6 +2,7 @@
 import { afterEach, expect, test, vi } from 'vitest'
 import type { Client } from '../../../../store/client/client.ts'
 import { SimulatedLevel } from '../../../../store/testing/world/database.ts'
+import { extendedCases } from '../../../extended.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 
 const keyOf = (number: number): string => `key ${String(number).padStart(5, '0')}`
@@ -80,17 +81,20 @@ test.each([false, true])('a scan skips the keys that were just cleared, with rev
   expect((await measure(first)).result).toEqual([keys[1500]])
 })
 
-test.each([0, 1500])('scans from %i ms after a clear skip its keys while checkpoints remove them', async ms => {
-  const { cluster, client, keys, measure } = await filled(3001, 256)
-  await cluster.simulation.settle(client.clear({ lt: keys[3000]! }))
-  await cluster.simulation.runFor(ms)
-  for (let scans = 0; scans < 20; scans++) {
-    const { result, records } = await measure(() => client.keys({ limit: 1 }).all())
-    expect(result).toEqual([keys[3000]])
-    expect(records).toBeLessThanOrEqual(1000)
-    await cluster.simulation.runFor(260)
+test.each([0, ...extendedCases(1500)])(
+  'scans from %i ms after a clear skip its keys while checkpoints remove them',
+  async ms => {
+    const { cluster, client, keys, measure } = await filled(3001, 256)
+    await cluster.simulation.settle(client.clear({ lt: keys[3000]! }))
+    await cluster.simulation.runFor(ms)
+    for (let scans = 0; scans < 20; scans++) {
+      const { result, records } = await measure(() => client.keys({ limit: 1 }).all())
+      expect(result).toEqual([keys[3000]])
+      expect(records).toBeLessThanOrEqual(1000)
+      await cluster.simulation.runFor(260)
+    }
   }
-})
+)
 
 test('an outbox that deletes its first 50 keys again and again reads a few records per key', async () => {
   const { client, keys, measure } = await filled(3000)

@@ -6,6 +6,7 @@ import { expect, test } from 'vitest'
 import type { Client } from '../../../../store/client/client.ts'
 import { LEVELS } from '../../../../store/protocol/cluster/levels.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 
 const DAY_MS = 86_400_000
@@ -29,7 +30,7 @@ const RENEWALS: readonly ((client: Client, key: string, ttlMs: number) => Promis
     })
 ]
 
-test.each(seedsToRun(2))('watchers see each key expire on time (seed %i)', async seed => {
+test.each(seedsToRun(ifExtended(2, 1)))('watchers see each key expire on time (seed %i)', async seed => {
   const cluster = await form(seed)
   const { simulation } = cluster
   const random = simulation.random.fork('punctual')

@@ -12,6 +12,7 @@ import { isInternalKey } from '../../../../store/protocol/records/internal-keys.
 import { PartitionClock } from '../../../../store/server/replication/leader/guards/partition-clock.ts'
 import type { Leader } from '../../../../store/server/replication/leader/leader.ts'
 import type { NodeOptions } from '../../../../store/server/node/setup/options.ts'
+import { extendedCases, ifExtended } from '../../../extended.ts'
 import { expectMarks } from '../../../expect-marks.ts'
 import { seedsToRun } from '../../../effort.ts'
 import { StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
@@ -143,38 +144,41 @@ const KEYS = Array.from({ length: 12 }, (_, index) => `in a batch ${index}`)
 /** A test can stop a transaction between two steps, and a leader ticks while it asks for clocks. */
 const DISTANT = { network: { latencyMs: 40, jitterMs: 0 } }
 
-test.each(seedsToRun(6))('TTLs follow real time while one clock at a time goes wrong, seed %i', async seed => {
-  const random = new SeededRandom(seed)
-  const scene = await Scene.start({ seed, size: 3 + (seed % 2), replicas: [3, 3, 2, 1][seed % 4]! })
-  const { cluster, all } = scene
-  const isRedundant = cluster.options.replicas === 3
-  /** Returns a function that makes one clock wrong, or corrects it. */
-  const stepOne = (): (() => void) => {
-    const index = random.pick(all)
-    const { wallOffsetMs } = cluster.simulation.host(cluster.addressOf(index))
-    const steps = [YEAR_MS, -YEAR_MS, 10 * MINUTE_MS, ...(Math.abs(wallOffsetMs) > HOUR_MS ? [-wallOffsetMs] : [])]
-    return () => scene.stepClock(index, random.pick(steps))
+test.each(seedsToRun(ifExtended(6, 1)))(
+  'TTLs follow real time while one clock at a time goes wrong, seed %i',
+  async seed => {
+    const random = new SeededRandom(seed)
+    const scene = await Scene.start({ seed, size: 3 + (seed % 2), replicas: [3, 3, 2, 1][seed % 4]! })
+    const { cluster, all } = scene
+    const isRedundant = cluster.options.replicas === 3
+    /** Returns a function that makes one clock wrong, or corrects it. */
+    const stepOne = (): (() => void) => {
+      const index = random.pick(all)
+      const { wallOffsetMs } = cluster.simulation.host(cluster.addressOf(index))
+      const steps = [YEAR_MS, -YEAR_MS, 10 * MINUTE_MS, ...(Math.abs(wallOffsetMs) > HOUR_MS ? [-wallOffsetMs] : [])]
+      return () => scene.stepClock(index, random.pick(steps))
+    }
+    for (let round = 0; round < 8; round++) {
+      await scene.write(TTLS_MS, random.next() < 0.5)
+      const fault = random.pick(['step', 'outage', 'outage', ...(isRedundant ? ['majority', 'crash'] : [])])
+      const [missing, downMs] = [random.pick(all), random.pick([2000, 30_000, 10 * MINUTE_MS, HOUR_MS])]
+      const others = all.filter(index => index !== missing)
+      if (fault === 'step') {
+        stepOne()()
+        await scene.sleep(5000)
+      } else if (fault === 'crash') {
+        stepOne()()
+        cluster.crash(missing, true)
+      } else await scene.outage(downMs, stepOne(), fault === 'majority' ? others : all)
+      scene.allowGain(GAIN_MS)
+      await scene.check()
+      if (!cluster.nodes.has(missing)) await scene.start([missing])
+      await cluster.rest()
+      await scene.sleep(random.between(3000, 10_000))
+      await scene.check()
+    }
   }
-  for (let round = 0; round < 8; round++) {
-    await scene.write(TTLS_MS, random.next() < 0.5)
-    const fault = random.pick(['step', 'outage', 'outage', ...(isRedundant ? ['majority', 'crash'] : [])])
-    const [missing, downMs] = [random.pick(all), random.pick([2000, 30_000, 10 * MINUTE_MS, HOUR_MS])]
-    const others = all.filter(index => index !== missing)
-    if (fault === 'step') {
-      stepOne()()
-      await scene.sleep(5000)
-    } else if (fault === 'crash') {
-      stepOne()()
-      cluster.crash(missing, true)
-    } else await scene.outage(downMs, stepOne(), fault === 'majority' ? others : all)
-    scene.allowGain(GAIN_MS)
-    await scene.check()
-    if (!cluster.nodes.has(missing)) await scene.start([missing])
-    await cluster.rest()
-    await scene.sleep(random.between(3000, 10_000))
-    await scene.check()
-  }
-})
+)
 
 describe.each([
   ['ahead', YEAR_MS],
@@ -326,8 +330,8 @@ describe.each([1, 3])('%i nodes on one machine that reboots nine years later', s
     message: expect.stringMatching(/--confirm-date 2034-/)
   }
 
-  async function inDoubt(ttlsMs = TTLS_MS) {
-    const scene = await onOneMachine(size)
+  async function inDoubt(ttlsMs = TTLS_MS, seed = 1) {
+    const scene = await onOneMachine(size, seed)
     const { machine } = scene.cluster.simulation.host(scene.cluster.addressOf(0))
     await scene.write(ttlsMs)
     await scene.withClient(db => db.put('plain', 'kept'))
@@ -337,9 +341,9 @@ describe.each([1, 3])('%i nodes on one machine that reboots nine years later', s
     return { scene, machine }
   }
 
-  test('are degraded, and say what to do, until the clock is corrected', async () => {
+  test.each(seedsToRun(1))('are degraded, and say what to do, until the clock is corrected, seed %i', async seed => {
     expectMarks('expiry: doubts the wall clock')
-    const { scene } = await inDoubt()
+    const { scene } = await inDoubt(TTLS_MS, seed)
     await expect(scene.withClient(db => db.get('key 11'))).rejects.toMatchObject(IN_DOUBT)
     expect(await scene.withClient(db => db.waitFor('available'))).toMatchObject({
       state: 'degraded',
@@ -430,20 +434,23 @@ test('short outages add up', async () => {
   }
 })
 
-test('downtime counts toward the TTLs of a transaction that was committed, but not finished', async () => {
-  expectMarks('expiry: a TTL runs out while prepared')
-  const scene = await Scene.start(DISTANT)
-  const { simulation } = scene.cluster
-  await scene.write(TTLS_MS)
-  const db = await scene.cluster.connect(MINUTE_MS)
-  const ttlOf = (at: number): number => (at % 2 === 0 ? 2 * HOUR_MS : MINUTE_MS)
-  db.batch(KEYS.map((key, at) => ({ type: 'put', key, value: '', ttlMs: ttlOf(at) }))).catch(() => {})
-  await simulation.run({ until: () => scene.leaders.some(leader => leader.transactions.decidedParts().length > 0) })
-  await scene.outage(HOUR_MS, () => simulation.host(scene.cluster.clientHosts.at(-1)!).crash())
-  const entries = await scene.withClient(other => other.getEntries(KEYS))
-  const hoursLeft = entries.map(entry => entry && Math.round(entry.ttlMs! / HOUR_MS))
-  expect(hoursLeft).toEqual(KEYS.map((_, at) => (ttlOf(at) > HOUR_MS ? 1 : undefined)))
-})
+test.each(seedsToRun(1))(
+  'downtime counts toward the TTLs of a transaction that was committed, but not finished, seed %i',
+  async seed => {
+    expectMarks('expiry: a TTL runs out while prepared')
+    const scene = await Scene.start({ ...DISTANT, seed })
+    const { simulation } = scene.cluster
+    await scene.write(TTLS_MS)
+    const db = await scene.cluster.connect(MINUTE_MS)
+    const ttlOf = (at: number): number => (at % 2 === 0 ? 2 * HOUR_MS : MINUTE_MS)
+    db.batch(KEYS.map((key, at) => ({ type: 'put', key, value: '', ttlMs: ttlOf(at) }))).catch(() => {})
+    await simulation.run({ until: () => scene.leaders.some(leader => leader.transactions.decidedParts().length > 0) })
+    await scene.outage(HOUR_MS, () => simulation.host(scene.cluster.clientHosts.at(-1)!).crash())
+    const entries = await scene.withClient(other => other.getEntries(KEYS))
+    const hoursLeft = entries.map(entry => entry && Math.round(entry.ttlMs! / HOUR_MS))
+    expect(hoursLeft).toEqual(KEYS.map((_, at) => (ttlOf(at) > HOUR_MS ? 1 : undefined)))
+  }
+)
 
 test('a prepared transaction is unlocked although the next leader has to wait for clocks', async () => {
   const scene = await Scene.start(DISTANT)
@@ -483,9 +490,9 @@ test('downtime counts toward the TTLs of level 5 once the cluster is upgraded', 
   await scene.check()
 })
 
-test('leases outlast a jump of all clocks, and then end on time', async () => {
+test.each(seedsToRun(1))('leases outlast a jump of all clocks, and then end on time, seed %i', async seed => {
   expectMarks('expiry: a skip has extended a deadline')
-  const scene = await Scene.start({ partitions: 1, driftPercent: 0 })
+  const scene = await Scene.start({ seed, partitions: 1, driftPercent: 0 })
   const { cluster } = scene
   const [db, other] = [await cluster.connect(MINUTE_MS), await cluster.connect(MINUTE_MS)]
   const runs: string[] = []
@@ -562,8 +569,8 @@ async function watchEnds(scene: Scene): Promise<() => Promise<number>> {
   return async () => Math.max(...(await ends()).map((end, index) => Math.abs(end - before[index]!)))
 }
 
-async function onOneMachine(size: number): Promise<Scene> {
-  const scene = new Scene({ seed: 1, size, replicas: size, partitions: 4 })
+async function onOneMachine(size: number, seed = 1): Promise<Scene> {
+  const scene = new Scene({ seed, size, replicas: size, partitions: 4 })
   const { cluster } = scene
   const { machine } = cluster.simulation.host(cluster.addressOf(0))
   for (const index of scene.all.slice(1)) cluster.simulation.host(cluster.addressOf(index), { machine })
@@ -604,14 +611,16 @@ describe('twelve rounds of a fault move the end of a TTL by little:', () => {
     await restartAll(scene, last)
   }
 
-  test.each<[string, number, () => Promise<Scene>, Fault]>([
+  test.each<readonly [string, number, () => Promise<Scene>, Fault]>([
     ['restarts of a single node', 5, () => onOneMachine(1), restart],
-    ['a rolling deploy', 10, separate, restart],
-    ['changes of the number of replicas', 10, separate, resize],
-    ['crashes', 10, separate, crash],
     ['restarts of all nodes', 35, separate, restartAll],
-    ['restarts of all nodes under load', 80, separate, restartAllUnderLoad],
-    ['restarts of all nodes of one machine under load', 15, () => onOneMachine(3), restartAllUnderLoad]
+    ['restarts of all nodes of one machine under load', 15, () => onOneMachine(3), restartAllUnderLoad],
+    ...extendedCases(
+      ['a rolling deploy', 10, separate, restart],
+      ['changes of the number of replicas', 10, separate, resize],
+      ['crashes', 10, separate, crash],
+      ['restarts of all nodes under load', 80, separate, restartAllUnderLoad]
+    )
   ])('%s, by %i ms each', async (_, lossMs, start, fault) => {
     const scene = await start()
     const movedMs = await watchEnds(scene)

@@ -13,6 +13,7 @@ import type { Client } from '../../../../store/client/client.ts'
 import type { StoreError } from '../../../../store/base/errors.ts'
 import { type ForcePlan, planForce } from '../../../../store/server/admin/force.ts'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../../effort.ts'
+import { extendedCases } from '../../../extended.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 
 const PARTITIONS = 16
@@ -168,10 +169,9 @@ const stopped = (life: Life): number =>
   [...life.cluster.nodes.values()].reduce((sum, node) => sum + node.status().partitions.unavailable, 0)
 
 /** In the first case, with the usual seed, some partitions lose all replicas, so entries are lost. */
-const LOSSES = [
+const LOSSES: readonly { size: number; replicas: number; lose: number; losesEntries?: boolean }[] = [
   { size: 7, replicas: 3, lose: 3, losesEntries: true },
-  { size: 8, replicas: 5, lose: 3 },
-  { size: 6, replicas: 3, lose: 2 }
+  ...extendedCases({ size: 8, replicas: 5, lose: 3 }, { size: 6, replicas: 3, lose: 2 })
 ]
 
 for (const { size, replicas, lose, losesEntries = false } of LOSSES) {

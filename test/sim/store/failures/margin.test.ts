@@ -13,6 +13,7 @@ import { KEEP_MS } from '../../../../store/server/partitions/disk/replica-admiss
 import { reserveOf } from '../../../../store/protocol/cluster/disk-reserve.ts'
 import type { Disk } from '../../../../store/testing/world/disk.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
 
 const TOTAL_BYTES = 2 ** 40
@@ -133,7 +134,7 @@ class Fleet {
 /** Nodes 2 and 5 share a zone, so each takes all replicas of the other. */
 const ZONED = { size: 6, zones: 3, partitions: 16 }
 
-test.each(seedsToRun(2))(
+test.each(seedsToRun(ifExtended(2, 1)))(
   'seed %i: a repair stops short of a small disk, says so, and resumes with room',
   async seed => {
     const fleet = await Fleet.filled({ ...ZONED, seed })
@@ -155,29 +156,35 @@ test.each(seedsToRun(2))(
   }
 )
 
-test.each(seedsToRun(2))('seed %i: a repair that fits with 15 percent of the room to spare finishes', async seed => {
-  const fleet = await Fleet.filled({ ...ZONED, seed })
-  fleet.rooms[2] = (OVERHEAD * KEYS * VALUE.length) / 0.85
-  await fleet.run(10_000)
-  fleet.cluster.crash(5)
-  await fleet.write(16_000)
-  await fleet.finish()
-  expect(fleet.status(2).partitions.replicas).toBe(16)
-})
+test.each(seedsToRun(ifExtended(2, 1)))(
+  'seed %i: a repair that fits with 15 percent of the room to spare finishes',
+  async seed => {
+    const fleet = await Fleet.filled({ ...ZONED, seed })
+    fleet.rooms[2] = (OVERHEAD * KEYS * VALUE.length) / 0.85
+    await fleet.run(10_000)
+    fleet.cluster.crash(5)
+    await fleet.write(16_000)
+    await fleet.finish()
+    expect(fleet.status(2).partitions.replicas).toBe(16)
+  }
+)
 
-test.each(seedsToRun(2))('seed %i: a joiner deletes the partial copies that it cannot finish', async seed => {
-  const fleet = await Fleet.filled({ seed, partitions: 2 })
-  fleet.rooms[3] = fleet.used(0) / 4
-  fleet.cluster.start(3)
-  await fleet.write(6000)
-  const usedAtPeak = fleet.used(3)
-  expect(usedAtPeak).toBeLessThan(0.95 * fleet.rooms[3])
-  await fleet.write(30_000)
-  await fleet.expectRefusal(3)
-  expect(fleet.used(3)).toBeLessThan(usedAtPeak / 2)
-  fleet.rooms.length = 0
-  await fleet.finish()
-})
+test.each(seedsToRun(ifExtended(2, 1)))(
+  'seed %i: a joiner deletes the partial copies that it cannot finish',
+  async seed => {
+    const fleet = await Fleet.filled({ seed, partitions: 2 })
+    fleet.rooms[3] = fleet.used(0) / 4
+    fleet.cluster.start(3)
+    await fleet.write(6000)
+    const usedAtPeak = fleet.used(3)
+    expect(usedAtPeak).toBeLessThan(0.95 * fleet.rooms[3])
+    await fleet.write(30_000)
+    await fleet.expectRefusal(3)
+    expect(fleet.used(3)).toBeLessThan(usedAtPeak / 2)
+    fleet.rooms.length = 0
+    await fleet.finish()
+  }
+)
 
 test('a store that has joined without its data refuses it too, until a partition needs it for a quorum', async () => {
   const fleet = await Fleet.filled({ partitions: 4 })

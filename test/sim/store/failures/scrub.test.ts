@@ -25,7 +25,7 @@ import {
 } from '../../../../store/server/storage/base/layout.ts'
 import { expectMarks } from '../../../expect-marks.ts'
 import { seedsToRun } from '../../../effort.ts'
-import { extendedTest, ifExtended } from '../../../extended.ts'
+import { extendedCases, extendedTest, ifExtended } from '../../../extended.ts'
 import { StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
 import { runStoreScenario } from '../scenarios/scenario.ts'
 
@@ -354,9 +354,9 @@ describe('a marked replica', () => {
     expect(await cluster.simulation.settle(read())).toBe(valueOf(KEYS[0]!))
   })
 
-  test('keeps the entries that it acknowledges during its rebuild', async () => {
+  test.each(seedsToRun(1))('keeps the entries that it acknowledges during its rebuild, seed %i', async seed => {
     expectMarks('transfer: rebuilds a damaged replica', 'transfer: a rebuilt replica keeps its newer entries')
-    const scene = await marked(1, { replication: { chunkBytes: 1 } })
+    const scene = await marked(1, { seed, replication: { chunkBytes: 1 } })
     const { cluster, client } = scene
     cluster.simulation.network.faults.setEverywhere({ latencyMs: 20 })
     await scene.until(() => scene.replica(1).receiver.active)
@@ -447,13 +447,16 @@ describe('a change of members', () => {
     await scene.expectIntact()
   })
 
-  test('copies from an intact replica, and stops no node, if the leader is corrupt after a crash', async () => {
-    expectMarks('transfer: the source is damaged')
-    const scene = await Scene.create({ size: 4, replication: { rereplicateAfterMs: 0 } })
-    corrupt(scene, 0)
-    scene.cluster.crash(scene.index(2))
-    await scene.expectIntact()
-  })
+  test.each(seedsToRun(1))(
+    'copies from an intact replica, and stops no node, if the leader is corrupt after a crash, seed %i',
+    async seed => {
+      expectMarks('transfer: the source is damaged')
+      const scene = await Scene.create({ seed, size: 4, replication: { rereplicateAfterMs: 0 } })
+      corrupt(scene, 0)
+      scene.cluster.crash(scene.index(2))
+      await scene.expectIntact()
+    }
+  )
 
   test('does not let copies of a leader that differs outvote the intact replicas', async () => {
     const scene = await Scene.create({ size: 5 })
@@ -475,23 +478,26 @@ describe('a change of members', () => {
     await scene.expectIntact()
   })
 
-  test('replaces the damaged old replica of a store that returns, before it takes over the only slot', async () => {
-    expectMarks('handover: a receiver is damaged')
-    const scene = await Scene.create()
-    const { cluster } = scene
-    await scene.diverge(2, KEYS[1]!, 'wrong')
-    cluster.oracle.copiesDamage = true
-    cluster.crash(scene.index(2))
-    await scene.until(() => scene.replica(0).view!.live.size === 2)
-    await setReplicas(scene, 1)
-    await cluster.rest()
-    const others = [0, 1].map(position => nodeAt(scene, position))
-    await cluster.simulation.settle(Promise.all(others.map(node => node.update({ weight: 0 }))))
-    cluster.start(scene.index(2))
-    await cluster.simulation.settle(cluster.starts.get(scene.index(2))!)
-    await scene.expectIntact()
-    expect(nodeAt(scene, 2).status().scrub.repairs).toBe(1)
-  })
+  test.each(seedsToRun(1))(
+    'replaces the damaged old replica of a store that returns, before it takes over the only slot, seed %i',
+    async seed => {
+      expectMarks('handover: a receiver is damaged')
+      const scene = await Scene.create({ seed })
+      const { cluster } = scene
+      await scene.diverge(2, KEYS[1]!, 'wrong')
+      cluster.oracle.copiesDamage = true
+      cluster.crash(scene.index(2))
+      await scene.until(() => scene.replica(0).view!.live.size === 2)
+      await setReplicas(scene, 1)
+      await cluster.rest()
+      const others = [0, 1].map(position => nodeAt(scene, position))
+      await cluster.simulation.settle(Promise.all(others.map(node => node.update({ weight: 0 }))))
+      cluster.start(scene.index(2))
+      await cluster.simulation.settle(cluster.starts.get(scene.index(2))!)
+      await scene.expectIntact()
+      expect(nodeAt(scene, 2).status().scrub.repairs).toBe(1)
+    }
+  )
 
   test('fails the drain of a corrupt only replica, whose node keeps serving', async () => {
     const scene = await Scene.create({ size: 2, replicas: 1 })
@@ -521,7 +527,9 @@ describe('a handover never lowers the number of intact replicas', () => {
   }
 
   const cases = DAMAGES.flatMap(([name, damage]) =>
-    [0, 1, 2].flatMap(position => [[0], [1], [2], [1, 2]].map(leaving => ({ name, damage, position, leaving })))
+    ifExtended([0, 1, 2], [0, 1]).flatMap(position =>
+      [...extendedCases([0], [1], [2]), [1, 2]].map(leaving => ({ name, damage, position, leaving }))
+    )
   )
   test.each(cases)('with $name on member $position, when $leaving leave', async ({ damage, position, leaving }) => {
     const scene = await Scene.create({ size: 3 + leaving.length, replication: { logDiskBytes: 65_536 } })

@@ -10,6 +10,7 @@ import { shardOfJob, shardPrefix } from '../../../../store/protocol/queue/queue-
 import { PART_BYTES_MAX } from '../../../../store/protocol/transaction-parts.ts'
 import { createTestWorld, type TestWorld } from '../../../../store/testing/index.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 
 const NAMES = ['a', 'b', 'c', 'd', 'e']
 const PARTITIONS = 16
@@ -110,25 +111,29 @@ async function failUnderLocks(scene: Scene, writes: Record<string, Write>) {
   return cases
 }
 
-test.each(seedsToRun(2))('a lock with a small write is kept, and passes on during the outage: seed %i', seed =>
-  inScene(seed, async scene => {
-    const cases = await failUnderLocks(scene, SMALL)
-    await Promise.all(cases.map(({ lock }) => lock.release()))
-    await Promise.all(cases.map(({ succeed }) => succeed(1000)))
-  })
+test.each(seedsToRun(ifExtended(2, 1)))(
+  'a lock with a small write is kept, and passes on during the outage: seed %i',
+  seed =>
+    inScene(seed, async scene => {
+      const cases = await failUnderLocks(scene, SMALL)
+      await Promise.all(cases.map(({ lock }) => lock.release()))
+      await Promise.all(cases.map(({ succeed }) => succeed(1000)))
+    })
 )
 
-test.each(seedsToRun(2))('F2: a lock with a large write is kept, and passes on after the outage: seed %i', seed =>
-  inScene(seed, async scene => {
-    const cases = await failUnderLocks(scene, LARGE)
-    let taken = 0
-    const successors = cases.map(({ succeed }) => succeed(60_000).then(() => taken++))
-    await Promise.allSettled(cases.map(({ lock }) => lock.release()))
-    // A write that may still commit keeps its lock from changing hands (rule F1).
-    expect(taken).toBeLessThan(cases.length)
-    await scene.recover()
-    await Promise.all(successors)
-  })
+test.each(seedsToRun(ifExtended(2, 1)))(
+  'F2: a lock with a large write is kept, and passes on after the outage: seed %i',
+  seed =>
+    inScene(seed, async scene => {
+      const cases = await failUnderLocks(scene, LARGE)
+      let taken = 0
+      const successors = cases.map(({ succeed }) => succeed(60_000).then(() => taken++))
+      await Promise.allSettled(cases.map(({ lock }) => lock.release()))
+      // A write that may still commit keeps its lock from changing hands (rule F1).
+      expect(taken).toBeLessThan(cases.length)
+      await scene.recover()
+      await Promise.all(successors)
+    })
 )
 
 test('F2: a lock is kept with a write that is too large for a participant', () =>
@@ -156,7 +161,7 @@ test('F2: a write commits although several renewals overtake its upload', () =>
     expect(lock.signal.aborted).toBe(false)
   }))
 
-test.each(seedsToRun(2))("Q14: a job's transaction holds up no other job of its shard: seed %i", seed =>
+test.each(seedsToRun(ifExtended(2, 1)))("Q14: a job's transaction holds up no other job of its shard: seed %i", seed =>
   inScene(seed, async ({ world, db, other, doomed, spared, failDuring, recover }) => {
     const name = spared(queue => shardPrefix(queue, shardOfJob('{tag}')))
     const queue = db.queue<string>(name)

@@ -6,6 +6,7 @@ import { ClusterFeed } from '../../../../store/cli/cluster/cluster-feed.ts'
 import { paceOf } from '../../../../store/http/reports/rebalance-overview.ts'
 import { createTestWorld } from '../../../../store/testing/index.ts'
 import { Simulation } from '../../../../store/testing/world/simulation.ts'
+import { extendedTest } from '../../../extended.ts'
 
 test.each([1, 2, 3, 4, 5])('the feed reports each epoch once and in order, from any node (seed %i)', async seed => {
   const { random } = new Simulation({ seed })
@@ -34,7 +35,7 @@ test.each([1, 2, 3, 4, 5])('the feed reports each epoch once and in order, from 
   }
 })
 
-test('under a rate limit, the estimate stays close although the senders take turns', async () => {
+extendedTest('under a rate limit, the estimate stays close although the senders take turns', async () => {
   const world = createTestWorld(1)
   await world.run(async () => {
     const bytesPerSecond = 2 ** 18

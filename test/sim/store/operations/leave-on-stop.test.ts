@@ -4,13 +4,14 @@ import { seedsToRun } from '../../../effort.ts'
 import { MembershipError } from '../../../../membership/index.ts'
 import { NO_TRANSFERS } from '../../../../store/server/admin/rebalance-progress.ts'
 import { StoreNode } from '../../../../store/server/node/node.ts'
+import { extendedCases } from '../../../extended.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 import { indexes, stoppable } from '../scenarios/stopping.ts'
 
 const saying = (text: string): unknown => expect.stringContaining(text)
 
 describe.each(seedsToRun(1))('seed %i', seed => {
-  describe.each([0, 2500, 8000])('stops that are %i ms apart', apartMs => {
+  describe.each([2500, ...extendedCases(0, 8000)])('stops that are %i ms apart', apartMs => {
     test.each([
       [2, 4, 3],
       [2, 5, 3],
@@ -32,7 +33,7 @@ describe.each(seedsToRun(1))('seed %i', seed => {
     })
   })
 
-  describe.each([0, 1000, 2300, 5000])('stopping all nodes %i ms apart', apartMs => {
+  describe.each([1000, ...extendedCases(0, 2300, 5000)])('stopping all nodes %i ms apart', apartMs => {
     test.each([
       [1, 3],
       [2, 3],

@@ -9,6 +9,7 @@ import { summarizeReplicas } from '../../../../store/server/admin/own-status.ts'
 import type { Client } from '../../../../store/client/client.ts'
 import { forecast } from '../../../../store/http/reports/forecast.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 
 const PARTITIONS = 16
@@ -68,7 +69,9 @@ async function unwritable({ simulation }: StoreCluster, client: Client): Promise
   return results.flatMap(({ status }, partition) => (status === 'rejected' ? partition : []))
 }
 
-const ROWS = Object.keys(SITUATIONS).flatMap((name, at) => seedsToRun(2, 1 + 2 * at).map(seed => [name, seed] as const))
+const ROWS = Object.keys(SITUATIONS).flatMap((name, at) =>
+  seedsToRun(ifExtended(2, 1), 1 + 2 * at).map(seed => [name, seed] as const)
+)
 
 test.each(ROWS)('beside %s: seed %i', async (situation, seed) => {
   const options = { seed, size: 5 + (seed % 3), partitions: PARTITIONS, replication: { rereplicateAfterMs: GRACE_MS } }

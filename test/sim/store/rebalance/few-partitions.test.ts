@@ -6,6 +6,7 @@ import type { NodeOptions, StoreError } from '../../../../store/index.ts'
 import { defaultLogEntries } from '../../../../store/server/log/log.ts'
 import { createTestWorld, type TestWorld } from '../../../../store/testing/index.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 
 const KEY = '{tag}key'
 /** The logs of release 0.4.0. */
@@ -69,32 +70,35 @@ describe('logs', () => {
     { options: { partitions: 32, ...SHORT_LOGS }, length: 1024 }
   ]
 
-  test.each(seedsToRun(16))('seed %i: retries, cursors and absent keys last as long as the log', async seed => {
-    const { options, length } = SHAPES[seed % SHAPES.length]!
-    const [isWithin, restarts] = [(seed & 4) === 0, (seed & 8) === 0]
-    const world = createTestWorld(seed)
-    await world.run(async () => {
-      const { db, fillLog, restartAll, loseResponse } = await sceneOf(world, ['a'], options)
-      const retry = await loseResponse()
-      const watch = await db.watch('{tag}watched').ready()
-      await db.put('{tag}watched', 'first')
-      const { cursor } = (await watch.next()).value!
-      await watch.return()
-      let runs = 0
-      await db.transaction(async tx => {
-        await tx.get('{tag}absent')
-        // A log may exceed its length by an eighth.
-        if (++runs === 1) await fillLog(Math.round(length * ((isWithin ? 0.9 : 1.15) + 0.08 * world.random())))
-        await tx.put('{tag}absent', 'taken')
+  test.each(seedsToRun(ifExtended(16, 5)))(
+    'seed %i: retries, cursors and absent keys last as long as the log',
+    async seed => {
+      const { options, length } = SHAPES[seed % SHAPES.length]!
+      const [isWithin, restarts] = [(seed & 4) === 0, (seed & 8) === 0]
+      const world = createTestWorld(seed)
+      await world.run(async () => {
+        const { db, fillLog, restartAll, loseResponse } = await sceneOf(world, ['a'], options)
+        const retry = await loseResponse()
+        const watch = await db.watch('{tag}watched').ready()
+        await db.put('{tag}watched', 'first')
+        const { cursor } = (await watch.next()).value!
+        await watch.return()
+        let runs = 0
+        await db.transaction(async tx => {
+          await tx.get('{tag}absent')
+          // A log may exceed its length by an eighth.
+          if (++runs === 1) await fillLog(Math.round(length * ((isWithin ? 0.9 : 1.15) + 0.08 * world.random())))
+          await tx.put('{tag}absent', 'taken')
+        })
+        if (restarts) await restartAll(options)
+        await db.put('{tag}watched', 'second')
+        const resumed = await outcomeOf(db.watch('{tag}watched', { since: cursor }).next())
+        expect([await retry(), resumed, runs]).toEqual(
+          isWithin ? ['ok', 'ok', 1] : ['OPERATION_EXPIRED', 'WATCH_TOO_OLD', 2]
+        )
       })
-      if (restarts) await restartAll(options)
-      await db.put('{tag}watched', 'second')
-      const resumed = await outcomeOf(db.watch('{tag}watched', { since: cursor }).next())
-      expect([await retry(), resumed, runs]).toEqual(
-        isWithin ? ['ok', 'ok', 1] : ['OPERATION_EXPIRED', 'WATCH_TOO_OLD', 2]
-      )
-    })
-  })
+    }
+  )
 
   test('a restarted node catches up without a transfer', async () => {
     const world = createTestWorld(1)

@@ -11,6 +11,7 @@ import type { StoreNode } from '../../../../store/server/node/node.ts'
 import { type AgreedState, decodeAgreedState, encodeAgreedState } from '../../../../store/protocol/agreed-state.ts'
 import type { ClusterChange } from '../../../../store/protocol/cluster/cluster-change.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
 
 const PARTITIONS = 16
@@ -88,7 +89,7 @@ class Lending {
 
 const LAYOUTS = [{ size: 6, zones: 3 }, { size: 5 }]
 
-describe.each(seedsToRun(2))('while slots are lent (seed %i)', seed => {
+describe.each(seedsToRun(ifExtended(2, 1)))('while slots are lent (seed %i)', seed => {
   const layout = { seed, ...LAYOUTS[seed % LAYOUTS.length]! }
   const joiner = layout.size
 

@@ -18,6 +18,7 @@ import { EPOCH_TAG } from '../../../../store/server/replication/transfer/next-gr
 import { seedsToRun } from '../../../effort.ts'
 import type { Disk } from '../../../../store/testing/world/disk.ts'
 import type { Simulation } from '../../../../store/testing/world/simulation.ts'
+import { ifExtended } from '../../../extended.ts'
 import { StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
 
 const MIB = 2 ** 20
@@ -121,7 +122,7 @@ const SHAPES = [
   { name: 'a majority of small disks', capacities: [LARGE, SMALL, SMALL] }
 ]
 
-test.each(SHAPES.flatMap(shape => seedsToRun(3).map(seed => ({ ...shape, seed }))))(
+test.each(SHAPES.flatMap(shape => seedsToRun(ifExtended(3, 1)).map(seed => ({ ...shape, seed }))))(
   'a burst larger than the disk: $name, seed $seed',
   async ({ capacities, seed }) => {
     const disks = await Disks.form([...capacities], seed)
@@ -155,11 +156,14 @@ test.each(SHAPES.flatMap(shape => seedsToRun(3).map(seed => ({ ...shape, seed })
   }
 )
 
-test.each(seedsToRun(10))('the first leaders of a cluster know that a disk is nearly full, seed %i', async seed => {
-  // Node 0 admits the others, so its first report can reach them before their first configuration does.
-  const disks = await Disks.form([LARGE, LARGE, LARGE], seed, {}, [LARGE - SMALL])
-  expect(await disks.burst(20)).toEqual([])
-})
+test.each(seedsToRun(ifExtended(10, 2)))(
+  'the first leaders of a cluster know that a disk is nearly full, seed %i',
+  async seed => {
+    // Node 0 admits the others, so its first report can reach them before their first configuration does.
+    const disks = await Disks.form([LARGE, LARGE, LARGE], seed, {}, [LARGE - SMALL])
+    expect(await disks.burst(20)).toEqual([])
+  }
+)
 
 test('while a disk is nearly full, only writes with new data are refused', async () => {
   const disks = await Disks.form([LARGE, LARGE, LARGE])

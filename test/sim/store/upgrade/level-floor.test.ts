@@ -9,6 +9,7 @@ import { StoreNode } from '../../../../store/server/node/node.ts'
 import { decodeAgreedState, encodeAgreedState } from '../../../../store/protocol/agreed-state.ts'
 import type { ClusterView } from '../../../../store/protocol/client-messages.ts'
 import { LEVELS } from '../../../../store/protocol/cluster/levels.ts'
+import { extendedCases } from '../../../extended.ts'
 import { testLevelFloor } from '../harness/level-floor.ts'
 
 const SEEDS_PER_LEVEL = 3
@@ -32,7 +33,7 @@ class OlderClient extends Client {
   }
 }
 
-describe.each([1, 2, 3, 4, 5])('a cluster at level %i', max => {
+describe.each([1, ...extendedCases(2, 3, 4), 5])('a cluster at level %i', max => {
   const older = { StoreNode, Client: OlderClient as typeof Client, levels: { min: 1, max } }
   testLevelFloor(() => Promise.resolve(older), SEEDS_PER_LEVEL, 1 + (max - 1) * SEEDS_PER_LEVEL)
 })

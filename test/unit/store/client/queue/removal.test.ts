@@ -20,6 +20,7 @@ import { entriesOf } from '../../../../../store/protocol/scan-messages.ts'
 import { WIRE_LIMITS } from '../../../../../store/protocol/records/wire-limits.ts'
 import { createTestWorld } from '../../../../../store/testing/index.ts'
 import { seedsToRun } from '../../../../effort.ts'
+import { ifExtended } from '../../../../extended.ts'
 import { inWorld, list, never, range } from './world.ts'
 
 const NONE = { waiting: 0, delayed: 0, running: 0, dead: 0 }
@@ -232,7 +233,7 @@ describe('remove', () => {
     }))
 })
 
-test.each(seedsToRun(3))(
+test.each(seedsToRun(ifExtended(3, 1)))(
   'in races, earlier jobs go, later jobs stay, and a queue with jobs is listed (seed %i)',
   async seed => {
     const world = createTestWorld(seed)

@@ -23,6 +23,7 @@ import { after, before, EVERYTHING } from '../../../../../store/protocol/records
 import { isPageOf, NOT_COVERED, type Page } from '../../../../../store/protocol/scan-messages.ts'
 import { WIRE_LIMITS } from '../../../../../store/protocol/records/wire-limits.ts'
 import { scaled } from '../../../../effort.ts'
+import { extendedCases, ifExtended } from '../../../../extended.ts'
 
 const PARTITIONS = 128
 const REPLICAS = 3
@@ -167,7 +168,7 @@ test('returns every key once and in order, while partitions move and requests fa
       expect((await drain(scan)).found).toEqual(all.filter(number => (reverse ? number <= target : number >= target)))
     }
   )
-  await fc.assert(property, { numRuns: scaled(400) })
+  await fc.assert(property, { numRuns: scaled(ifExtended(400, 100)) })
 })
 
 test.each([
@@ -175,7 +176,7 @@ test.each([
   { nodes: 100, count: 400, length: 100_000 },
   { nodes: 8, count: 20, length: 3_000_000 },
   { nodes: 100, count: 3000, length: 20_000 },
-  { nodes: 30, count: 200_000, length: 100 }
+  ...extendedCases({ nodes: 30, count: 200_000, length: 100 })
 ])(
   'stays within its memory limit: $count values of $length bytes on $nodes nodes',
   async ({ nodes, count, length }) => {
@@ -251,7 +252,7 @@ test('any sequence of seeks and reads matches a sorted list, although the caller
       }
     }
   })
-  await fc.assert(property, { numRuns: scaled(200) })
+  await fc.assert(property, { numRuns: scaled(ifExtended(200, 50)) })
 })
 
 test.each([

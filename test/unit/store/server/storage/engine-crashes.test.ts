@@ -39,6 +39,7 @@ import {
 import { weightOf } from '../../../../../store/server/storage/segments/segment-table.ts'
 import { StoreWriter } from '../../../../../store/server/storage/wal/writer.ts'
 import { seedsToRun } from '../../../../effort.ts'
+import { ifExtended } from '../../../../extended.ts'
 import { type DiskFault, EngineHost, PLACES, type RunningStore, type SegmentPlace } from './engine-host.ts'
 import {
   type ReplicaModel,
@@ -462,7 +463,8 @@ class Scenario {
 }
 
 describe.each(PLACES)('with segments in %s', place => {
-  test.each(seedsToRun(60))('seed %i: every restart recovers a prefix of the commits, and space comes back', seed =>
-    new Scenario(seed, place).run()
+  test.each(seedsToRun(ifExtended(60, 15)))(
+    'seed %i: every restart recovers a prefix of the commits, and space comes back',
+    seed => new Scenario(seed, place).run()
   )
 })

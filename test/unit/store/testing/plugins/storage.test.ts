@@ -13,6 +13,7 @@ import { levelStorage } from '../../../../../store/launch/start.ts'
 import { scaled } from '../../../../effort.ts'
 import { problemsOf } from '../../../../../store/testing/plugins/check.ts'
 import { checkStorage, STORAGE_CHECKS, storageSetting } from '../../../../../store/testing/plugins/storage.ts'
+import { ifExtended } from '../../../../extended.ts'
 import { POSIX } from '../../../../platform.ts'
 
 let directory: string
@@ -25,7 +26,7 @@ afterAll(async () => {
 })
 
 test.each(Object.entries({ level: levelStorage, ...ENGINES }))('%s passes', async (_name, storage) => {
-  await checkStorage(storage, { directory, seeds: scaled(5) })
+  await checkStorage(storage, { directory, seeds: scaled(ifExtended(5, 1)) })
 })
 
 test.runIf(POSIX)('the SQLite engine writes to a file behind a symbolic link', async () => {

@@ -7,6 +7,7 @@ import { BodyBytes } from '../../../../../../store/server/log/body-bytes.ts'
 import { SLICE_RECORDS } from '../../../../../../store/server/storage/base/batches.ts'
 import { UpdateBuilder } from '../../../../../../store/server/storage/database/update-builder.ts'
 import { openStore } from '../../../../../../store/server/storage/directory/open.ts'
+import { extendedCases } from '../../../../../extended.ts'
 import { keyIndexProblem, readPage } from '../reads/page-harness.ts'
 import { memoryDatabase, STILL } from '../store-harness.ts'
 
@@ -94,25 +95,28 @@ test('a checkpoint works in slices, and indexes a key that two replicas change i
   expect(keyIndexProblem(await database.iterator<Uint8Array, Uint8Array>({}).all())).toBeUndefined()
 })
 
-test.each([1, 2, 3])('seed %i: a log that is ahead keeps pace with the slices of the checkpoints', async seed => {
-  const { engine, write, finishAfter } = await start()
-  const random = new SeededRandom(seed)
-  const backlogMax = 64 * 1024
-  const batched = vi.spyOn(UpdateBuilder.prototype, 'dataRecord').mock.calls
-  let [written, waits] = [0, 0]
-  while (written < 1.5 * backlogMax) {
-    const [keys, before] = [Math.ceil(random.next() * 3 * SLICE_RECORDS), batched.length]
-    await write(keys, 64, 1, written)
-    // Up to 64 KiB of frames are not indexed yet, and so not counted.
-    expect(written - batched.length, 'the keys that a frame found waiting').toBeLessThan(backlogMax + 1024)
-    expect(batched.length - before, 'the keys that it waited for').toBeLessThan(backlogMax / 4)
-    written += keys
-    if (batched.length > before) waits++
+test.each([1, ...extendedCases(2, 3)])(
+  'seed %i: a log that is ahead keeps pace with the slices of the checkpoints',
+  async seed => {
+    const { engine, write, finishAfter } = await start()
+    const random = new SeededRandom(seed)
+    const backlogMax = 64 * 1024
+    const batched = vi.spyOn(UpdateBuilder.prototype, 'dataRecord').mock.calls
+    let [written, waits] = [0, 0]
+    while (written < 1.5 * backlogMax) {
+      const [keys, before] = [Math.ceil(random.next() * 3 * SLICE_RECORDS), batched.length]
+      await write(keys, 64, 1, written)
+      // Up to 64 KiB of frames are not indexed yet, and so not counted.
+      expect(written - batched.length, 'the keys that a frame found waiting').toBeLessThan(backlogMax + 1024)
+      expect(batched.length - before, 'the keys that it waited for').toBeLessThan(backlogMax / 4)
+      written += keys
+      if (batched.length > before) waits++
+    }
+    expect(waits).toBeGreaterThan(5)
+    await finishAfter(2000)
+    expect(engine.liveBytes).toBe(written * (5 + 64))
   }
-  expect(waits).toBeGreaterThan(5)
-  await finishAfter(2000)
-  expect(engine.liveBytes).toBe(written * (5 + 64))
-})
+)
 
 test('a checkpoint reads nothing for the ascending keys of the only replica, and reads what it overwrites', async () => {
   const { database, engine, write } = await start()

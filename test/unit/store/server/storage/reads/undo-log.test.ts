@@ -6,6 +6,7 @@ import { BINARY, decodeUndo, encodeUndo, ranges, undoKey } from '../../../../../
 import { recordsOf } from '../../../../../../store/server/storage/reads/record-source.ts'
 import { UndoLog, type UndoView } from '../../../../../../store/server/storage/reads/undo-log.ts'
 import { scaled } from '../../../../../effort.ts'
+import { ifExtended } from '../../../../../extended.ts'
 import { memoryDatabase, STILL } from '../store-harness.ts'
 
 const bytes = (given: string): Buffer => Buffer.from(given, 'latin1')
@@ -72,7 +73,7 @@ async function checkView(
   expect(entries).toEqual(reverse ? expected.reverse() : expected)
 }
 
-test.each(Array.from({ length: scaled(24) }, (_, seed) => seed))(
+test.each(Array.from({ length: scaled(ifExtended(24, 6)) }, (_, seed) => seed))(
   'every view keeps its moment (seed %i)',
   async seed => {
     const random = new SeededRandom(seed)
