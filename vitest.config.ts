@@ -60,6 +60,7 @@ export default defineConfig(({ mode }) => ({
     exclude: [...defaultExclude, ...({ short: [...LONG_FILES, ...EXTENDED_FILES], long: EXTENDED_FILES }[mode] ?? [])],
     setupFiles: [
       ...(process.env['CPU_TIMES'] ? ['test/cpu-time.ts'] : []),
+      ...(process.env['MARKS_FILE'] ? ['test/sim/marks-file.ts'] : []),
       ...(process.env['MUTANTS'] ? ['test/sim/mutants/no-shrinking.ts'] : [])
     ],
     env: mode === 'short' || mode === 'long' ? { ...FAST_START, OMIT_EXTENDED: '1' } : {},

@@ -10,7 +10,7 @@
  *     --workers W     processes (one per core)
  *     --durability D  sync, or os: acknowledges before it syncs, and loses power (sync)
  *     --scenario S    store, transactions, both of those, queues, links, restarts, clocks, liveness, indexes,
- *                     declared, or all (all)
+ *                     declared, recoveries, repairs, downtime, or all (all)
  *     --json          the result as one JSON line
  *
  * For `--scenario liveness`:
@@ -33,6 +33,7 @@ import { MarkRecorder } from '../marks.ts'
 import { positiveInteger, positiveNumber, runProgram, UsageError } from '../program.ts'
 import { runDeclaredScenario } from './indexes/declared/scenario.ts'
 import { runIndexScenario } from './indexes/scenario.ts'
+import { runSeededTests } from './seeded-tests.ts'
 import { runClockScenario } from './store/scenarios/clock-scenario.ts'
 import { GROUP_CUTS, LASTING_FAULTS } from './store/scenarios/lasting-faults.ts'
 import { type LinkScenarioResult, runLinkScenario } from './store/scenarios/link-scenario.ts'
@@ -85,6 +86,10 @@ const SCENARIOS = {
   clocks: runClockScenario,
   indexes: runIndexScenario,
   declared: (seed: number, durationMs: number) => runDeclaredScenario(seed, durationMs),
+  recoveries: (seed: number) =>
+    runSeededTests(seed, ['failures/force', 'failures/lost-quorum', 'failures/file-snapshots', 'data/restore']),
+  repairs: (seed: number) => runSeededTests(seed, ['failures/scrub']),
+  downtime: (seed: number) => runSeededTests(seed, ['failures/downtime', 'data/expired-conditions']),
   liveness: (seed: number, durationMs: number, durability: Durability = 'sync', options?: LivenessOptions) =>
     runLivenessScenario(seed, { durationMs, durability, ...options })
 }
