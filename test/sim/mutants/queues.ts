@@ -171,7 +171,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   jobs('Q4', 'a due job is reported as delayed', INSPECT, 'isDue(job, now) || ', '', DELAYS),
   jobs(
     'Q4',
-    'an earlier suspend counts toward a delay',
+    'an earlier step of the clock counts toward a delay',
     `${LEADER}/command-reads.ts`,
     '&& isDelayKey(key)',
     '&& false',
@@ -231,7 +231,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   jobs('Q7', 'a new leader ignores the head', FOLLOWED, 'version >= this.#versions.due', 'false', RACES),
   jobs('Q7', 'a dead worker holds up a job', WAKES, 'SLOTS_PER_JOB[step] ?? Infinity', 'SLOTS_PER_JOB[0]', MANY),
   jobs('Q7', 'workers with a backlog are not woken', WAKES, 'wanted > 0 && working.length > 0', 'false', MANY),
-  jobs('Q7', 'a leader keeps its timers in a new term', DISPATCHER, 'shard.term !== term', 'false', MANY),
+  jobs('Q7', 'a leader keeps its timers after a skip', DISPATCHER, 'shard.term !== term', 'false', DELAYS),
   jobs('Q7', 'an early round cancels a wake', NEWS, '|| wakes.woken.has(link)', '', MANY),
   jobs('Q7', 'workers keep timers beside their leaders', NEWS, '{ ...due, inMs: null }', 'due', MANY),
   jobs('Q7', 'an older state replaces a newer one', LINK, 'version <= this.#version', 'false', RACES),

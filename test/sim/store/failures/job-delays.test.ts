@@ -8,6 +8,7 @@ import { type Job, type JobState, RetryLaterError, type WorkOptions } from '../.
 import { shardOfJob, shardPrefix, TIMER_SLACK_MS } from '../../../../store/protocol/queue/queue-records.ts'
 import type { SimulatedHost } from '../../../../store/testing/world/host.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { ifExtended } from '../../../extended.ts'
 import { list } from '../../../unit/store/client/queue/world.ts'
 import { StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
 import { NEW } from '../scenarios/upgrading.ts'
@@ -188,7 +189,7 @@ function hold(db: Client, options: WorkOptions = {}): number[] {
   return attempts
 }
 
-test.each(seedsToRun(6))('delays follow real time through outages, seed %i', async seed => {
+test.each(seedsToRun(ifExtended(6, 1)))('delays follow real time through outages, seed %i', async seed => {
   const random = new SeededRandom(seed)
   const scene = await Scene.start({ seed, ...(seed % 3 === 0 && { size: 1, replicas: 1 }) })
   const { cluster, all } = scene
@@ -308,6 +309,23 @@ test('a suspend of the machine counts toward earlier delays only', async () => {
   for (const host of hosts) host.resume()
   await scene.cluster.simulation.settle(adding)
   await scene.checkRuns(15_000)
+  expect(scene.due.size).toBe(2)
+})
+
+test('a clock that is set ahead just before an outage does not end a new delay', async () => {
+  const scene = await Scene.start({ size: 1, replicas: 1, partitions: 1 })
+  // The new delay then starts on a running clock, and writes no TTL.
+  await scene.add('add', 10 * HOUR_MS)
+  const { db, host } = await scene.connect()
+  await scene.cluster.simulation.settle(db.queue('jobs').add(0))
+  await scene.sleep(3000)
+  scene.node(0).setWallClock(HOUR_MS)
+  scene.due.set('{a}later', { earliest: scene.now + 30 * MINUTE_MS, latest: Infinity })
+  await scene.cluster.simulation.settle(db.queue('jobs').add(0, { id: '{a}later', delayMs: 30 * MINUTE_MS }))
+  host.crash()
+  await scene.outage(1000)
+  await scene.work()
+  await scene.checkRuns()
   expect(scene.due.size).toBe(2)
 })
 

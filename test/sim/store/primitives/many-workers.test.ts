@@ -7,6 +7,7 @@ import { NodeStream } from '../../../../store/server/node/watch/stream.ts'
 import { shardOfJob, shardPrefix } from '../../../../store/protocol/queue/queue-records.ts'
 import { SimulatedNetwork } from '../../../../store/testing/world/network.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { extendedTest } from '../../../extended.ts'
 import { addressOf, StoreCluster } from '../harness/cluster.ts'
 
 afterEach(() => void vi.restoreAllMocks())
@@ -104,29 +105,32 @@ interface AddOptions {
   readonly inTransaction?: boolean
 }
 
-test('with 200 workers, a job takes at most 4 commands and twice the messages that it takes with 3', async () => {
-  const kinds: Record<string, AddOptions> = {
-    plain: {},
-    delayed: { delayMs: 1000 },
-    'in a transaction': { inTransaction: true },
-    'delayed, in a transaction': { delayMs: 1000, inTransaction: true }
-  }
-  const fleet = await Fleet.of(3, { size: 5 })
-  const few: Record<string, number> = {}
-  for (const [kind, options] of Object.entries(kinds)) few[kind] = (await fleet.cost(options)).messages
-  await fleet.hire(197)
-  const check = async (kind: string): Promise<void> => {
-    const { messages, commands } = await fleet.cost(kinds[kind])
-    expect(commands, kind).toBeLessThanOrEqual(4)
-    expect(messages, kind).toBeLessThanOrEqual(2 * few[kind]!)
-  }
-  for (const kind of Object.keys(kinds)) await check(kind)
+extendedTest(
+  'with 200 workers, a job takes at most 4 commands and twice the messages that it takes with 3',
+  async () => {
+    const kinds: Record<string, AddOptions> = {
+      plain: {},
+      delayed: { delayMs: 1000 },
+      'in a transaction': { inTransaction: true },
+      'delayed, in a transaction': { delayMs: 1000, inTransaction: true }
+    }
+    const fleet = await Fleet.of(3, { size: 5 })
+    const few: Record<string, number> = {}
+    for (const [kind, options] of Object.entries(kinds)) few[kind] = (await fleet.cost(options)).messages
+    await fleet.hire(197)
+    const check = async (kind: string): Promise<void> => {
+      const { messages, commands } = await fleet.cost(kinds[kind])
+      expect(commands, kind).toBeLessThanOrEqual(4)
+      expect(messages, kind).toBeLessThanOrEqual(2 * few[kind]!)
+    }
+    for (const kind of Object.keys(kinds)) await check(kind)
 
-  // The nodes still take most of these workers for idle.
-  for (const _ of range(180)) void fleet.add({ runMs: 120_000 })
-  await fleet.started(180)
-  await check('plain')
-})
+    // The nodes still take most of these workers for idle.
+    for (const _ of range(180)) void fleet.add({ runMs: 120_000 })
+    await fleet.started(180)
+    await check('plain')
+  }
+)
 
 test('a job that waits for a slot costs no more messages the longer it waits', async () => {
   const fleet = await Fleet.of(20)
