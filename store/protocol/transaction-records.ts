@@ -22,7 +22,7 @@
  */
 import { Packr } from 'msgpackr/pack'
 import type { TransactionStep } from './client-messages.ts'
-import { isInternalKey, isInternalKeyText } from './records/internal-keys.ts'
+import { isInternalKey } from './records/internal-keys.ts'
 
 const RECORD_KEY_PREFIX = 'coterie.transaction/'
 export const SLOT_COUNT_KEY: Uint8Array = Buffer.from(`${RECORD_KEY_PREFIX}slots`)
@@ -30,9 +30,6 @@ const keyOfSlot = (slot: number): Uint8Array => Buffer.from(`${RECORD_KEY_PREFIX
 /** Nearly all transactions use the first few slots. */
 const FIRST_SLOT_KEYS = Array.from({ length: 64 }, (_, slot) => keyOfSlot(slot))
 export const slotKey = (slot: number): Uint8Array => FIRST_SLOT_KEYS[slot] ?? keyOfSlot(slot)
-
-/** Like `isRecordKey`, for the `keyText` of a key. */
-export const isRecordKeyText = (text: string): boolean => text.startsWith(RECORD_KEY_PREFIX) && isInternalKeyText(text)
 
 export const isRecordKey = (key: Uint8Array): boolean =>
   isInternalKey(key) && Buffer.from(key).toString().startsWith(RECORD_KEY_PREFIX)

@@ -102,6 +102,8 @@ function isOrdinarySummary(body: Buffer): boolean {
   return kind === ORDINARY_SUMMARY || kind === SUMMARY_WITH_OUTCOME
 }
 
+const keepsKeys = (count: number, keysBytes: number): boolean => Math.max(count, keysBytes) <= CHANGED_KEYS_BYTES_MAX
+
 /** Builds a block of summaries. */
 export class SummaryWriter {
   readonly #out = new ByteWriter(512)
@@ -125,31 +127,34 @@ export class SummaryWriter {
 
   /** Adds the summary of the encoded ordinary write `write[start..end)`, which is stored at `offset`. */
   addOrdinary(ballot: Ballot, offset: number, write: Buffer, start: number, end: number): void {
-    let [count, keysBytes, payloadBytes] = [0, 0, 0]
-    forEachChange(write, start, (keyStart, keyEnd, valueStart, valueEnd) => {
-      count++
-      keysBytes += keyEnd - keyStart
-      payloadBytes += keyEnd - keyStart + valueEnd - valueStart
-    })
-    const hasKeys = keysBytes <= CHANGED_KEYS_BYTES_MAX && count <= CHANGED_KEYS_BYTES_MAX
+    const out = this.#out
     const timed = write[start]! & TIMED
     const head = idEnd(write, start) + timed
     const outcome = outcomeStart(write, start)
     const hasOutcome = outcome !== undefined && end - outcome <= OUTCOME_KEPT_BYTES_MAX
-    const length = head - start + 8 + (hasKeys ? 2 * count + keysBytes : 0) + (hasOutcome ? 2 + end - outcome : 0)
-    let at = this.#begin(ballot, outcome !== undefined && !hasOutcome, offset, end - start, length)
-    const { bytes } = this.#out
-    bytes[at] = (hasOutcome ? SUMMARY_WITH_OUTCOME : ORDINARY_SUMMARY) | timed
-    at = write32(
-      bytes,
-      write32(bytes, copyBytes(bytes, at + 1, write, start + 1, head), payloadBytes),
-      hasKeys ? count : 0
-    )
-    if (hasKeys)
-      forEachChange(write, start, (keyStart, keyEnd) => {
-        at = copyBytes(bytes, write16(bytes, at, keyEnd - keyStart), write, keyStart, keyEnd)
-      })
-    if (hasOutcome) copyBytes(bytes, write16(bytes, at, end - outcome), write, outcome, end)
+    const bodyStart = this.#begin(ballot, outcome !== undefined && !hasOutcome, offset, end - start, head - start + 8)
+    const totalsAt = copyBytes(out.bytes, bodyStart, write, start, head)
+    out.bytes[bodyStart] = (hasOutcome ? SUMMARY_WITH_OUTCOME : ORDINARY_SUMMARY) | timed
+    let count = 0
+    let keysBytes = 0
+    let valuesBytes = 0
+    forEachChange(write, start, (keyStart, keyEnd, valueStart, valueEnd) => {
+      keysBytes += keyEnd - keyStart
+      valuesBytes += valueEnd - valueStart
+      if (keepsKeys(++count, keysBytes)) this.#addField(write, keyStart, keyEnd)
+    })
+    const hasKeys = keepsKeys(count, keysBytes)
+    const keysStart = write32(out.bytes, write32(out.bytes, totalsAt, keysBytes + valuesBytes), hasKeys ? count : 0)
+    if (!hasKeys) out.length = keysStart
+    if (hasOutcome) this.#addField(write, outcome, end)
+    // The header ends with the body's length, which is known only now.
+    write32(out.bytes, bodyStart - 4, out.length - bodyStart)
+  }
+
+  /** Appends `source[start..end)` after its length. */
+  #addField(source: Uint8Array, start: number, end: number): void {
+    const at = this.#out.reserve(2 + end - start)
+    copyBytes(this.#out.bytes, write16(this.#out.bytes, at, end - start), source, start, end)
   }
 
   /** Writes a summary's header, and returns the offset for its body. */

@@ -128,6 +128,7 @@ export class Collector {
     await index.update(() => {
       index.segments.remove(segment)
     })
+    if (isDamaged) index.forgetItems()
     if (!this.#condemned.delete(segment) && isDamaged)
       salvaged(`${segmentName(segment)} had an invalid frame, or values whose records were lost`)
     await remove(segment)

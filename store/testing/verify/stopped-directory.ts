@@ -6,6 +6,7 @@
  */
 import {
   createSystemClock,
+  createSystemRandom,
   type Database,
   readRecord,
   silentLog,
@@ -76,7 +77,13 @@ export class StoppedDirectory {
       const identity = decodeIdentity(record)
       checkLevel(directory, identity)
       const segmentFiles = { open: (path: string) => new SegmentFiles(path), isPreferred: storage === levelStorage }
-      const components = { database, clock: createSystemClock(), log: silentLog, segmentFiles }
+      const components = {
+        database,
+        clock: createSystemClock(),
+        random: createSystemRandom(),
+        log: silentLog,
+        segmentFiles
+      }
       ;({ engine } = await openEngine(
         components,
         { directory, logDiskBytes: REPLICATION_DEFAULTS.logDiskBytes },

@@ -333,11 +333,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
-    name: 'storage: a value that was read before its checkpoint gets no expiry record',
+    name: 'storage: a value gets no expiry record',
     rule: 'S6',
     file: 'store/server/storage/database/update-builder.ts',
-    find: 'if (record !== null) this.#indexExpiry(replica, name, record, 0)',
-    replace: '',
+    find: 'if (!isExpiring(expiresIn(source, keyEnd))) return',
+    replace: 'if (end > 0) return',
     test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
@@ -464,17 +464,41 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     name: 'storage: the highest key of a replica is overwritten without a read',
     rule: 'S8',
     file: 'store/server/storage/database/stored-replicas.ts',
-    find: 'name <= keys.highest',
-    replace: 'name < keys.highest',
+    find: 'highest.length) <= 0',
+    replace: 'highest.length) < 0',
     test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
-    name: 'storage: a slot still counts as empty after a record is stored in it',
+    name: 'storage: the cache still calls a key absent after a checkpoint has stored it',
     rule: 'S8',
-    file: 'store/server/storage/database/stored-replicas.ts',
-    find: 'return emptySlots.delete(name)',
-    replace: 'return emptySlots.has(name)',
-    test: 'test/unit/store/server/storage/database/stored-replicas.test.ts'
+    file: 'store/server/storage/database/update-builder.ts',
+    find: '!isNew || cached !== undefined',
+    replace: '!isNew',
+    test: 'test/unit/store/server/storage/database/record-cache.test.ts'
+  },
+  {
+    name: 'storage: the cache survives an update of its records',
+    rule: 'S8',
+    file: 'store/server/storage/database/store-index.ts',
+    find: 'if (outdatesCache) this.#cache.clear()',
+    replace: '',
+    test: 'test/unit/store/server/storage/database/record-cache.test.ts'
+  },
+  {
+    name: 'storage: the cache takes a record that was read before the last checkpoint',
+    rule: 'S8',
+    file: 'store/server/storage/database/store-index.ts',
+    find: 'version === this.#version && ',
+    replace: '',
+    test: 'test/unit/store/server/storage/database/record-cache.test.ts'
+  },
+  {
+    name: 'storage: the cache takes a record that a checkpoint is replacing',
+    rule: 'S8',
+    file: 'store/server/storage/database/store-index.ts',
+    find: ' && this.#buffered(key) === undefined',
+    replace: '',
+    test: 'test/unit/store/server/storage/database/record-cache.test.ts'
   },
   {
     name: 'storage: the key index forgets the other replica of a partition',
@@ -488,8 +512,8 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     name: 'storage: a restart takes the stored replicas for empty',
     rule: 'S8',
     file: 'store/server/storage/database/stored-replicas.ts',
-    find: 'highest: UNKNOWN',
-    replace: 'highest: UNKNOWN.slice(1)',
+    find: '[[dataId, undefined]]',
+    replace: '[[dataId, new ByteWriter(0)]]',
     test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   }
 ]

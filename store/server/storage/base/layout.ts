@@ -214,18 +214,10 @@ export function dataKey(
   return full
 }
 
-/** Writes a `dataKey`, from a `replicaKey` and a user's key as a string with one character per byte. */
-export function writeDataKey(bytes: Uint8Array, start: number, replica: number, text: string): void {
+/** Writes the part of a `dataKey` before the user's key, and returns the offset after it. */
+export function writeDataPrefix(bytes: Uint8Array, start: number, partition: number, dataId: number): number {
   bytes[start] = TAG.data
-  const at = write32(bytes, write16(bytes, start + 1, replica % 0x1_0000), Math.floor(replica / 0x1_0000))
-  for (let index = 0; index < text.length; index++) bytes[at + index] = text.charCodeAt(index)
-}
-
-/** Like `writeDataKey`, into a buffer of its own. */
-export function dataKeyOfText(replica: number, text: string): Uint8Array {
-  const full = Buffer.allocUnsafe(USER_KEY_START + text.length)
-  writeDataKey(full, 0, replica, text)
-  return full
+  return write32(bytes, write16(bytes, start + 1, partition), dataId)
 }
 
 /** The database key of a user's key in the key index. */
@@ -323,37 +315,35 @@ export const isPointer = (value: Uint8Array | Pointer): value is Pointer => !(va
 
 const SEQ_BYTES = 6
 const EXPIRES_BYTES = 6
-const POINTER_BYTES = 16
+export const POINTER_BYTES = 16
 /** Flags in the first byte of `seq`. Layout 2 never set `POINTER_BIT`, so its data records need no migration. */
 const EXPIRES_BIT = 0x80
 const POINTER_BIT = 0x40
 
-/** The size of a data record without its checksum. */
-export const valueBytes = (value: Uint8Array | Pointer, expires?: number): number =>
-  SEQ_BYTES + (expires === undefined ? 0 : EXPIRES_BYTES) + (isPointer(value) ? POINTER_BYTES : value.length)
+/** The size of a data record, whose value or pointer has this length. */
+export const recordBytes = (valueLength: number, expires: number | undefined): number =>
+  SEQ_BYTES + (expires === undefined ? 0 : EXPIRES_BYTES) + valueLength + CHECKSUM_BYTES
 
-/** Writes a data record without its checksum. */
-export function writeValue(
-  bytes: Uint8Array,
-  start: number,
-  seq: number,
-  value: Uint8Array | Pointer,
-  expires?: number
-): void {
-  let at = write48(bytes, start, seq)
-  if (expires !== undefined) {
-    bytes[start]! |= EXPIRES_BIT
-    at = write48(bytes, at, expires)
-  }
-  if (!isPointer(value)) return bytes.set(value, at)
+/** Writes the part of a data record before its value, and returns the offset after it. */
+export function writeVersion(bytes: Uint8Array, start: number, seq: number, expires: number | undefined): number {
+  const at = write48(bytes, start, seq)
+  if (expires === undefined) return at
+  bytes[start]! |= EXPIRES_BIT
+  return write48(bytes, at, expires)
+}
+
+/** Writes a pointer into the data record that `writeVersion` has begun at `start`. */
+export function writePointer(bytes: Uint8Array, start: number, { segment, offset, length, checksum }: Pointer): void {
   bytes[start]! |= POINTER_BIT
-  at = write32(bytes, write32(bytes, at, value.segment), value.offset)
-  write32(bytes, write32(bytes, at, value.length), value.checksum)
+  const at = write32(bytes, write32(bytes, valueStartIn(bytes, start), segment), offset)
+  write32(bytes, write32(bytes, at, length), checksum)
 }
 
 export function encodeValue(key: Uint8Array, seq: number, value: Uint8Array | Pointer, expires?: number): Uint8Array {
-  const record = Buffer.allocUnsafe(valueBytes(value, expires) + CHECKSUM_BYTES)
-  writeValue(record, 0, seq, value, expires)
+  const record = Buffer.allocUnsafe(recordBytes(isPointer(value) ? POINTER_BYTES : value.length, expires))
+  const at = writeVersion(record, 0, seq, expires)
+  if (isPointer(value)) writePointer(record, 0, value)
+  else record.set(value, at)
   return writeChecksum(key, record)
 }
 
@@ -385,9 +375,9 @@ export const valueChecksumIn = (record: Uint8Array): number =>
 export const expiresIn = (bytes: Uint8Array, start = 0): number | undefined =>
   (bytes[start]! & EXPIRES_BIT) === 0 ? undefined : read48(bytes, start + SEQ_BYTES)
 
-export function pointerIn(record: Uint8Array): Pointer | undefined {
-  if (!hasPointer(record)) return undefined
-  const from = valueStartIn(record)
+export function pointerIn(record: Uint8Array, start = 0): Pointer | undefined {
+  if (!hasPointer(record, start)) return undefined
+  const from = valueStartIn(record, start)
   return {
     segment: read32(record, from),
     offset: read32(record, from + 4),
@@ -407,9 +397,25 @@ export function damageOfValue(key: Uint8Array, record: Uint8Array): StoreError |
 export function decodeValue(key: Uint8Array, record: Uint8Array): DataRecord {
   const damage = damageOfValue(key, record)
   if (damage !== undefined) throw damage
-  const value = pointerIn(record) ?? record.subarray(valueStartIn(record), record.length - CHECKSUM_BYTES)
-  const seq = seqIn(record)
-  const expires = expiresIn(record)
+  return withValue(
+    record,
+    0,
+    pointerIn(record) ?? record.subarray(valueStartIn(record), record.length - CHECKSUM_BYTES)
+  )
+}
+
+/** Returns the pointer, or a copy of the value, of the valid data record `bytes[start..end)`. */
+export function copyOfValue(bytes: Uint8Array, start: number, end: number): Uint8Array | Pointer {
+  if (hasPointer(bytes, start)) return pointerIn(bytes, start)!
+  const value = Buffer.allocUnsafe(valueLengthIn(bytes, start, end))
+  copyBytes(value, 0, bytes, valueStartIn(bytes, start), end - CHECKSUM_BYTES)
+  return value
+}
+
+/** Returns `value` with the version and the expiry time of the valid data record at `start`. */
+export function withValue(bytes: Uint8Array, start: number, value: Uint8Array | Pointer): DataRecord {
+  const seq = seqIn(bytes, start)
+  const expires = expiresIn(bytes, start)
   return expires === undefined ? { value, seq } : { value, seq, expires }
 }
 
@@ -438,20 +444,22 @@ export function encodeExpiring(key: Uint8Array, seq: number): Uint8Array {
 /** How much longer a key of the expiry index is than its data key, and the length of its record. */
 export const EXPIRING_BYTES = Object.freeze({ extraKey: 6, record: SEQ_BYTES + CHECKSUM_BYTES })
 
-/** Writes what `expiryKey` and `encodeExpiring` return, one after the other. `name` is as in `writeDataKey`. */
+/**
+ * Writes what `expiryKey` and `encodeExpiring` return, one after the other.
+ * @param item holds a data key between `keyStart` and `keyEnd`, and then its record, which has an expiry time
+ */
 export function writeExpiring(
   bytes: Uint8Array,
   start: number,
-  replica: number,
-  name: string,
-  expires: number,
-  seq: number
+  item: Uint8Array,
+  keyStart: number,
+  keyEnd: number
 ): void {
-  writeDataKey(bytes, start, replica, '')
+  const userKeyStart = keyStart + USER_KEY_START
   bytes[start] = TAG.expiry
-  let at = write48(bytes, start + USER_KEY_START, expires)
-  for (let index = 0; index < name.length; index++) bytes[at++] = name.charCodeAt(index)
-  writeChecksumAt(bytes, start, at, write48(bytes, at, seq) + CHECKSUM_BYTES)
+  const timeAt = copyBytes(bytes, start + 1, item, keyStart + 1, userKeyStart)
+  const at = copyBytes(bytes, write48(bytes, timeAt, expiresIn(item, keyEnd)!), item, userKeyStart, keyEnd)
+  writeChecksumAt(bytes, start, at, write48(bytes, at, seqIn(item, keyEnd)) + CHECKSUM_BYTES)
 }
 
 /** @throws {StoreError} STORE_DIRECTORY_DAMAGED */

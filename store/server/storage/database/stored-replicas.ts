@@ -3,8 +3,6 @@
  *
  * - A key above all keys that a replica has ever stored has no record. The chunks of a full transfer arrive in key
  *   order.
- * - The slot of a transaction's record is empty if its last change in the database was a deletion. Most records are
- *   erased before the next checkpoint, which therefore deletes the same few slots each time.
  * - An indexed key belongs to one partition: nodes refuse it in any other, and the partition count never changes. If
  *   the database has only one replica of that partition, the key index lists no other. The records of transactions have
  *   the same keys in all partitions, but are not indexed.
@@ -13,28 +11,23 @@
  *
  * Pure.
  */
-import { isRecordKeyText } from '../../../protocol/transaction-records.ts'
+import { read16, read32 } from '../../log/big-endian.ts'
+import { ByteWriter, copyBytes } from '../../log/byte-writer.ts'
+import type { HashedKey } from './key-hasher.ts'
+import { compareAt } from './record-table.ts'
 
-/** Sorts after every key name, whose characters are bytes. */
-const UNKNOWN = '\u0100'
-
-interface StoredKeys {
-  /** An upper bound for the names of the replica's keys. */
-  highest: string
-  /** The names of slots that have no record. */
-  emptySlots: Set<string> | undefined
-}
+/** The highest data key that a replica has ever stored, which is empty at first. Undefined if it is unknown. */
+type HighestKey = ByteWriter | undefined
 
 export class StoredReplicas {
   /** By partition and data ID. */
-  readonly #replicas = new Map<number, Map<number, StoredKeys>>()
+  readonly #replicas = new Map<number, Map<number, HighestKey>>()
   #isRestored = false
 
   /** @param states name every replica that has data records */
   restore(states: ReadonlyMap<number, { readonly dataId: number | undefined }>): void {
     for (const [partition, { dataId }] of states)
-      if (dataId !== undefined)
-        this.#replicas.set(partition, new Map([[dataId, { highest: UNKNOWN, emptySlots: undefined }]]))
+      if (dataId !== undefined) this.#replicas.set(partition, new Map([[dataId, undefined]]))
     this.#isRestored = true
   }
 
@@ -42,20 +35,17 @@ export class StoredReplicas {
   register(partition: number, dataId: number): void {
     if (!this.#isRestored) return
     let replicas = this.#replicas.get(partition)
-    if (replicas === undefined) this.#replicas.set(partition, (replicas = new Map<number, StoredKeys>()))
-    if (!replicas.has(dataId)) replicas.set(dataId, { highest: '', emptySlots: undefined })
+    if (replicas === undefined) this.#replicas.set(partition, (replicas = new Map<number, HighestKey>()))
+    if (!replicas.has(dataId)) replicas.set(dataId, new ByteWriter(0))
   }
 
-  /**
-   * Notes that a key of a registered replica is about to be written. Returns true if it certainly has no record yet.
-   * @param name the user's key, with one character per byte
-   */
-  add(partition: number, dataId: number, name: string, isDeletion: boolean): boolean {
-    const keys = this.#replicas.get(partition)?.get(dataId)
-    if (keys === undefined) return false
-    const wasEmpty = isRecordKeyText(name) && changeSlot((keys.emptySlots ??= new Set()), name, isDeletion)
-    if (name <= keys.highest) return wasEmpty
-    keys.highest = name
+  /** Notes that a data record of a registered replica is about to be written. Returns true if it is certainly new. */
+  add({ bytes, keyStart, keyEnd }: HashedKey): boolean {
+    const highest = this.#replicas.get(read16(bytes, keyStart + 1))?.get(read32(bytes, keyStart + 3))
+    if (highest === undefined || compareAt(bytes, keyStart, keyEnd, highest.bytes, 0, highest.length) <= 0) return false
+    highest.length = 0
+    highest.reserve(keyEnd - keyStart)
+    copyBytes(highest.bytes, 0, bytes, keyStart, keyEnd)
     return true
   }
 
@@ -72,12 +62,4 @@ export class StoredReplicas {
   hasOneReplica(partition: number): boolean {
     return this.#replicas.get(partition)?.size === 1
   }
-}
-
-/** Returns true if the slot was known to be empty before the change. */
-function changeSlot(emptySlots: Set<string>, name: string, isDeletion: boolean): boolean {
-  if (!isDeletion) return emptySlots.delete(name)
-  if (emptySlots.has(name)) return true
-  emptySlots.add(name)
-  return false
 }

@@ -3,22 +3,21 @@
  * That is the key index (key-index.ts), the totals, the live bytes of the segments, and the compactor's counts. A
  * memtable's items also get their records in the expiry index, in place of those of the items that they replace.
  *
- * These depend on the record that a change replaces. The builder lists the keys whose records it does not know, and its
- * caller reads them. Items go from the memtable's buffer into the batch's without becoming objects.
+ * These depend on the record that a change replaces. The builder looks for it in the cache, which it keeps up to date
+ * with a memtable's items. It lists the keys whose records it does not know, and its caller reads them.
  */
 import { read16, read32 } from '../../log/big-endian.ts'
 import { copyBytes } from '../../log/byte-writer.ts'
 import { EXACT_EXPIRY_LEVEL } from '../../../protocol/cluster/levels.ts'
 import { isExpiring } from '../../../protocol/records/ephemeral-records.ts'
 import { isInternalKeyAt } from '../../../protocol/records/internal-keys.ts'
-import { CHECKSUM_BYTES, writeChecksumAt } from '../base/checksum.ts'
+import { writeChecksumAt } from '../base/checksum.ts'
 import { type SegmentTable, weightOf } from '../segments/segment-table.ts'
 import type { DatabaseChange, DatabaseRecord } from '../base/batches.ts'
 import type { Compactor } from './compactor.ts'
-import { addSoleEntry, type IndexEdit, sizeClassOf, sizeClassOfLength } from './key-index.ts'
+import { addSoleEntry, type IndexEdit, sizeClassOfLength } from './key-index.ts'
 import {
   damageOfValue,
-  dataKeyOfText,
   expiresIn,
   EXPIRING_BYTES,
   expiryKey,
@@ -26,15 +25,15 @@ import {
   isDataKey,
   replicaOf,
   segmentIn,
-  seqIn,
   USER_KEY_START,
   userKeyOf,
   valueLengthIn,
-  writeDataKey,
   writeExpiring
 } from '../base/layout.ts'
 import type { ChangeVisitor } from './memtable.ts'
 import { DELETION, PackedBatch } from '../base/packed-batch.ts'
+import type { RecordCache } from './record-cache.ts'
+import type { PackedRecord } from './record-table.ts'
 import type { StoredReplicas } from './stored-replicas.ts'
 
 /** See `Checkpoint` in store-index.ts. */
@@ -45,6 +44,7 @@ export interface DataTotals {
 
 export interface UpdateBuilderComponents {
   readonly stored: StoredReplicas
+  readonly cache: RecordCache
   readonly segments: SegmentTable
   readonly compactor: Compactor
   /** Updated with each change. */
@@ -54,8 +54,8 @@ export interface UpdateBuilderComponents {
   readonly level: number
 }
 
-/** A change from a memtable that awaits the record which it replaces. */
-interface UnreadChange {
+/** An item from a memtable, as far as it matters to the record which it replaces. */
+interface ItemChange {
   readonly key: Uint8Array
   /** The length of the new record, or `DELETION`. */
   readonly length: number
@@ -66,12 +66,17 @@ interface UnreadChange {
 const haveSamePrefix = (a: Uint8Array, b: Uint8Array): boolean =>
   read32(a, 0) === read32(b, 0) && read32(a, USER_KEY_START - 4) === read32(b, USER_KEY_START - 4)
 
+const sizeClassAfter = (length: number): number | undefined =>
+  length === DELETION ? undefined : sizeClassOfLength(length)
+
 export class UpdateBuilder implements ChangeVisitor {
   readonly batch: PackedBatch
   /** The changes to the key index that need its current records. */
   readonly indexEdits: IndexEdit[] = []
   readonly #components: UpdateBuilderComponents
-  #unread: UnreadChange[] = []
+  /** True if a data record changes in another way than through `item`, so that its copy in the cache is outdated. */
+  outdatesCache = false
+  #unread: ItemChange[] = []
 
   constructor(components: UpdateBuilderComponents, capacityBytes?: number) {
     this.#components = components
@@ -80,8 +85,16 @@ export class UpdateBuilder implements ChangeVisitor {
 
   /** See `DatabaseUpdate.replace`. */
   replace(key: Uint8Array, before: Uint8Array | undefined, after: Uint8Array | null): void {
+    this.outdatesCache ||= isDataKey(key)
     if (after !== null) this.#put(key, after)
-    this.#supersede(key, before, after?.length ?? DELETION)
+    this.#supersede(key, before?.length ?? DELETION, after?.length ?? DELETION)
+    this.#uncount(key, before)
+  }
+
+  /** See `DatabaseUpdate.rewrite`. */
+  rewrite(key: Uint8Array, record: Uint8Array | null): void {
+    this.outdatesCache ||= isDataKey(key)
+    this.batch.add(key, record)
   }
 
   /** See `DatabaseUpdate.remove`. */
@@ -92,7 +105,9 @@ export class UpdateBuilder implements ChangeVisitor {
       const key = records[index]![0]
       const record = records[index]![1]
       this.batch.add(key, null)
-      if (isDataKey(key)) this.#supersedeItem(key, record, DELETION)
+      this.outdatesCache ||= isDataKey(key)
+      if (isDataKey(key)) this.#resize(key, record.length, DELETION)
+      this.#uncount(key, record)
       bytes += key.length + record.length
       if (index + 1 < records.length && haveSamePrefix(key, records[index + 1]![0])) continue
       compactor.deleted(now, records[first]![0], key, index + 1 - first, bytes)
@@ -101,35 +116,41 @@ export class UpdateBuilder implements ChangeVisitor {
     }
   }
 
-  item(replica: number, name: string, source: Uint8Array, start: number, end: number): void {
-    const isNew = this.#isNew(replica, name, start === end)
-    if (start === end) {
-      if (!isNew) this.#unread.push({ key: dataKeyOfText(replica, name), length: DELETION, expires: undefined })
-      return
+  item(item: PackedRecord): void {
+    const { stored, cache } = this.#components
+    const { bytes, keyStart, keyEnd, end } = item
+    const isNew = stored.add(item)
+    const cached = cache.find(item)
+    const length = end === keyEnd ? DELETION : end - keyEnd
+    if (length !== DELETION) this.#putItem(item)
+    if (isNew || (cached !== undefined && cached.end === cached.keyEnd)) {
+      if (length !== DELETION) this.#editIndex(bytes, keyStart, keyEnd, sizeClassOfLength(length))
+    } else {
+      const expires = length === DELETION ? undefined : expiresIn(bytes, keyEnd)
+      const change: ItemChange = { key: bytes.subarray(keyStart, keyEnd), length, expires }
+      if (cached === undefined) this.#unread.push(change)
+      else this.#replaceCached(change, cached)
     }
-    const keyLength = USER_KEY_START + name.length
-    const length = end - start + CHECKSUM_BYTES
-    const at = this.batch.reserve(keyLength, length)
-    const { bytes } = this.batch
-    const recordStart = at + keyLength
-    writeDataKey(bytes, at, replica, name)
-    copyBytes(bytes, recordStart, source, start, end)
-    writeChecksumAt(bytes, at, recordStart, recordStart + length)
-    this.#count(keyLength, bytes, recordStart, recordStart + length, 1)
-    if (isNew) this.#editIndex(bytes, at, recordStart, sizeClassOfLength(length))
-    else this.#unread.push({ key: bytes.subarray(at, recordStart), length, expires: expiresIn(source, start) })
-    this.#indexExpiry(replica, name, source, start)
+    // New keys in ascending order come from a transfer or a load, and would only displace the keys that are in use.
+    if (!isNew || cached !== undefined) cache.set(item, bytes, keyEnd, end)
   }
 
-  dataRecord(replica: number, name: string, [key, record]: DatabaseChange): void {
-    if (record !== null) this.#indexExpiry(replica, name, record, 0)
-    if (this.#isNew(replica, name, record === null)) return this.replace(key, undefined, record)
-    if (record !== null) this.#put(key, record)
-    this.#unread.push({
-      key,
-      length: record?.length ?? DELETION,
-      expires: record === null ? undefined : expiresIn(record)
-    })
+  /** Adds a data record, and its record in the expiry index if it has a TTL. */
+  #putItem({ bytes: source, keyStart, keyEnd, end }: PackedRecord): void {
+    const { batch } = this
+    const keyLength = keyEnd - keyStart
+    const at = batch.reserve(keyLength, end - keyEnd)
+    writeChecksumAt(batch.bytes, at, at + keyLength, copyBytes(batch.bytes, at, source, keyStart, end))
+    this.#count(keyLength, source, keyEnd, end, 1)
+    if (!isExpiring(expiresIn(source, keyEnd))) return
+    const expiringAt = batch.reserve(keyLength + EXPIRING_BYTES.extraKey, EXPIRING_BYTES.record)
+    writeExpiring(batch.bytes, expiringAt, source, keyStart, keyEnd)
+  }
+
+  #replaceCached(change: ItemChange, { bytes, keyEnd, end }: PackedRecord): void {
+    this.#supersede(change.key, end - keyEnd, change.length)
+    this.#count(change.key.length, bytes, keyEnd, end, -1)
+    this.#unindexExpiry(change, expiresIn(bytes, keyEnd))
   }
 
   otherRecord([key, record]: DatabaseChange): void {
@@ -147,24 +168,17 @@ export class UpdateBuilder implements ChangeVisitor {
     for (let index = 0; index < changes.length; index++) {
       const change = changes[index]!
       const before = records[index]
-      this.#supersede(change.key, before, change.length)
+      this.#supersede(change.key, before?.length ?? DELETION, change.length)
+      this.#uncount(change.key, before)
       if (before !== undefined) this.#unindexExpiry(change, expiresIn(before))
     }
-  }
-
-  /** Adds a record to the expiry index if the data record that starts at `source[start]` has a TTL. */
-  #indexExpiry(replica: number, name: string, source: Uint8Array, start: number): void {
-    const expires = expiresIn(source, start)
-    if (expires === undefined || !isExpiring(expires)) return
-    const at = this.batch.reserve(USER_KEY_START + EXPIRING_BYTES.extraKey + name.length, EXPIRING_BYTES.record)
-    writeExpiring(this.batch.bytes, at, replica, name, expires, seqIn(source, start))
   }
 
   /**
    * Deletes the record that a replaced item has in the expiry index (rule S41). Below that rule's level, the record must
    * stay: a leader that finds none logs no sweep, and the indexes of older nodes would never be trimmed.
    */
-  #unindexExpiry({ key, length, expires }: UnreadChange, before: number | undefined): void {
+  #unindexExpiry({ key, length, expires }: ItemChange, before: number | undefined): void {
     const { level, compactor, now } = this.#components
     if (!isExpiring(before) || before === expires || level < EXACT_EXPIRY_LEVEL) return
     const { partition, dataId } = replicaOf(key)
@@ -174,34 +188,36 @@ export class UpdateBuilder implements ChangeVisitor {
     if (length === DELETION) compactor.deleted(now, indexed)
   }
 
-  #isNew(replica: number, name: string, isDeletion: boolean): boolean {
-    return this.#components.stored.add(replica % 0x1_0000, Math.floor(replica / 0x1_0000), name, isDeletion)
-  }
-
   #put(key: Uint8Array, record: Uint8Array): void {
     this.batch.add(key, record)
     if (isDataKey(key)) this.#count(key.length, record, 0, record.length, 1)
   }
 
   /**
-   * Accounts for the record that a change replaces. A new record is already in the batch, but a deletion is added only
+   * Accounts for the record that a change replaces, except in the totals. A new record is already in the batch, but a deletion is added only
    * if there is something to delete.
-   * @param length the length of the new record, or `DELETION`
+   * @param lengthBefore the length of the replaced record, or `DELETION` if there is none
+   * @param length the same for the new record
    */
-  #supersede(key: Uint8Array, before: Uint8Array | undefined, length: number): void {
-    if (length === DELETION && before === undefined) return
+  #supersede(key: Uint8Array, lengthBefore: number, length: number): void {
+    if (length === DELETION && lengthBefore === DELETION) return
     if (length === DELETION) this.batch.add(key, null)
-    if (isDataKey(key)) this.#supersedeItem(key, before, length)
+    if (isDataKey(key)) this.#resize(key, lengthBefore, length)
     // A record that shrinks a lot counts as a deletion, since its small successors would not trigger a compaction.
-    if (before !== undefined && before.length > 4 * length)
-      this.#components.compactor.deleted(this.#components.now, key, key, 1, key.length + before.length)
+    if (lengthBefore > 4 * length)
+      this.#components.compactor.deleted(this.#components.now, key, key, 1, key.length + lengthBefore)
   }
 
-  #supersedeItem(key: Uint8Array, before: Uint8Array | undefined, length: number): void {
-    const sizeClass = length === DELETION ? undefined : sizeClassOfLength(length)
-    if (sizeClass !== sizeClassOf(before)) this.#editIndex(key, 0, key.length, sizeClass)
+  /** Updates the key index if a data record appears, disappears or changes its size class. */
+  #resize(key: Uint8Array, lengthBefore: number, length: number): void {
+    const sizeClass = sizeClassAfter(length)
+    if (sizeClass !== sizeClassAfter(lengthBefore)) this.#editIndex(key, 0, key.length, sizeClass)
+  }
+
+  /** Subtracts a replaced record that was read from the database from the totals. */
+  #uncount(key: Uint8Array, before: Uint8Array | undefined): void {
     // A damaged record must stay deletable, or its replica could not be rebuilt. Its bytes then remain counted as live.
-    if (before !== undefined && damageOfValue(key, before) === undefined)
+    if (before !== undefined && isDataKey(key) && damageOfValue(key, before) === undefined)
       this.#count(key.length, before, 0, before.length, -1)
   }
 

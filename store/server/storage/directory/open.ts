@@ -126,11 +126,11 @@ export async function openStore(components: OpenComponents, options: OpenOptions
  * @returns the engine and the updated identity
  */
 export async function openEngine(
-  components: Omit<OpenComponents, 'random'>,
+  components: OpenComponents,
   options: EngineOptions & { readonly directory: string },
   before: Identity
 ): Promise<{ identity: Identity; engine: StorageEngine }> {
-  const { database, clock, log, segmentFiles, progressed, upgradeCheck } = components
+  const { database, clock, random, log, segmentFiles, progressed, upgradeCheck } = components
   const { directory } = options
   const place = before.segments ?? (segmentFiles?.isPreferred === true ? 'files' : 'database')
   const segments =
@@ -144,7 +144,8 @@ export async function openEngine(
     )
   }
   const batches = new BatchChain(await checkBatches(database, directory))
-  const engineComponents = { database, segments, clock, log, directory, storeId: before.storeId, batches, progressed }
+  const { storeId } = before
+  const engineComponents = { database, segments, clock, random, log, directory, storeId, batches, progressed }
   const identity: Identity = { ...before, version: LAYOUT_VERSION, segments: place }
   const hasLog = before.segments !== undefined
   const isOld = before.version < LAYOUT_VERSION

@@ -8,7 +8,7 @@
 import { Semaphore } from '../../../../membership/base/index.ts'
 import type { Database } from '../../../../membership/environment/index.ts'
 import type { StoredValues } from '../../log/item-block.ts'
-import { BINARY, dataKey, decodeValue, isPointer, type DataRecord } from '../base/layout.ts'
+import { BINARY, copyOfValue, dataKey, type DataRecord, decodeValue, isPointer, withValue } from '../base/layout.ts'
 import type { SegmentReader } from './segment-reader.ts'
 import type { StoreIndex } from '../database/store-index.ts'
 
@@ -51,15 +51,26 @@ export function requestsOf<List extends KeyReadRequest>(lists: readonly List[]):
   return requests
 }
 
+/** A key to look up in the database. */
+interface Lookup {
+  readonly list: KeyReadRequest
+  readonly key: Uint8Array
+  readonly dataKey: Uint8Array
+  /** The version of the database when the lookup began. */
+  readonly version: number
+}
+
+type ItemsInMemory = Pick<StoreIndex, 'findItem' | 'keepItem' | 'version'>
+
 export class KeyReader {
   readonly #database: Database
-  readonly #index: Pick<StoreIndex, 'buffered'>
+  readonly #index: ItemsInMemory
   readonly #segments: SegmentReader
   readonly #requests = new Semaphore(REQUESTS_AT_ONCE_MAX)
   /** The short requests that have left the queue, oldest first. */
   readonly #running = new Set<object>()
 
-  constructor(database: Database, index: Pick<StoreIndex, 'buffered'>, segments: SegmentReader) {
+  constructor(database: Database, index: ItemsInMemory, segments: SegmentReader) {
     this.#database = database
     this.#index = index
     this.#segments = segments
@@ -76,16 +87,18 @@ export class KeyReader {
   }
 
   /** Reads the values of a list synchronously, until they reach `bytesMax`. Requires `readsSynchronously`. */
-  readSync({ partition, dataId, keys, bytesMax = Infinity, skipsValues }: KeyReadRequest): StoredValues {
+  readSync(list: KeyReadRequest): StoredValues {
+    const { keys, bytesMax = Infinity } = list
     const values = new Array<StoredValues[number]>(keys.length)
     let count = 0
     let bytes = 0
     for (const key of keys) {
-      const wanted = dataKey(partition, dataId, key)
-      const buffered = this.#index.buffered(wanted)
-      const record =
-        buffered === undefined ? this.#database.getSync<Uint8Array, Uint8Array>(wanted, BINARY) : buffered[1]
-      const item = record == null ? null : this.#segments.loadSync(recordOf(wanted, record, skipsValues))
+      let record = this.#fromMemory(list, key)
+      if (record === undefined) {
+        const lookup = this.#lookupOf(list, key)
+        record = this.#fromDatabase(lookup, this.#database.getSync<Uint8Array, Uint8Array>(lookup.dataKey, BINARY))
+      }
+      const item = record === null ? null : this.#segments.loadSync(record)
       values[count++] = item
       bytes += item?.value.length ?? 0
       if (bytes >= bytesMax) return values.slice(0, count)
@@ -112,22 +125,43 @@ export class KeyReader {
 
   async #read(given: readonly KeyReadRequest[]): Promise<StoredValues[]> {
     const lists = given.map(list => (list.isCancelled?.() === true ? { ...list, keys: [] } : list))
-    const wanted = lists.flatMap(({ partition, dataId, keys }) => keys.map(key => dataKey(partition, dataId, key)))
-    if (wanted.length === 0) return lists.map(() => [])
-    const buffered = wanted.map(key => this.#index.buffered(key))
-    const missing = wanted.filter((_, index) => buffered[index] === undefined)
+    if (lists.every(({ keys }) => keys.length === 0)) return lists.map(() => [])
+    const known: (DataRecord | null | undefined)[] = []
+    const lookups: Lookup[] = []
+    for (const list of lists)
+      for (const key of list.keys) {
+        known.push(this.#fromMemory(list, key))
+        if (known.at(-1) === undefined) lookups.push(this.#lookupOf(list, key))
+      }
+    const missing = lookups.map(lookup => lookup.dataKey)
     const found = missing.length === 0 ? [] : await this.#database.getMany<Uint8Array, Uint8Array>(missing, BINARY)
     let next = 0
-    let [list, listEnd] = [-1, 0]
-    const stored = wanted.map((key, index) => {
-      while (index === listEnd) listEnd += lists[++list]!.keys.length
-      const record = buffered[index] === undefined ? found[next++] : buffered[index][1]
-      return record == null ? null : recordOf(key, record, lists[list]!.skipsValues)
-    })
+    const stored = known.map(record =>
+      record === undefined ? this.#fromDatabase(lookups[next]!, found[next++]) : record
+    )
     const chosen = withinLimits(lists, stored)
     const loaded = await this.#segments.load(chosen.flat())
     let from = 0
     return chosen.map(({ length }) => loaded.slice(from, (from += length)))
+  }
+
+  /** Returns null if the key does not exist, and undefined if only the database can tell. */
+  #fromMemory({ partition, dataId, skipsValues }: KeyReadRequest, key: Uint8Array): DataRecord | null | undefined {
+    const item = this.#index.findItem(partition, dataId, key)
+    if (item === undefined) return undefined
+    const { bytes, keyEnd: start, end } = item
+    return start === end ? null : withValue(bytes, start, skipsValues ? NO_VALUE : copyOfValue(bytes, start, end))
+  }
+
+  #lookupOf(list: KeyReadRequest, key: Uint8Array): Lookup {
+    return { list, key, dataKey: dataKey(list.partition, list.dataId, key), version: this.#index.version }
+  }
+
+  /** Verifies the result of a lookup, and keeps it for later reads. */
+  #fromDatabase({ list, key, dataKey, version }: Lookup, found: Uint8Array | undefined): DataRecord | null {
+    const record = found === undefined ? null : decodeValue(dataKey, found)
+    this.#index.keepItem(version, list.partition, list.dataId, key, found)
+    return record !== null && list.skipsValues ? { ...record, value: NO_VALUE } : record
   }
 
   /** Reads the values of a list's leading keys, until they reach `bytesMax`. */
@@ -156,11 +190,6 @@ export class KeyReader {
 }
 
 const NO_VALUE = new Uint8Array(0)
-
-function recordOf(key: Uint8Array, bytes: Uint8Array, skipsValue: true | undefined): DataRecord {
-  const record = decodeValue(key, bytes)
-  return skipsValue === true ? { ...record, value: NO_VALUE } : record
-}
 
 /**
  * Splits a request's records back into lists, dropping the records beyond the byte limit of their list or of the

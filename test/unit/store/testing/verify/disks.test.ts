@@ -9,6 +9,7 @@
  */
 import { describe, expect, test } from 'vitest'
 import type { StoreId } from '../../../../../membership/model/configuration.ts'
+import { SeededRandom } from '../../../../../membership/environment/seeded-random.ts'
 import { silentLog } from '../../../../../membership/environment/system.ts'
 import type { DurableState, StoreWrite } from '../../../../../store/server/log/store-writes.ts'
 import {
@@ -144,7 +145,7 @@ async function directoryOf({
     addresses: []
   }
   const { engine } = await openEngine(
-    { database, clock: STILL, log: silentLog },
+    { database, clock: STILL, random: new SeededRandom(1), log: silentLog },
     { directory: store, logDiskBytes: 1 },
     identity
   )

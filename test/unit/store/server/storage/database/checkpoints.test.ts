@@ -101,7 +101,7 @@ test.each([1, ...extendedCases(2, 3)])(
     const { engine, write, finishAfter } = await start()
     const random = new SeededRandom(seed)
     const backlogMax = 64 * 1024
-    const batched = vi.spyOn(UpdateBuilder.prototype, 'dataRecord').mock.calls
+    const batched = vi.spyOn(UpdateBuilder.prototype, 'item').mock.calls
     let [written, waits] = [0, 0]
     while (written < 1.5 * backlogMax) {
       const [keys, before] = [Math.ceil(random.next() * 3 * SLICE_RECORDS), batched.length]

@@ -1,22 +1,31 @@
 /** A memtable with packed items behaves like a map of finished records. */
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { keyText } from '../../../../../../store/protocol/records/key-range.ts'
 import type { DatabaseChange } from '../../../../../../store/server/storage/base/batches.ts'
 import {
   dataKey,
-  dataKeyOfText,
+  isDataKey,
   encodeExpiring,
   encodeValue,
   expiryKey,
   type Pointer,
   stateKey
 } from '../../../../../../store/server/storage/base/layout.ts'
-import { CHECKSUM_BYTES, writeChecksum } from '../../../../../../store/server/storage/base/checksum.ts'
+import { writeChecksum } from '../../../../../../store/server/storage/base/checksum.ts'
+import { KeyHasher } from '../../../../../../store/server/storage/database/key-hasher.ts'
+import type { PackedRecord } from '../../../../../../store/server/storage/database/record-table.ts'
 import { Memtable } from '../../../../../../store/server/storage/database/memtable.ts'
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
 const textOf = ([key, record]: DatabaseChange): string => `${hex(key)} ${record === null ? 'deleted' : hex(record)}`
+
+const keys = new KeyHasher('0123456789abcdef')
+
+function unpacked({ bytes, keyStart, keyEnd, end }: PackedRecord): DatabaseChange {
+  const [key, record] = [Buffer.from(bytes.subarray(keyStart, keyEnd)), Buffer.from(bytes.subarray(keyEnd, end))]
+  if (record.length === 0) return [key, null]
+  return [key, isDataKey(key) ? writeChecksum(key, record) : record]
+}
 
 interface Item {
   readonly partition: number
@@ -72,33 +81,31 @@ test('a memtable has the latest change to each key, and later writes do not alte
         const full = dataKey(partition, dataId, key)
         if (action === 'setItem') {
           const lent = value instanceof Uint8Array ? value.slice() : value
-          memtable.setItem(partition, dataId, keyText(key), seq, lent, expires)
+          const hashed = keys.ofItem(partition, dataId, key, 0, key.length)
+          if (lent === null) memtable.set(hashed, null)
+          else if (lent instanceof Uint8Array) memtable.setValue(hashed, seq, expires, lent, 0, lent.length)
+          else memtable.setPointer(hashed, seq, expires, lent)
           if (lent instanceof Uint8Array) lent.fill(0xee)
           twin.setItem(item, seq)
           expect(memtable.hasChangesOf(partition, dataId)).toBe(true)
         } else if (action === 'set' || action === 'other') {
           const target = action === 'set' ? full : stateKey(partition)
           const record = value === null ? null : encodeValue(target, seq, value, expires)
-          for (const table of [memtable, twin]) table.set(target, record)
+          memtable.set(keys.of(target), record)
+          twin.set(target, record)
           // A checkpoint derives the expiry index.
           const expiring = expiryKey(partition, dataId, 5, key)
-          memtable.set(expiring, encodeExpiring(expiring, seq))
+          memtable.set(keys.of(expiring), encodeExpiring(expiring, seq))
         } else if (action === 'get') {
           for (const wanted of [full, expiryKey(partition, dataId, 5, key), stateKey(partition)]) {
-            const [found, expected] = [memtable.get(wanted), twin.changes.get(hex(wanted))]
-            expect(found && textOf(found)).toBe(expected && textOf(expected))
-            if (found !== undefined && !returned.has(found)) returned.set(found, textOf(found))
+            const [found, expected] = [memtable.find(keys.of(wanted)), twin.changes.get(hex(wanted))]
+            expect(found && textOf(unpacked(found))).toBe(expected && textOf(expected))
           }
         } else if (action === 'visit') {
           const changes: DatabaseChange[] = []
           const pauses = memtable.visit(3, {
-            item(replica, name, bytes, start, end) {
-              const key = dataKeyOfText(replica, name)
-              const record = Buffer.concat([bytes.subarray(start, end), Buffer.alloc(CHECKSUM_BYTES)])
-              changes.push([key, start === end ? null : writeChecksum(key, record)])
-            },
-            dataRecord: (replica, name, [, record]) => changes.push([dataKeyOfText(replica, name), record]),
-            otherRecord: change => changes.push(change)
+            item: change => changes.push(unpacked(change)),
+            otherRecord: ([key, record]) => changes.push([Buffer.from(key), record && Buffer.from(record)])
           })
           expect([...pauses]).toHaveLength(Math.max(0, Math.ceil(twin.changes.size / 3) - 1))
           expectAll(changes)
@@ -116,10 +123,11 @@ test('a memtable has the latest change to each key, and later writes do not alte
   )
 })
 
-test('a value that is no longer than the previous one takes its place', () => {
+test('a value that is no longer than an earlier one takes its place', () => {
   const memtable = new Memtable()
-  memtable.setItem(0, 1, 'key', 1, new Uint8Array(100))
+  const [key, value] = [keys.of(dataKey(0, 1, Buffer.from('key'))), new Uint8Array(100)]
+  memtable.setValue(key, 1, undefined, value, 0, 100)
   const { bytes } = memtable
-  for (const length of [100, 100, 99, 0]) memtable.setItem(0, 1, 'key', 2, new Uint8Array(length))
+  for (const length of [100, 99, 0, 100]) memtable.setValue(key, 2, undefined, value, 0, length)
   expect(memtable.bytes).toBe(bytes)
 })

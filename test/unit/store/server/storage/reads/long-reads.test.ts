@@ -32,9 +32,10 @@ import { segmentReaderOf, STILL } from '../store-harness.ts'
 
 const LIMIT = WIRE_LIMITS.readBytesMax
 const keys = (count: number): Uint8Array[] => Array.from({ length: count }, (_, index) => Buffer.from(`key ${index}`))
+const NOTHING_IN_MEMORY = { findItem: () => undefined, keepItem: () => {}, version: 0 }
 /** Everything is in the database, and nothing waits for a checkpoint. */
 const keyReaderOf = (database: Database): KeyReader =>
-  new KeyReader(database, { buffered: () => undefined }, segmentReaderOf(database))
+  new KeyReader(database, NOTHING_IN_MEMORY, segmentReaderOf(database))
 
 describe('the response to a read of many keys', () => {
   /** Key 0 is in memory with the given size, and the other keys are on disk. */
@@ -205,7 +206,7 @@ describe('reads of large values', () => {
         return Promise.resolve(records.map(() => ({ value, seq: 7 })))
       }
     }
-    const index = { buffered: () => undefined }
+    const index = NOTHING_IN_MEMORY
     return {
       reader: new StoreReader(
         database as unknown as Database,
