@@ -210,7 +210,7 @@ export interface Transport {
   isAddressTaken?(timeoutMs: number): Promise<boolean>
   /** @internal Writes the queued messages without waiting for the end of the turn. */
   flushNow?(): void
-  /** @internal Sets the function that is called before data is parsed or written, to measure the time of that. */
+  /** @internal Sets the function that is called before a frame is decoded or written, to measure the time of that. */
   onWork?(listener: () => void): void
   /**
    * Stops listening and closes every connection. Queued replies are delivered first, unless the peer takes too long to

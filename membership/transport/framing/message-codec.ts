@@ -31,6 +31,13 @@ const HEAP = Object.freeze({
   index: 16 * 1024
 })
 
+/** The first bytes of byte arrays, whose lengths follow in 1, 2 or 4 bytes. */
+const [BIN_8, BIN_16, BIN_32] = [0xc4, 0xc5, 0xc6]
+const byteArrayHeaderBytes = (token: number): number => 1 + (1 << (token - BIN_8))
+
+/** True if a value with this first byte is a byte array. */
+export const isByteArrayToken = (token: number | undefined): boolean => token! >= BIN_8 && token! <= BIN_32
+
 // Records are off because they would let the peer define structures that are compiled into functions. Byte arrays are
 // copied, since each would otherwise keep its whole frame in memory.
 const OPTIONS = { useRecords: false, int64AsType: 'number', encodeUndefinedAsNil: true, mapsAsObjects: true } as const
@@ -152,7 +159,7 @@ export function validateValue(bytes: Uint8Array, start: number): number {
       isObject[depth] = token < 0x90 || token >= 0xde ? 1 : 0
       heapBytes += HEAP.container + elements * HEAP.value
     } else if (token < 0xc0 || token >= 0xd9) heapBytes += (position - contents) * HEAP.character
-    else if (token >= 0xc4 && token <= 0xc6) heapBytes += HEAP.byteArray
+    else if (isByteArrayToken(token)) heapBytes += HEAP.byteArray
   }
 }
 
@@ -191,6 +198,7 @@ function readLength(bytes: Uint8Array, position: number, size: 2 | 4): number {
  * @throws {TypeError} TRANSPORT_MESSAGE_INVALID if the message contains a value that the receiver would reject
  */
 export function encodeMessage(message: unknown): Uint8Array {
+  if (message instanceof Uint8Array) return encodeByteArray(message)
   let bytes: Uint8Array | undefined
   let cause: unknown
   try {
@@ -202,6 +210,18 @@ export function encodeMessage(message: unknown): Uint8Array {
   const allowed =
     'plain objects, arrays, strings, finite numbers, booleans, null and Uint8Arrays, with at most 64 levels of nesting and a million values'
   throw withCode(new TypeError(`A message may contain only ${allowed}`, cause === undefined ? {} : { cause }))
+}
+
+/** Most messages under load are byte arrays. They need only the header that `packr` would give them. */
+function encodeByteArray(message: Uint8Array): Uint8Array {
+  const { length } = message
+  const token = length < 0x100 ? BIN_8 : length < 0x1_0000 ? BIN_16 : BIN_32
+  const start = byteArrayHeaderBytes(token)
+  const bytes = Buffer.allocUnsafe(start + length)
+  bytes[0] = token
+  for (let at = 1; at < start; at++) bytes[at] = length >>> (8 * (start - 1 - at))
+  bytes.set(message, start)
+  return bytes
 }
 
 /** @throws {RangeError} if the message does not fit into a frame, so that the receiver would reject it */
@@ -251,6 +271,13 @@ export function unpackOwned(bytes: Uint8Array): unknown {
   return copySmallArrays(viewPackr.unpack(bytes), bytes.length / 2)
 }
 
+/** Like `unpackOwned`, for the validated byte array `bytes[start..end)`. No one may change `bytes` afterwards. */
+export function unpackByteArray(bytes: Uint8Array, start: number, end: number): Uint8Array {
+  const from = start + byteArrayHeaderBytes(bytes[start]!)
+  const fillsBuffer = end - from > bytes.buffer.byteLength / 2
+  return fillsBuffer ? bytes.subarray(from, end) : Uint8Array.prototype.slice.call(bytes, from, end)
+}
+
 /** Replaces the byte arrays within a value with copies, except for arrays longer than `bytes`. */
 function copySmallArrays(value: unknown, bytes: number): unknown {
   if (typeof value !== 'object' || value === null) return value
@@ -291,9 +318,10 @@ export function unpackBetween(bytes: Uint8Array, start: number, end: number): un
   }
 }
 
-/** Decodes a sequence of values, all of which `validateValue` must have just accepted. */
-export function unpackAll(bytes: Uint8Array): unknown[] {
-  if (bytes.length === 0) return []
+/** Decodes the values in `frame[start..end)`, all of which `validateValue` must have just accepted. */
+export function unpackAll(frame: Uint8Array, start: number, end: number): unknown[] {
+  if (start === end) return []
+  const bytes = end - start === frame.length ? frame : frame.subarray(start, end)
   try {
     return (counted.hasIndex ? toObjects(mapPackr.unpackMultiple(bytes)) : packr.unpackMultiple(bytes)) as unknown[]
   } catch (cause) {

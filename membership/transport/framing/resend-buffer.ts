@@ -19,7 +19,7 @@ const COUNT_BYTES = 4
 const DISTANCE_MAX = 0x7fffffff
 
 export class ResendBuffer {
-  /** The unacknowledged frames, oldest first, without the acks that were prepended to them. */
+  /** The unacknowledged frames, oldest first. */
   readonly #unacked = new Fifo<Uint8Array>()
   /** Invariant: equals the number of frames in `#unacked`. */
   #unackedCount = 0
@@ -102,19 +102,19 @@ export class ResendBuffer {
 
   /**
    * Counts a received frame, and handles the ack at its start, if there is one.
-   * @returns the rest of the frame; undefined if the frame is a duplicate
+   * @returns the offset of the rest of the frame; undefined if the frame is a duplicate
    * @throws {TypeError} if it acknowledges frames that were never sent
    */
-  receive(frame: Buffer): { readonly content: Buffer; readonly hasNewAck: boolean } | undefined {
+  receive(frame: Buffer): { readonly start: number; readonly hasNewAck: boolean } | undefined {
     if (this.#duplicates > 0) {
       this.#duplicates--
       return undefined
     }
     this.#received = (this.#received + 1) >>> 0
-    if (frame[0] !== ACK) return { content: frame, hasNewAck: false }
+    if (frame[0] !== ACK) return { start: 0, hasNewAck: false }
     const hasNewAck = frame.length < ACK_BYTES ? undefined : this.#acknowledge(frame.readUInt32BE(1))
     if (hasNewAck === undefined) throw new TypeError('acknowledges frames that were never sent')
-    return { content: frame.subarray(ACK_BYTES), hasNewAck }
+    return { start: ACK_BYTES, hasNewAck }
   }
 
   /** @returns true if more frames are now acknowledged; undefined if the count is impossible */
@@ -142,7 +142,7 @@ export class ResendBuffer {
    * Switches to another WebSocket.
    * @param received the number of frames that the peer has received
    * @param resentFrom the frame count after which the peer starts resending
-   * @returns the frames to resend
+   * @returns the frames to resend, without the acks that were prepended to them
    * @throws {TypeError} if the counts do not fit this connection
    */
   move(received: number, resentFrom: number): Uint8Array[] {
@@ -154,7 +154,7 @@ export class ResendBuffer {
     return Array.from({ length: this.#unackedCount }, () => {
       const frame = this.#unacked.shift()!
       this.#unacked.push(frame)
-      return frame
+      return frame[0] === ACK ? frame.subarray(ACK_BYTES) : frame
     })
   }
 }

@@ -6,7 +6,7 @@
  */
 import type { Duplex } from 'node:stream'
 import type { WebSocket } from 'ws'
-import type { FrameMeter } from './frame-meter.ts'
+import { FrameMeter } from './frame-meter.ts'
 
 const BINARY = Object.freeze({ binary: true, compress: false })
 
@@ -17,8 +17,8 @@ export interface SocketEvents {
   onPing(): void
   onPong(payload: Buffer): void
   /**
-   * Called after the messages of each chunk of data, but only for an accepted WebSocket.
-   * @param heldBytes the memory of the incomplete frame
+   * Called after the messages of each chunk of data.
+   * @param heldBytes the memory of the incomplete frame, if this side accepted the WebSocket
    */
   onChunk(chunkBytes: number, heldBytes: number): void
   onError(error: NodeJS.ErrnoException): void
@@ -27,18 +27,26 @@ export interface SocketEvents {
 
 export class ConnectionSocket {
   readonly #socket: WebSocket
+  readonly #meter = new FrameMeter()
   /** Undefined once the WebSocket is abandoned. */
   #events: SocketEvents | undefined
 
-  /** @param meter set for a WebSocket that this side accepted */
-  constructor(socket: WebSocket, meter: FrameMeter | undefined, events: SocketEvents) {
+  constructor(socket: WebSocket, events: SocketEvents) {
     this.#socket = socket
     this.#events = events
-    if (meter !== undefined) meter.onChunk = bytes => this.#events?.onChunk(bytes, meter.heldBytes)
     socket
-      .on('message', (data, isBinary) => this.#events?.onMessage(data as Buffer, isBinary))
-      .on('ping', () => this.#events?.onPing())
-      .on('pong', payload => this.#events?.onPong(payload))
+      .on('message', (data: Buffer, isBinary) => {
+        this.#meter.addFrame(data.length, true)
+        this.#events?.onMessage(data, isBinary)
+      })
+      .on('ping', payload => {
+        this.#meter.addFrame(payload.length, false)
+        this.#events?.onPing()
+      })
+      .on('pong', payload => {
+        this.#meter.addFrame(payload.length, false)
+        this.#events?.onPong(payload)
+      })
       .on('error', error => this.#events?.onError(error))
       .on('close', () => this.#events?.onClose())
   }
@@ -49,13 +57,12 @@ export class ConnectionSocket {
     else this.#socket.once('open', callback)
   }
 
-  /** Reports partial frames from now on. The WebSocket must be open, so that `ws` sees each chunk first. */
+  /** Reports chunks and partial frames from now on. The WebSocket must be open, so that `ws` sees each chunk first. */
   watchChunks(stream: Duplex): void {
-    let hasFrame = false
-    for (const event of ['message', 'ping', 'pong']) this.#socket.on(event, () => (hasFrame = true))
-    stream.on('data', () => {
+    stream.on('data', ({ length }: Buffer) => {
+      const hasFrame = this.#meter.endChunk(length)
+      this.#events?.onChunk(length, this.#meter.heldBytes)
       if (!hasFrame) this.#events?.onPartialFrame()
-      hasFrame = false
     })
   }
 

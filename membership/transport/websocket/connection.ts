@@ -46,7 +46,6 @@ import { ConnectionSocket, type SocketEvents } from './connection-socket.ts'
 import { Delivery } from './delivery.ts'
 import type { DialEvents } from './dial.ts'
 import { BYTES_PER_PING, type FrameContext, FrameExchange } from './frame-exchange.ts'
-import type { FrameMeter } from './frame-meter.ts'
 import {
   decodeHello,
   decodeMove,
@@ -284,8 +283,8 @@ export class Connection {
   }
 
   /** Sets the first WebSocket, which may be open already or still in its handshake. */
-  attach(socket: WebSocket, meter?: FrameMeter): void {
-    this.#socket = new ConnectionSocket(socket, meter, this.#socketEvents())
+  attach(socket: WebSocket): void {
+    this.#socket = new ConnectionSocket(socket, this.#socketEvents())
     let stream = this.#accepted?.socket
     socket.once('upgrade', response => {
       stream = response.socket
@@ -297,7 +296,6 @@ export class Connection {
         if (this.hello === undefined) this.fail(`no hello within ${helloTimeoutMs} ms`)
       })
       if (stream !== undefined) this.#socket?.watchChunks(stream)
-      stream?.prependListener('data', () => this.#owner.onWork?.())
       const side = { authenticator, address, socket: stream }
       if (this.dialled === undefined) this.#handshake = new AcceptorHandshake(side)
       else void this.#authenticate(side)
@@ -471,6 +469,7 @@ export class Connection {
         this.#frames.onPong(payload)
       },
       onChunk: (chunkBytes, frameBytes) => {
+        if (this.#accepted === undefined) return
         if (this.isStranger && (this.#strangerBytes += chunkBytes) > HANDSHAKE_BYTES_MAX) this.fail(TOO_LARGE)
         const heldBytes = this.#isClient && this.#state !== 'closed' ? frameBytes + this.#frames.reassemblyBytes : 0
         this.#owner.inbound.received(this, heldBytes, chunkBytes, this.#frames.takeCompleted())
@@ -511,6 +510,7 @@ export class Connection {
 
   #receive(data: Buffer, isBinary: boolean): void {
     if (this.#state === 'closed') return
+    this.#owner.onWork?.()
     this.#onActivity()
     if (!isBinary) return this.fail('sent a text frame')
     const startedAt = this.#owner.clock.now()

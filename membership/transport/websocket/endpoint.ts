@@ -19,7 +19,6 @@ import { Authenticator } from '../access/authenticator.ts'
 import { isExposedAt } from '../access/options.ts'
 import { checkChannel, checkLinkListener, checkReceiver, checkTargets } from '../../environment/call-validation.ts'
 import { ExpiryWatch } from '../tls/expiry-watch.ts'
-import { FrameMeter } from './frame-meter.ts'
 import { setIoTimeout } from '../../environment/io-timeout.ts'
 import type { Listener } from './listener.ts'
 import { checkLength, decodeMessage, encodeMessage } from '../framing/message-codec.ts'
@@ -164,7 +163,7 @@ export class WebSocketEndpoint implements WebSocketTransport {
     const listener = this.#createListener!(
       this.#settings.log,
       (socket, raw, onAdmitted) => {
-        this.#peers.accept(socket, new FrameMeter(socket, raw), { socket: raw, from: remoteAddressOf(raw), onAdmitted })
+        this.#peers.accept(socket, { socket: raw, from: remoteAddressOf(raw), onAdmitted })
       },
       {
         host,

@@ -13,7 +13,7 @@ import { type Address, CHANNELS, type Clock } from '../../environment/environmen
 import { FrameDecoder, FrameEncoder } from '../framing/frame-codec.ts'
 import { ACK_BYTES, ResendBuffer } from '../framing/resend-buffer.ts'
 import { SendQueue } from '../framing/send-queue.ts'
-import { RECEIPT_INTERVAL_MS, SendWindow } from '../framing/send-window.ts'
+import { LARGE_FRAME_BYTES, RECEIPT_INTERVAL_MS, SendWindow } from '../framing/send-window.ts'
 import { AwaitedAcks } from './awaited-acks.ts'
 import type { ConnectionSocket } from './connection-socket.ts'
 import type { MoveFrame } from './hello.ts'
@@ -109,12 +109,9 @@ export class FrameExchange {
   flush(socket: ConnectionSocket, isClosing = false): void {
     const { clock, stallClock, sent, queueBytesMax, frameBytesMax } = this.#context
     let fragmentBytes = FRAGMENT_BYTES_PER_TURN
-    for (;;) {
-      const contents = this.queue.take(
-        socket.bufferedBytes,
-        fragmentBytes,
-        isClosing ? Infinity : this.#window.roomBytes
-      )
+    while (this.queue.bytes > 0) {
+      const { bufferedBytes } = socket
+      const contents = this.queue.take(bufferedBytes, fragmentBytes, isClosing ? Infinity : this.#window.roomBytes)
       if (contents === undefined) break
       fragmentBytes -= contents.fragmentBytes
       const { pacedBytes } = contents
@@ -128,9 +125,10 @@ export class FrameExchange {
       // The sender of a lone request would not notice that its response is held up.
       this.#awaited.sent(mayBeLone || (isSmall && this.#isPeerWatching))
       this.#isPeerWatching = false
-      this.#resend.add(ackBytes > 0 ? frame.subarray(ackBytes) : frame)
+      this.#resend.add(frame)
       sent.count(contents.completed, frame.length)
-      socket.send(frame, this.#flushRest)
+      // A callback costs a tick. No message ever waits for a small frame that has the socket to itself.
+      socket.send(frame, bufferedBytes === 0 && frame.length <= LARGE_FRAME_BYTES ? undefined : this.#flushRest)
       this.#bytesSincePing += frame.length
       if (pacedBytes > 0 && this.#window.sent(clock.now(), pacedBytes, this.#resend.sent)) this.ping(socket)
     }
@@ -237,7 +235,7 @@ export class FrameExchange {
     if (frame.hasNewAck) this.#onAck()
     if (this.#window.received(data.length)) this.#flushRest()
     const { reassembled } = this.#decoder
-    const values = this.#decoder.decode(frame.content, heapBytesMax, isMember)
+    const values = this.#decoder.decode(data, heapBytesMax, isMember, frame.start)
     if (!(awaitedAck && frame.hasNewAck)) this.#isPeerWatching ||= hasClientMessage(values)
     this.#hasCompleted ||= this.#decoder.reassembled > reassembled || this.#decoder.incompleteBytes === 0
     this.#context.received.count(values.length / 2, data.length)

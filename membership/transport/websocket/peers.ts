@@ -37,7 +37,6 @@ import { dialFailure } from './dial-failure.ts'
 import { DialPolicy } from './dial-policy.ts'
 import { ExpectedPeers } from './expected-peers.ts'
 import { FlushSchedule } from './flush-schedule.ts'
-import type { FrameMeter } from './frame-meter.ts'
 import type { Hello, MoveFrame } from './hello.ts'
 import { type Link, LinkTable } from './link-table.ts'
 import { linger } from './linger.ts'
@@ -241,8 +240,8 @@ export class Peers implements ConnectionOwner {
   }
 
   /** Adds a WebSocket that this side accepted. */
-  accept(socket: WebSocket, meter: FrameMeter, accepted: AcceptedFrom): void {
-    this.#track({ accepted }).attach(socket, meter)
+  accept(socket: WebSocket, accepted: AcceptedFrom): void {
+    this.#track({ accepted }).attach(socket)
   }
 
   #track(origin: ConnectionOrigin): Connection {

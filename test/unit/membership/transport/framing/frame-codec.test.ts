@@ -32,6 +32,26 @@ const reply = (sequence: number): Sent => ({
 })
 
 describe('the frame codec', () => {
+  test.each([0, 255, 256, 65_535, 65_536])('encodes %i bytes as MessagePack does, and checks their length', length => {
+    const message = Buffer.alloc(length, 7)
+    // The first byte is the header of the array.
+    expect(Buffer.compare(encodeMessage(message), encodeMessage([message]).subarray(1))).toBe(0)
+    const frame = frameOf(new FrameEncoder(), [{ channel: CHANNELS.store, message }])
+    const [channel, decoded] = new FrameDecoder(MIB).decode(frame)
+    expect([channel, message.equals(decoded as Uint8Array)]).toEqual([CHANNELS.store, true])
+    expect(() => new FrameDecoder(MIB).decode(frame.subarray(0, -1))).toThrow('invalid message')
+  })
+
+  test('decodes byte arrays among other messages, and copies those that would keep a larger buffer alive', () => {
+    const messages = [Buffer.alloc(1000, 1), Buffer.alloc(100, 2), { kind: 'object' }, Buffer.alloc(3, 3)]
+    const sent = [...messages.map(message => ({ channel: CHANNELS.client, message })), probe(1)]
+    const encoded = frameOf(new FrameEncoder(), sent)
+    const frame = Buffer.alloc(encoded.length, encoded)
+    const values = new FrameDecoder(MIB).decode(frame)
+    expect(values).toEqual(flat(sent))
+    expect([1, 3].map(index => (values[index] as Uint8Array).buffer === frame.buffer)).toEqual([true, false])
+  })
+
   test('encodes repeated probes and replies in at most 12 bytes each', () => {
     const [encoder, decoder] = [new FrameEncoder(), new FrameDecoder(MIB)]
     const sizes: number[] = []

@@ -19,14 +19,14 @@ class Side {
     const frame = Buffer.alloc((hasAck ? ACK_BYTES : 0) + 2)
     frame.writeUInt16BE(this.#next++, frame.length - 2)
     if (hasAck) this.buffer.writeAck(frame)
-    this.buffer.add(frame.subarray(frame.length - 2))
+    this.buffer.add(frame)
     this.wire.push(frame)
   }
 
   receive(from: Side): void {
     const frame = from.wire.shift()
     const received = frame === undefined ? undefined : this.buffer.receive(frame)
-    if (received !== undefined) this.arrived.push(received.content.readUInt16BE())
+    if (received !== undefined) this.arrived.push(frame!.readUInt16BE(received.start))
   }
 
   get sent(): number[] {
