@@ -77,7 +77,8 @@ class SimulatedProcess implements EventOwner {
   readonly held: SimulatedEvent[] = []
   /** That of the environment, and those of the clients in this process. */
   readonly transports: SimulatedTransport[]
-  readonly environment: Environment
+  /** Dropped at the crash. The network may keep a dead process, whose clock keeps the work of its last turn. */
+  environment: Environment | undefined
 
   constructor(host: SimulatedHost, { scheduler, network, random }: HostComponents) {
     const { name, listens } = host
@@ -198,7 +199,7 @@ export class SimulatedHost {
 
   /** The environment of the running process. Starts a process if none is running. */
   get environment(): Environment {
-    return (this.#process ?? this.#startProcess()).environment
+    return (this.#process ?? this.#startProcess()).environment!
   }
 
   #startProcess(): SimulatedProcess {
@@ -219,7 +220,7 @@ export class SimulatedHost {
    */
   restart(): Environment {
     if (this.#process !== undefined) throw new Error(`${this.name} is already running`)
-    return this.#startProcess().environment
+    return this.#startProcess().environment!
   }
 
   /**
@@ -247,6 +248,7 @@ export class SimulatedHost {
     if (silent) network.setPoweredOff(this.name, true)
     process.alive = false
     process.held.length = 0
+    process.environment = undefined
     this.#process = undefined
     for (const transport of process.transports) transport.die(silent)
     const losesUnsynced = options.losesUnsynced ?? true

@@ -7,7 +7,7 @@
  */
 import { once } from 'node:events'
 import { describe, expect, test } from 'vitest'
-import { replicaRange, userKeyOf } from '../../../../store/server/storage/base/layout.ts'
+import { replicaRange, seqIn, userKeyOf } from '../../../../store/server/storage/base/layout.ts'
 import type { Client } from '../../../../store/client/client.ts'
 import { addressOf, StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
 
@@ -237,8 +237,10 @@ describe('a store that reads a corrupt value', () => {
     const node = cluster.nodes.get(victim)!
     const disk = simulation.host(addressOf(victim)).disk('data')
     const [partition, { data: copy, group }] = [...node.replicas].find(([, { leader }]) => leader !== undefined)!
-    const { gte } = replicaRange('data', partition, copy!.id)
-    const [key, record] = [...disk.content.entries(gte, false)][0]!
+    const { gte, lt } = replicaRange('data', partition, copy!.id)
+    const records = [...disk.content.entries(gte, false)].filter(([key]) => Buffer.compare(key, lt) < 0)
+    // A checkpoint does not cache the first key of a replica, so the get below reads the disk.
+    const [key, record] = records.toSorted(([, a], [, b]) => seqIn(a) - seqIn(b))[0]!
     const wrong = Buffer.from(record)
     wrong[7] = wrong[7]! ^ 0x10
     disk.corrupt(key, wrong)
