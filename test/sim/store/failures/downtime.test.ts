@@ -613,12 +613,12 @@ describe('twelve rounds of a fault move the end of a TTL by little:', () => {
 
   test.each<readonly [string, number, () => Promise<Scene>, Fault]>([
     ['restarts of a single node', 5, () => onOneMachine(1), restart],
+    ['crashes', 10, separate, crash],
     ['restarts of all nodes', 35, separate, restartAll],
     ['restarts of all nodes of one machine under load', 15, () => onOneMachine(3), restartAllUnderLoad],
     ...extendedCases(
       ['a rolling deploy', 10, separate, restart],
       ['changes of the number of replicas', 10, separate, resize],
-      ['crashes', 10, separate, crash],
       ['restarts of all nodes under load', 80, separate, restartAllUnderLoad]
     )
   ])('%s, by %i ms each', async (_, lossMs, start, fault) => {
