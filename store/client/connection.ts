@@ -27,13 +27,15 @@ import type { ScanComponents } from './requests/page-fetcher.ts'
 import { isHeldByRestore, untilRestored } from './restore-wait.ts'
 import { EphemeralKeys } from './sessions/ephemeral-keys.ts'
 import { TokenWatch } from './token-watch.ts'
-import { type Companion, RetryLoop } from './transactions/retry-loop.ts'
+import { Interrupter } from './transactions/interrupter.ts'
+import { type Companion, RetryLoop, type TransactionComponents } from './transactions/retry-loop.ts'
 import type { Level, TransactionOptions } from './transactions/transaction.ts'
 import { startLockFeed } from './watch/create-source.ts'
 import type { Writer } from './writes/batches.ts'
 import { Increments } from './writes/increments.ts'
 
-type OpenParts = Writer & QueueComponents & { readonly increments: Increments }
+type OpenParts = Writer &
+  QueueComponents & { readonly increments: Increments; readonly transactions: TransactionComponents }
 
 /** The client, and the two of its calls that locks and queues make. */
 interface Owner extends Pick<CoordinationComponents, 'run' | 'read'> {
@@ -145,11 +147,24 @@ export class Connection {
         if (!this.#owner.level.emit('ephemeralLost', error))
           warn(`${error.message}. Listen for the event 'ephemeralLost' to do so`)
       })
+    const { clock } = this.#components
+    const ephemeral = new EphemeralKeys(runner, { lost, warn }, this.#options)
+    const producer = new Producer(runner)
     return {
       ...this.coordinationComponents(),
       runner,
-      ephemeral: new EphemeralKeys(runner, { lost, warn }, this.#options),
-      producer: new Producer(runner),
+      ephemeral,
+      producer,
+      transactions: {
+        ...this.scanComponents(),
+        client: this.#owner.level,
+        ephemeral,
+        enqueuer: producer,
+        interrupter: new Interrupter(clock, this.#closing.signal),
+        clock,
+        warn,
+        nextNumber: () => this.#nextTransactionNumber()
+      },
       increments: new Increments(runner),
       transact: (body, options, companion) => this.transact(body, options, companion)
     }
@@ -223,18 +238,12 @@ export class Connection {
   }
 
   transact<T>(body: (tx: never) => T | Promise<T>, options?: TransactionOptions, companion?: Companion): Promise<T> {
-    const { ephemeral, producer } = this.parts()
-    const components = {
-      ephemeral,
-      enqueuer: producer,
-      client: this.#owner.level,
-      clock: this.#components.clock,
-      warn: (message: string) => this.#warn(message),
-      number: (this.#transactions = (this.#transactions ?? Math.floor(this.#components.random.next() * 2 ** 30)) + 1),
-      // V8 is slow with objects that start with a spread.
-      ...this.scanComponents()
-    }
-    return new RetryLoop(components, body as (tx: unknown) => T | Promise<T>, options, companion).run()
+    return new RetryLoop(this.parts().transactions, body as (tx: unknown) => T | Promise<T>, options, companion).run()
+  }
+
+  #nextTransactionNumber(): number {
+    this.#transactions ??= Math.floor(this.#components.random.next() * 2 ** 30)
+    return ++this.#transactions
   }
 
   checkInvariants(): void {

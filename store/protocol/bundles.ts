@@ -1,47 +1,40 @@
 /**
- * Bundles: one message with a client's writes to many partitions of a node, and one message with many responses.
+ * Bundles: one message with many requests of a client to a node, and one message with many responses.
  *
- *     [5, cluster, client, numbers, bytes]   writes
- *     [6, responses]                         responses, each in its usual form
+ * This file decides which requests share a message, and which transport stream it takes. packed-requests.ts has the
+ * layout of the requests. The responses are `[6, responses]`, each in its usual form (client-codec.ts).
  *
- * For each write, `numbers` has the request number, the partition, the `number` and `base` of its `OperationId`, and
- * the count of operations. Each operation then adds the length of its key, the length of its value (-1 for a deletion)
- * and its TTL (0 for none). `bytes` has the keys and values.
+ * A load is a bundle with the writes of one batch that is not atomic. It may be larger, and the node collects its
+ * responses.
  *
- * The writes of a batch that is not atomic travel in a `load` request (client-messages.ts). It has the same `numbers`
- * and `bytes`, but may be larger, and the node collects its responses into one bundle.
- *
- * Bundles and loads are only encodings. Each write in them is a separate request, which is admitted, committed,
- * cancelled and retried independently.
+ * Bundles are only an encoding. Each request in them is admitted, served, cancelled and retried independently.
  *
  * Pure.
  */
-import { checks } from '../base/validation.ts'
+import { RENEWAL_STREAM } from '../../membership/environment/index.ts'
 import { StoreError } from '../base/errors.ts'
-import { type ClientRequest, type Operation, operationBytes } from './client-messages.ts'
-import { encodeRequest, type LoadRequest, type WriteRequest } from './client-codec.ts'
-import { BUNDLE_NUMBERS_MAX, BUNDLE_WRITES_MAX } from './records/wire-limits.ts'
+import type { ClientRequest } from './client-messages.ts'
+import { BUNDLE_REQUESTS_MAX } from './records/wire-limits.ts'
 
-const WRITES = 5
 const RESPONSES = 6
-const DELETION = -1
 
-/** Maximum size of a bundle of writes. Transports split messages above 128 KiB into fragments. */
+/** Maximum size of a bundle in `ORDERED_STREAM`. Transports split messages above 128 KiB into fragments. */
 const BUNDLE_BYTES_MAX = 120 * 1024
 /** Maximum size of a load with several writes. A node is silent while it receives one, which must not take long. */
 export const LOAD_BYTES_MAX = 1024 * 1024
-/** Upper bounds for the encoded numbers of a write and of an operation, in bytes. */
-const WRITE_NUMBERS_BYTES = 36
-const OPERATION_NUMBERS_BYTES = 17
-/** A write may keep this many bytes of its message in memory. Small buffers share slabs of this size anyway. */
+/** A request may keep this many bytes of its message in memory. Small buffers share slabs of this size anyway. */
 const SHARED_BYTES_MAX = 8 * 1024
+/** A transport may let other streams overtake a message above this size. */
+export const OVERTAKEN_BYTES = 8 * 1024
 
 /**
  * The transport stream of small writes and commands, which must arrive in order, and of the checks and cancellations
- * that must not overtake them. Any other request uses its number as its stream, so that it neither waits for a large
- * message nor delays a small one.
+ * that must not overtake them. Other small requests travel with them. A large request uses its number as its stream, so
+ * that it delays no small one.
  */
 export const ORDERED_STREAM = 0
+/** The stream of the small requests that need no order, while a load holds up `ORDERED_STREAM`. */
+const BYPASS_STREAM = RENEWAL_STREAM - 1
 
 const SMALL_BYTES_MAX = 64 * 1024
 /** An upper bound for the encoding of an operation, besides its key and value. */
@@ -54,161 +47,83 @@ export const isSmall = (bytes: number, operations: number): boolean =>
 /** A request on its way to the transport. */
 export interface OutgoingRequest {
   readonly message: ClientRequest
+  /** The number of the request, unless it needs a certain stream. */
   readonly stream: number
   /** Set for a write that may travel in a load. It is the same for all writes of a batch. */
   readonly load?: symbol | undefined
 }
 
-const { fail, integer, natural } = checks(
-  problem => new StoreError('STORE_INVALID_MESSAGE', `invalid bundle: ${problem}`)
-)
-
-/** The bytes that a request takes in a bundle or load; Infinity if it cannot be packed. */
-function packedBytes({ message, load }: OutgoingRequest): number {
-  if (message.kind !== 'write' || message.relay !== undefined) return Infinity
-  if (message.restore !== undefined && load === undefined) return Infinity
-  let bytes = WRITE_NUMBERS_BYTES
-  for (const operation of message.operations) {
-    if (operation.ifVersion !== undefined || (operation.kind === 'put' && operation.keepTtl === true)) return Infinity
-    bytes += OPERATION_NUMBERS_BYTES + operationBytes(operation)
-  }
-  return bytes
+/** How the requests for a cluster of some level are encoded. */
+export interface RequestFormat {
+  /** An upper bound for the bytes that a request takes in a bundle; Infinity if it needs a message of its own. */
+  bytesInBundle(request: OutgoingRequest): number
+  /** @param bytes the sum of their `bytesInBundle`, which is finite unless there is only one request */
+  encode(requests: readonly OutgoingRequest[], bytes: number): unknown
 }
+
+/** A request in a bundle that is invalid. The others are unaffected. */
+export interface InvalidRequest {
+  readonly kind: 'invalid'
+  readonly request: number
+  readonly error: StoreError
+}
+
+/** Wraps the error of a decoder. Any other error is thrown again. */
+export function invalidRequest(request: number, error: unknown): InvalidRequest {
+  if (!(error instanceof StoreError)) throw error
+  return { kind: 'invalid', request, error }
+}
+
+/** The contents of a bundle that a node has received. */
+export interface Bundle {
+  readonly requests: readonly (ClientRequest | InvalidRequest)[]
+  readonly isLoad: boolean
+}
+
+/** True if a request must copy its bytes. If it waits, or stays in a log, it would keep its whole message alive. */
+export const needsCopy = (requestBytes: number, messageBytes: number): boolean =>
+  messageBytes > SHARED_BYTES_MAX && messageBytes > 2 * requestBytes
 
 /**
  * Encodes a client's requests to one node into as few messages as possible, in order.
- * @param send receives each message, with the range of the requests that it contains
+ * @param isBusy true while a large message of `ORDERED_STREAM` is on its way to the node
+ * @param send receives each message, with the requests that it contains
  */
 export function bundleRequests(
   requests: readonly OutgoingRequest[],
-  send: (message: unknown, stream: number, start: number, end: number) => void
+  format: RequestFormat,
+  isBusy: boolean,
+  send: (message: unknown, stream: number, contents: readonly OutgoingRequest[]) => void
 ): void {
-  for (let start = 0, end = 0; start < requests.length; start = end) {
-    const first = requests[end++]!
-    const { message, stream, load } = first
-    const bytesMax = load === undefined ? BUNDLE_BYTES_MAX : LOAD_BYTES_MAX
-    let bytes = packedBytes(first)
-    const isPackable = bytes < Infinity
-    for (; end < requests.length && end - start < BUNDLE_WRITES_MAX; end++) {
-      const next = requests[end]!
-      if (next.stream !== stream || next.load !== load || (bytes += packedBytes(next)) > bytesMax) break
+  let sharedStream = isBusy ? BYPASS_STREAM : ORDERED_STREAM
+  // The open bundle
+  let contents: OutgoingRequest[] = []
+  let stream = ORDERED_STREAM
+  let load: symbol | undefined
+  let bytes = 0
+  for (const request of requests) {
+    const ownBytes = format.bytesInBundle(request)
+    const mayShare = request.stream === request.message.request && ownBytes <= OVERTAKEN_BYTES
+    const ownStream = mayShare ? sharedStream : request.stream
+    const fits = contents.length < BUNDLE_REQUESTS_MAX && bytes + ownBytes <= bytesMaxOf(stream, load)
+    if (contents.length > 0 && !(fits && ownStream === stream && request.load === load)) {
+      send(format.encode(contents, bytes), stream, contents)
+      contents = []
+      bytes = 0
     }
-    const isPacked =
-      end - start > 1 || (isPackable && load !== undefined && (message as WriteRequest).operations.length > 1)
-    if (!isPacked) {
-      send(encodeRequest(message), stream, start, end)
-      continue
-    }
-    const { request, cluster, id, restore } = message as WriteRequest
-    const packed = packWrites(requests.slice(start, end).map(({ message }) => message as WriteRequest))
-    if (load === undefined) send([WRITES, cluster, id.client, packed.numbers, packed.bytes], stream, start, end)
-    else {
-      const marker = restore === undefined ? {} : { restore }
-      send(
-        encodeRequest({ kind: 'load', request, cluster, client: id.client, ...marker, ...packed }),
-        stream,
-        start,
-        end
-      )
-    }
+    contents.push(request)
+    stream = ownStream
+    load = request.load
+    bytes += ownBytes
+    if (load !== undefined && bytes > BUNDLE_BYTES_MAX) sharedStream = BYPASS_STREAM
   }
+  if (contents.length > 0) send(format.encode(contents, bytes), stream, contents)
 }
 
-function packWrites(writes: readonly WriteRequest[]): Pick<LoadRequest, 'numbers' | 'bytes'> {
-  let length = 0
-  for (const { operations } of writes) for (const operation of operations) length += operationBytes(operation)
-  const bytes = Buffer.allocUnsafe(length)
-  const numbers: number[] = []
-  let position = 0
-  for (const { request, partition, id, operations } of writes) {
-    numbers.push(request, partition, id.number, id.base, operations.length)
-    for (const operation of operations) {
-      bytes.set(operation.key, position)
-      if (operation.kind === 'put') {
-        bytes.set(operation.value, position + operation.key.length)
-        numbers.push(operation.key.length, operation.value.length, operation.ttlMs ?? 0)
-      } else numbers.push(operation.key.length, DELETION, 0)
-      position += operationBytes(operation)
-    }
-  }
-  return { numbers, bytes }
-}
-
-export const isWriteBundle = (message: unknown): message is readonly unknown[] =>
-  Array.isArray(message) && message[0] === WRITES
-
-/**
- * Splits a bundle into write requests, which the caller must pass to `checkBundledWrite`.
- * @throws {StoreError} STORE_INVALID_MESSAGE if the numbers do not describe the bytes
- */
-export function unpackWrites([, cluster, client, numbers, bytes]: readonly unknown[]): WriteRequest[] {
-  if (!Array.isArray(numbers) || !(bytes instanceof Uint8Array)) return fail('its numbers or bytes are missing')
-  if (numbers.length > BUNDLE_NUMBERS_MAX) return fail('it has too many operations')
-  return unpack(cluster as number, client as string, numbers as readonly number[], bytes)
-}
-
-/** Like `unpackWrites`, for a load. */
-export function unpackLoad({ cluster, client, restore, numbers, bytes }: LoadRequest): WriteRequest[] {
-  const writes = unpack(cluster, client, numbers, bytes)
-  if (writes.length === 0) return fail('it has no writes')
-  return restore === undefined ? writes : writes.map(write => ({ ...write, restore }))
-}
-
-function unpack(cluster: number, client: string, numbers: readonly number[], bytes: Uint8Array): WriteRequest[] {
-  const { buffer, byteOffset, length } = bytes
-  const writes: WriteRequest[] = []
-  let position = 0
-  for (let index = 0; index < numbers.length;) {
-    if (writes.length === BUNDLE_WRITES_MAX) return fail(`it has more than ${BUNDLE_WRITES_MAX} writes`)
-    const request = natural(numbers[index++], 'a request number')
-    const partition = numbers[index++]!
-    const id = { client, number: numbers[index++]!, base: numbers[index++]! }
-    const count = natural(numbers[index++], 'the count of operations')
-    const start = position
-    const first = index
-    for (let left = count; left > 0; left--) {
-      position += natural(numbers[index++], 'the length of a key', length - position)
-      position += Math.max(0, integer(numbers[index++], 'the length of a value', DELETION, length - position))
-      natural(numbers[index++], 'a TTL')
-    }
-    const size = position - start
-    let operations: Operation[]
-    if (length <= Math.max(SHARED_BYTES_MAX, 2 * size))
-      operations = operationsOf(numbers, first, index, buffer, byteOffset + start)
-    else {
-      // A write that waits, or stays in a log, would otherwise keep the whole message alive.
-      const own = Buffer.allocUnsafe(size)
-      own.set(new Uint8Array(buffer, byteOffset + start, size))
-      operations = operationsOf(numbers, first, index, own.buffer, own.byteOffset)
-    }
-    writes.push({ kind: 'write', request, cluster, partition, id, operations })
-  }
-  return position === length ? writes : fail('it has bytes that belong to no write')
-}
-
-/** Returns the operations that the valid numbers from `from` up to `to` describe, as views of a buffer. */
-function operationsOf(
-  numbers: readonly number[],
-  from: number,
-  to: number,
-  buffer: ArrayBufferLike,
-  offset: number
-): Operation[] {
-  const operations = new Array<Operation>((to - from) / 3)
-  for (let index = from, place = 0; index < to; place++) {
-    const key = new Uint8Array(buffer, offset, numbers[index]!)
-    offset += numbers[index++]!
-    const valueBytes = numbers[index++]!
-    const ttlMs = numbers[index++]!
-    if (valueBytes === DELETION) {
-      operations[place] = { kind: 'del', key }
-      continue
-    }
-    const value = new Uint8Array(buffer, offset, valueBytes)
-    offset += valueBytes
-    operations[place] = ttlMs === 0 ? { kind: 'put', key, value } : { kind: 'put', key, value, ttlMs }
-  }
-  return operations
+/** The checks for small requests use `ORDERED_STREAM`, and must not overtake them. */
+function bytesMaxOf(stream: number, load: symbol | undefined): number {
+  if (load !== undefined) return LOAD_BYTES_MAX
+  return stream === BYPASS_STREAM ? OVERTAKEN_BYTES : BUNDLE_BYTES_MAX
 }
 
 export const packResponses = (responses: readonly unknown[]): unknown => [RESPONSES, responses]
@@ -216,5 +131,5 @@ export const packResponses = (responses: readonly unknown[]): unknown => [RESPON
 /** Returns the unvalidated responses in a node's message: the contents of a bundle, or else the message itself. */
 export function unpackResponses(message: unknown): readonly unknown[] {
   const responses: unknown = Array.isArray(message) && message[0] === RESPONSES ? message[1] : undefined
-  return Array.isArray(responses) && responses.length <= BUNDLE_WRITES_MAX ? responses : [message]
+  return Array.isArray(responses) && responses.length <= BUNDLE_REQUESTS_MAX ? responses : [message]
 }

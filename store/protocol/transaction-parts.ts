@@ -5,7 +5,7 @@
  * Pure.
  */
 import { partitionOf } from '../../ring/index.ts'
-import { stepsBytes, type TransactionStep, WIRE_LIMITS } from './client-messages.ts'
+import { isWrite, stepBytes, stepsBytes, type TransactionStep, WIRE_LIMITS } from './client-messages.ts'
 
 /** Maximum bytes of a participant's part, whose record must fit into one value. Only the largest part can exceed it. */
 export const PART_BYTES_MAX: number = WIRE_LIMITS.transactionBytesMax / 2
@@ -39,6 +39,25 @@ export interface TransactionPart {
   readonly indexes: readonly number[]
 }
 
+/** A part, with its size. */
+export interface SizedPart extends TransactionPart {
+  /** The bytes of its keys and values. */
+  readonly bytes: number
+  /** The number of its checks. */
+  readonly reads: number
+  readonly writes: number
+}
+
+interface OpenPart extends SizedPart {
+  readonly steps: TransactionStep[]
+  readonly indexes: number[]
+  bytes: number
+  reads: number
+  writes: number
+}
+
+const largestFirst = (a: SizedPart, b: SizedPart): number => b.bytes - a.bytes
+
 /**
  * Returns the parts, the home's first. The home is the partition with the most bytes, because its part is logged once
  * and the other parts twice.
@@ -46,19 +65,26 @@ export interface TransactionPart {
  * A small write under a lock thus has its home at the lock. The written partition would be a faster home (rule X7), but
  * if it failed, the lock could not pass to its next holder.
  */
-export function splitTransaction(steps: readonly TransactionStep[], partitions: number): TransactionPart[] {
-  const parts = new Map<number, { partition: number; steps: TransactionStep[]; indexes: number[] }>()
-  for (const [index, step] of steps.entries()) {
+export function splitTransaction(steps: readonly TransactionStep[], partitions: number): SizedPart[] {
+  const parts: OpenPart[] = []
+  const byPartition = new Map<number, OpenPart>()
+  for (let index = 0; index < steps.length; index++) {
+    const step = steps[index]!
     const partition = partitionOf(step.key, partitions)
-    let part = parts.get(partition)
-    if (part === undefined) parts.set(partition, (part = { partition, steps: [], indexes: [] }))
-    part.steps.push(step)
-    part.indexes.push(index)
+    let part = byPartition.get(partition)
+    if (part === undefined) {
+      part = { partition, steps: [step], indexes: [index], bytes: 0, reads: 0, writes: 0 }
+      byPartition.set(partition, part)
+      parts.push(part)
+    } else {
+      part.steps.push(step)
+      part.indexes.push(index)
+    }
+    part.bytes += stepBytes(step)
+    if (isWrite(step)) part.writes++
+    else part.reads++
   }
-  return [...parts.values()]
-    .map(part => ({ part, bytes: stepsBytes(part.steps) }))
-    .sort((a, b) => b.bytes - a.bytes)
-    .map(({ part }) => part)
+  return parts.sort(largestFirst)
 }
 
 /**

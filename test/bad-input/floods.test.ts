@@ -30,6 +30,8 @@ const MESSAGES = 50_000
 const NO_BYTES = Buffer.alloc(0)
 /** A thousand writes without operations. */
 const numbers = new Array(1000).fill([1, 0, 1, 0, 0]).flat()
+/** A packed read without its keys. */
+const bodyless = Buffer.concat([Buffer.of(0, 0, 0, 11), Buffer.alloc(11)])
 /** An abort whose attempt has a name of 129 characters. */
 const invalidCall = Buffer.concat([Buffer.of(2), Buffer.alloc(10), Buffer.of(0, 129), Buffer.alloc(129, 'a')])
 
@@ -43,8 +45,10 @@ test.each<[string, keyof typeof CHANNELS, unknown, number?]>([
   ['requests of unknown kinds', 'client', { kind: 'unknown', request: 1 }],
   ['service messages', 'client', { service: 'a' }],
   ['watch messages', 'client', { kind: 'watchOpen' }],
-  ['bundles', 'client', [5]],
-  ['writes in bundles', 'client', [5, 1, 'c', numbers, NO_BYTES], 1000],
+  ['bundles', 'client', [8]],
+  ['requests in bundles', 'client', [8, 1, 'c', Buffer.alloc(1000 * bodyless.length, bodyless)], 1000],
+  ['bundles of level 6', 'client', [5]],
+  ['writes in bundles of level 6', 'client', [5, 1, 'c', numbers, NO_BYTES], 1000],
   ['blocks of calls', 'client', { kind: 'calls' }],
   [
     'calls in blocks',

@@ -13,7 +13,7 @@
  * Pure.
  */
 import { DeadlineQueue } from '../../../membership/base/index.ts'
-import { CallSet } from './call-collections.ts'
+import { CallSet } from './call-set.ts'
 import type { Call } from './call.ts'
 import { BatchPace } from './batch-pace.ts'
 import type { FilledCoreOptions } from '../base/options.ts'

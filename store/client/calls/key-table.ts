@@ -1,6 +1,6 @@
 /**
  * A hash table from keys to the latest item of each key. Every write adds and removes a key, which is too often for a
- * `Map` (call-collections.ts) and for turning keys into strings.
+ * `Map` (../../base/sequence-table.ts) and for turning keys into strings.
  *
  * Pure.
  */

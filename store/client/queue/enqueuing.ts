@@ -104,7 +104,7 @@ export class Enqueuing {
     ])
     const ttlMs = delayMs + TIMER_SLACK_MS
     if (hasTimer) run.writeRecords([{ kind: 'put', key: this.#key(PATHS.timer(id)), value: new Uint8Array(0), ttlMs }])
-    run.ifPresent.set(prefix + SEAL_PATH, () => unsealWrites(prefix))
+    run.writeIfPresent(prefix + SEAL_PATH, () => unsealWrites(prefix))
   }
 
   #read(paths: readonly string[]): Promise<(Buffer | undefined)[]> {

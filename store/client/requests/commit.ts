@@ -5,10 +5,10 @@
  */
 import type { Clock } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../base/errors.ts'
-import { type Operation, stepsBytes, type TransactionStep } from '../../protocol/client-messages.ts'
+import { type NodeResponse, type Operation, stepsBytes, type TransactionStep } from '../../protocol/client-messages.ts'
 import { isInternalKey } from '../../protocol/records/internal-keys.ts'
 import { keyText } from '../../protocol/records/key-range.ts'
-import { splitTransaction, type TransactionPart } from '../../protocol/transaction-parts.ts'
+import { type SizedPart, splitTransaction, type TransactionPart } from '../../protocol/transaction-parts.ts'
 import { WIRE_LIMITS } from '../../protocol/records/wire-limits.ts'
 import type { CallOptions } from '../base/options.ts'
 import type { PerformOptions } from '../calls/call.ts'
@@ -20,41 +20,56 @@ const CHECKS_PER_REQUEST_MAX = 1000
 export interface Commit {
   readonly steps: readonly TransactionStep[]
   /** The steps as `splitTransaction` divides them. */
-  readonly parts: readonly TransactionPart[]
+  readonly parts: readonly SizedPart[]
   /** The time of the first try, from `startTime`. */
   readonly startedAt: number
   /** Set for a function, which can run again. */
   readonly rank?: number
+  /** True if nothing depends on the log indexes in the response. */
+  readonly needsNoVersions?: boolean
 }
+
+export type Committed = Extract<NodeResponse, { readonly kind: 'committed' }>
 
 /** The wall-clock time as a `transaction` request carries it. */
 export const startTime = (clock: Clock): number => Math.max(0, Math.floor(clock.wallNow()))
 
-/** Describes the limit that the steps exceed, if any. */
-export function sizeProblem(steps: readonly TransactionStep[]): string | undefined {
+/** Describes the limit that the steps of these lists exceed together, if any. */
+export function sizeProblem(...lists: readonly (readonly TransactionStep[])[]): string | undefined {
   const { transactionStepsMax, transactionBytesMax } = WIRE_LIMITS
-  if (steps.length > transactionStepsMax)
-    return `it has ${steps.length} writes and checks, and the limit is ${transactionStepsMax}`
-  const bytes = stepsBytes(steps)
+  let count = 0
+  let bytes = 0
+  for (const steps of lists) {
+    count += steps.length
+    bytes += stepsBytes(steps)
+  }
+  if (count > transactionStepsMax) return `it has ${count} writes and checks, and the limit is ${transactionStepsMax}`
   if (bytes <= transactionBytesMax) return undefined
   return `it has ${bytes} bytes of keys and values, and the limit is ${transactionBytesMax}`
 }
 
 /**
  * Commits steps atomically, exactly once.
- * @returns by partition, the log index of its writes, if any; undefined if a retry came too late to find them
  * @throws {StoreError} CONDITION_FAILED with an index into the steps; otherwise as any write
  */
-export async function commit(
+export function commit(
   runner: Runner,
-  { steps, parts, startedAt, rank }: Commit,
+  { steps, parts, startedAt, rank, needsNoVersions }: Commit,
   options: PerformOptions
-): Promise<Map<number, number> | undefined> {
+): Promise<Committed> {
   const home = parts[0]!.partition
-  const payload = { kind: 'transaction', startedAt, rank, steps } as const
-  const { seq, partitions, seqs, inexact } = await runner.perform(payload, home, stepsBytes(steps), options)
+  let bytes = 0
+  for (const part of parts) bytes += part.bytes
+  return runner.perform({ kind: 'transaction', startedAt, rank, needsNoVersions, steps }, home, bytes, options)
+}
+
+/** Returns by partition the log index of its writes, if any; undefined if a retry came too late to find them. */
+export function logIndexesOf(
+  parts: readonly TransactionPart[],
+  { seq, partitions, seqs, inexact }: Committed
+): Map<number, number> | undefined {
   if (inexact === true) return undefined
-  return new Map(partitions.map((partition, index) => [partition, seqs[index]!])).set(home, seq)
+  return new Map(partitions.map((partition, index) => [partition, seqs[index]!])).set(parts[0]!.partition, seq)
 }
 
 /**
@@ -75,22 +90,32 @@ export function joinChecks(checks: readonly TransactionStep[], writes: readonly 
     // The leader does not take the version of a write with `keepTtl` for a read.
     if (ifVersion === undefined || 'keepTtl' in write) return write
     versions.delete(text)
-    return Object.assign({ ifVersion }, write)
+    return withVersion(write, ifVersion)
   })
-  return steps.concat([...versions.values()], joined)
+  for (const check of versions.values()) steps.push(check)
+  return steps.length === 0 ? joined : steps.concat(joined)
+}
+
+/** The most frequent write is spelled out, because V8 is slow to extend a copy. */
+function withVersion(write: Operation, ifVersion: number): Operation {
+  if (write.kind !== 'put' || (write.ttlMs ?? write.session) !== undefined) return { ...write, ifVersion }
+  return { kind: 'put', key: write.key, value: write.value, ifVersion }
 }
 
 /** Divides checks into the parts that one request can carry. */
-export const splitChecks = (
+export function splitChecks(
   checks: readonly TransactionStep[],
   partitions: number
-): Omit<TransactionPart, 'indexes'>[] =>
-  splitTransaction(checks, partitions).flatMap(({ partition, steps }) =>
+): Omit<TransactionPart, 'indexes'>[] {
+  const parts = splitTransaction(checks, partitions)
+  if (checks.length <= CHECKS_PER_REQUEST_MAX) return parts
+  return parts.flatMap(({ partition, steps }) =>
     Array.from({ length: Math.ceil(steps.length / CHECKS_PER_REQUEST_MAX) }, (_, index) => ({
       partition,
       steps: steps.slice(index * CHECKS_PER_REQUEST_MAX, (index + 1) * CHECKS_PER_REQUEST_MAX)
     }))
   )
+}
 
 /**
  * Tests whether reads are still current, without logging anything. If they are, they were all current at once, when

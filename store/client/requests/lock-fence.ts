@@ -75,9 +75,10 @@ export function fenceOf(lock: unknown): Fence | undefined {
 }
 
 /** Returns the fences in the options of a call and of its operations, which have been checked. */
-export function fencesOf(all: readonly (FenceOptions | undefined)[]): ReadonlySet<Fence> {
+export function fencesOf(...lists: readonly (readonly (FenceOptions | undefined)[])[]): ReadonlySet<Fence> {
   let fences: Set<Fence> | undefined
-  for (const options of all) if (options?.lock !== undefined) (fences ??= new Set()).add(fenceOf(options.lock)!)
+  for (const list of lists)
+    for (const options of list) if (options?.lock !== undefined) (fences ??= new Set()).add(fenceOf(options.lock)!)
   return fences ?? NO_FENCES
 }
 

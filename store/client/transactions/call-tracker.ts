@@ -22,8 +22,10 @@ export class CallTracker {
   readonly #warn: (message: string) => void
   #state: 'running' | 'returned' | 'ended' = 'running'
   #pendingReads = 0
-  readonly #pendingWrites = new Set<Promise<unknown>>()
-  readonly #iterators = new Set<{ close(): Promise<void> }>()
+  #pendingWrites = 0
+  /** Set while the run waits for its pending writes. */
+  #onWritten: (() => void) | undefined
+  #iterators: { close(): Promise<void> }[] | undefined
   /** The first reason why the transaction must not commit. */
   #failure: { readonly error: unknown } | undefined
   #dropsReads = false
@@ -33,7 +35,7 @@ export class CallTracker {
     this.#warn = warn
   }
 
-  /** Starts a call. Its promise never causes an unhandled rejection. */
+  /** Starts a call. It fails only by rejection, and never causes an unhandled one. */
   track<T>(kind: 'read' | 'write', start: () => Promise<T>): Promise<T> {
     if (this.#state === 'ended') {
       const late = Promise.reject(this.#lateCall(kind))
@@ -44,43 +46,58 @@ export class CallTracker {
       this.#failUnawaited()
       return never()
     }
-    /** Returns false if the outcome is dropped. */
-    const settle = (): boolean => {
-      if (kind === 'write') this.#pendingWrites.delete(call)
-      else this.#pendingReads--
-      return kind === 'write' || !this.#dropsReads
+    let started: Promise<T>
+    try {
+      started = start()
+    } catch (error) {
+      started = Promise.reject(error)
     }
-    const call: Promise<T> = start().then(
-      result => (settle() ? result : never()),
+    const call: Promise<T> = started.then(
+      result => (this.#settle(kind) ? result : never()),
       (reason: unknown) => {
         const error = fromApplication(forCaller(reason))
         if (kind === 'write') this.#failure ??= { error }
         // Added earlier, this handler would have hidden the caller.
         call.catch(ignore)
-        if (settle()) throw error
+        if (this.#settle(kind)) throw error
         return never()
       }
     )
-    if (kind === 'write') this.#pendingWrites.add(call)
+    if (kind === 'write') this.#pendingWrites++
     else this.#pendingReads++
     return call
+  }
+
+  /** Returns false if the outcome of the call is dropped. */
+  #settle(kind: 'read' | 'write'): boolean {
+    if (kind === 'read') {
+      this.#pendingReads--
+      return !this.#dropsReads
+    }
+    if (--this.#pendingWrites === 0) this.#onWritten?.()
+    return true
   }
 
   /** Has an iterator closed when the run ends. */
   adopt(iterator: { close(): Promise<void> }): void {
     if (this.#state === 'ended') iterator.close().catch(ignore)
-    else this.#iterators.add(iterator)
+    else (this.#iterators ??= []).push(iterator)
   }
 
-  /** Called when the function has returned. Waits for its writes. @throws the reason why the run must not commit */
-  async finish(): Promise<void> {
-    if (this.#state === 'ended') return
+  /** Called when the function has returned. If it has pending writes, `finish` must wait for the result. */
+  returned(): Promise<void> | undefined {
+    if (this.#state === 'ended') return undefined
     this.#state = 'returned'
     if (this.#pendingReads > 0) {
       this.#dropsReads = true
       this.#failUnawaited()
     }
-    if (this.#pendingWrites.size > 0) await Promise.allSettled(this.#pendingWrites)
+    return this.#pendingWrites === 0 ? undefined : new Promise(resolve => (this.#onWritten = resolve))
+  }
+
+  /** @throws the reason why the run must not commit */
+  finish(): void {
+    if (this.#state === 'ended') return
     this.end()
     if (this.#failure !== undefined) throw this.#failure.error
     this.#warnsOfLateWrite = true
@@ -88,9 +105,9 @@ export class CallTracker {
 
   end(): void {
     this.#state = 'ended'
+    if (this.#iterators === undefined) return
     // These iterators hold no resources of their own, so closing them cannot fail.
-    for (const iterator of this.#iterators) iterator.close().catch(ignore)
-    this.#iterators.clear()
+    for (const iterator of this.#iterators.splice(0)) iterator.close().catch(ignore)
   }
 
   #failUnawaited(): void {

@@ -12,18 +12,20 @@ import type { EphemeralKeys } from '../sessions/ephemeral-keys.ts'
 import type { Fence } from '../requests/fence.ts'
 import type { CallOptions } from '../base/options.ts'
 import type { Runner } from '../calls/runner.ts'
-import { type Commit, commit, sizeProblem } from '../requests/commit.ts'
+import { type Commit, commit, logIndexesOf, sizeProblem } from '../requests/commit.ts'
 
 interface GuardedCommit extends Omit<Commit, 'parts'> {
   readonly fences: ReadonlySet<Fence>
 }
 
+const hasSession = (step: TransactionStep): boolean => 'session' in step
+
 export const isGuarded = (steps: readonly TransactionStep[], fences: ReadonlySet<Fence>): boolean =>
-  fences.size > 0 || steps.some(step => 'session' in step)
+  fences.size > 0 || steps.some(hasSession)
 
 /**
  * @param options returns the signal and the remaining time
- * @returns as `commit`
+ * @returns as `logIndexesOf`
  * @throws {StoreError} as `commit`, and the error of a lost fence. CONDITION_FAILED has the index -1 if an older
  * transaction has reserved one of the added records.
  */
@@ -35,7 +37,7 @@ export async function commitGuarded(
 ): Promise<Map<number, number> | undefined> {
   const distinct = [...new Map(Array.from(givenFences, fence => [fence.id ?? fence, fence])).values()]
   for (;;) {
-    const session = given.some(step => 'session' in step) ? await ephemeral.session(options()) : undefined
+    const session = given.some(hasSession) ? await ephemeral.session(options()) : undefined
     const fences = session === undefined ? distinct : [...distinct, session]
     const checks = fences.map(fence => fence.check(runner))
     const steps = [...(session?.tied(given) ?? given), ...checks]
@@ -43,7 +45,10 @@ export async function commitGuarded(
     if (problem !== undefined) throw new StoreError('TRANSACTION_TOO_LARGE', `the write is too large: ${problem}`)
     try {
       const parts = splitTransaction(steps, runner.router.partitions)
-      const logIndexes = await commit(runner, { steps, parts, ...order }, options())
+      // A session remembers the versions of its keys.
+      const needsNoVersions = order.needsNoVersions === true && session === undefined
+      const response = await commit(runner, { steps, parts, ...order, needsNoVersions }, options())
+      const logIndexes = logIndexesOf(parts, response)
       if (logIndexes !== undefined) session?.committed(given, logIndexes)
       return logIndexes
     } catch (error) {

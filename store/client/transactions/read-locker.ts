@@ -9,7 +9,7 @@ import { stepsBytes, type TransactionStep } from '../../protocol/client-messages
 import { keyText } from '../../protocol/records/key-range.ts'
 import { AGE_RANKS, ageOf } from '../../protocol/transaction-parts.ts'
 import { READ_LOCKED } from '../calls/call.ts'
-import type { Runner } from '../calls/runner.ts'
+import type { CallPart, Runner } from '../calls/runner.ts'
 import type { CallOptions } from '../base/options.ts'
 import { splitChecks } from '../requests/commit.ts'
 
@@ -23,17 +23,22 @@ const HOLD_MS_MAX = 5000
  */
 const FAIR_ATTEMPTS = 2
 
+/** The locks of one attempt. */
+interface Locks {
+  readonly age: number
+  readonly holdMs: number
+  readonly keys: Set<string>
+  /** The partitions that may have a lock. */
+  readonly partitions: Set<number>
+}
+
 export class ReadLocker {
   readonly #runner: Runner
   readonly #startedAt: number
   readonly #rank: number
   #attempts = 0
-  #age = 0
-  /** 0 while the attempt takes no locks. */
-  #holdMs = 0
-  readonly #keys = new Set<string>()
-  /** The partitions that may have a lock. */
-  readonly #partitions = new Set<number>()
+  /** Undefined while the attempt takes no locks. */
+  #locks: Locks | undefined
 
   constructor(runner: Runner, startedAt: number, rank: number) {
     this.#runner = runner
@@ -42,7 +47,7 @@ export class ReadLocker {
   }
 
   get isLocking(): boolean {
-    return this.#holdMs > 0
+    return this.#locks !== undefined
   }
 
   /** Adds what the calls of the attempt need to their options. */
@@ -56,9 +61,13 @@ export class ReadLocker {
     // Locks that expire before the validation would delay writers in vain.
     if (lastMs >= HOLD_MS_MAX) return
     const attempt = this.#attempts++
-    // Each attempt has its own age, so that a late release cannot end the locks of the next one.
-    this.#age = ageOf(attempt < FAIR_ATTEMPTS ? this.#startedAt : 0, (this.#rank + attempt) % AGE_RANKS)
-    this.#holdMs = Math.min(HOLD_MS_MAX, Math.ceil(HOLD_MS + 2 * lastMs))
+    this.#locks = {
+      // Each attempt has its own age, so that a late release cannot end the locks of the next one.
+      age: ageOf(attempt < FAIR_ATTEMPTS ? this.#startedAt : 0, (this.#rank + attempt) % AGE_RANKS),
+      holdMs: Math.min(HOLD_MS_MAX, Math.ceil(HOLD_MS + 2 * lastMs)),
+      keys: new Set(),
+      partitions: new Set()
+    }
   }
 
   /**
@@ -66,31 +75,30 @@ export class ReadLocker {
    * @throws {StoreError} as any read
    */
   async lock(checks: readonly TransactionStep[], options: CallOptions): Promise<void> {
-    if (!this.isLocking) return
-    const added = checks.filter(({ kind, key }) => kind !== 'check' || !this.#keys.has(keyText(key)))
+    const locks = this.#locks
+    if (locks === undefined) return
+    const added = checks.filter(({ kind, key }) => kind !== 'check' || !locks.keys.has(keyText(key)))
     if (added.length === 0) return
-    const calls = splitChecks(added, this.#runner.router.partitions).map(part => this.#call(part.partition, part.steps))
-    for (const { partition } of calls) this.#partitions.add(partition)
-    const age = this.#age
+    const parts = splitChecks(added, this.#runner.router.partitions)
+    for (const { partition } of parts) locks.partitions.add(partition)
+    const calls = parts.map(({ partition, steps }) => callOf(locks.age, locks.holdMs, partition, steps))
     const outcomes = await this.#runner.performAll(calls, this.optionsOf(options))
     const error = outcomes.find(outcome => outcome instanceof StoreError)
     if (error !== undefined) throw error
-    if (age === this.#age) for (const { kind, key } of added) if (kind === 'check') this.#keys.add(keyText(key))
+    for (const { kind, key } of added) if (kind === 'check') locks.keys.add(keyText(key))
   }
 
   /** Ends the attempt and releases its locks, without waiting for the responses. */
   release(): void {
-    if (!this.isLocking) return
-    this.#holdMs = 0
-    const calls = Array.from(this.#partitions, partition => this.#call(partition, []))
-    this.#partitions.clear()
-    this.#keys.clear()
+    const locks = this.#locks
+    if (locks === undefined) return
+    this.#locks = undefined
+    const calls = Array.from(locks.partitions, partition => callOf(locks.age, 0, partition, []))
     // The outcomes do not matter: a lock that is not released expires.
     if (calls.length > 0) void this.#runner.performAll(calls, { deadlineMs: HOLD_MS, ...READ_LOCKED })
   }
+}
 
-  #call(partition: number, steps: readonly TransactionStep[]): Parameters<Runner['performAll']>[0][number] {
-    const payload = { kind: 'reserve', age: this.#age, holdMs: this.#holdMs, steps, isReadLock: true } as const
-    return { payload, partition, bytes: stepsBytes(steps) }
-  }
+function callOf(age: number, holdMs: number, partition: number, steps: readonly TransactionStep[]): CallPart {
+  return { payload: { kind: 'reserve', age, holdMs, steps, isReadLock: true }, partition, bytes: stepsBytes(steps) }
 }

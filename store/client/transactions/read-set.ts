@@ -15,6 +15,12 @@ export interface KnownKey {
   readonly value: Uint8Array | undefined
 }
 
+export interface FetchedKey extends KnownKey {
+  readonly version: number
+  /** The log index of the response. */
+  readonly since: number
+}
+
 /** The part of a page that an iterator has consumed. Every key that exists in it is a known key. */
 export interface ConsumedRange {
   range: KeyRange
@@ -29,12 +35,12 @@ export const checkOf = (key: Uint8Array, version: number, since: number): Transa
 export class ReadSet {
   readonly #keys = new Map<string, KnownKey>()
   readonly #keyChecks: TransactionStep[] = []
-  readonly #ranges = new Set<ConsumedRange>()
+  #ranges: Set<ConsumedRange> | undefined
 
   /** Returns what the run has seen of a key, or undefined if it has not read it. */
-  lookup(key: Uint8Array): KnownKey | undefined {
-    const known = this.#keys.get(keyText(key))
-    if (known !== undefined) return known
+  lookup(key: Uint8Array, name = keyText(key)): KnownKey | undefined {
+    const known = this.#keys.get(name)
+    if (known !== undefined || this.#ranges === undefined) return known
     for (const { range } of this.#ranges) if (isWithin(key, range)) return { key, value: undefined }
     return undefined
   }
@@ -43,12 +49,16 @@ export class ReadSet {
     return [...this.#keys.values()].filter(({ key }) => isWithin(key, range))
   }
 
-  /** Records a read of one key, unless the key is known. @param since the log index of the response */
-  addKey(read: KnownKey, version: number, since: number): void {
-    const { key } = read
-    if (this.lookup(key) !== undefined) return
-    this.#keys.set(keyText(key), read)
-    this.#keyChecks.push(checkOf(key, version, since))
+  /**
+   * Records a read of one key, unless the key is known, and returns what the run has seen of it.
+   * @param name the `keyText` of the key
+   */
+  addKey(read: FetchedKey, name: string): KnownKey {
+    const known = this.lookup(read.key, name)
+    if (known !== undefined) return known
+    this.#keys.set(name, read)
+    this.#keyChecks.push(checkOf(read.key, read.version, read.since))
+    return read
   }
 
   /** Records an item of a page, unless the key is known. The caller must then `consume` a range that includes it. */
@@ -61,12 +71,14 @@ export class ReadSet {
   /** Records how much of a page has been consumed by now. */
   consume(page: ConsumedRange, range: KeyRange): void {
     page.range = range
-    if (!isEmpty(range)) this.#ranges.add(page)
+    if (!isEmpty(range)) (this.#ranges ??= new Set()).add(page)
   }
 
   checks(): TransactionStep[] {
-    return this.#keyChecks.concat(
-      [...this.#ranges].map(({ range, since }) => ({ kind: 'checkRange', key: range.from, to: range.to, since }))
+    const checks = this.#keyChecks.slice()
+    this.#ranges?.forEach(({ range, since }) =>
+      checks.push({ kind: 'checkRange', key: range.from, to: range.to, since })
     )
+    return checks
   }
 }

@@ -73,6 +73,9 @@ export const LARGE_STATE_LEVEL = 7
 /** The level from which a cluster can have declared indexes (../indexes/catalog.ts). */
 export const DECLARED_INDEX_LEVEL = 7
 
+/** The level from which a client packs all its frequent requests into bundles (../packed-requests.ts). */
+export const PACKED_REQUEST_LEVEL = 7
+
 /**
  * The levels that this release runs. It raises a stopped cluster of a lower level
  * (../../server/node/setup/level-floor.ts).

@@ -65,10 +65,10 @@ export const WIRE_LIMITS = Object.freeze({
 /** The shards of a queue, and hence the most that a message can name. */
 export const QUEUE_SHARDS = 16
 
-/** Maximum number of writes or responses in a bundle or a load. */
-export const BUNDLE_WRITES_MAX = 1024
-/** A bundle has at most as many operations as one write, since each takes far more memory than its three numbers. */
-export const BUNDLE_NUMBERS_MAX: number = 5 * BUNDLE_WRITES_MAX + 3 * WIRE_LIMITS.operationsPerWriteMax
+/** Maximum number of requests or responses in a bundle. */
+export const BUNDLE_REQUESTS_MAX = 1024
+/** A bundle of level 6 has at most as many operations as one write, since each takes far more memory than its three numbers. */
+export const BUNDLE_NUMBERS_MAX: number = 5 * BUNDLE_REQUESTS_MAX + 3 * WIRE_LIMITS.operationsPerWriteMax
 
 /**
  * Maximum memory of the decoded messages of one frame from a client, as the transport estimates it. The largest write

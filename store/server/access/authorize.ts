@@ -3,7 +3,7 @@
  * of request and every HTTP route, or the program does not compile.
  *
  * A request that needs a role is authorized before it is validated. Requests for keys are authorized afterwards, so
- * short forms, bundles and loads need nothing special. A node authorizes a request before it relays it, and the leader
+ * bundles need nothing special. A node authorizes a request before it relays it, and the leader
  * then trusts that node. The messages of services pass only between nodes (../node/services/service-router.ts).
  *
  * Pure.

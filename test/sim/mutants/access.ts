@@ -93,9 +93,9 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   {
     name: 'the writes of a bundle lose their token',
     rule: 'A3',
-    file: 'store/server/node/handlers/bundled-remote.ts',
-    find: 'this.principal = remote.principal',
-    replace: '',
+    file: 'store/server/node/handlers/client-handler.ts',
+    find: 'else this.#accept(request, remote, form)',
+    replace: 'else this.#accept(request, { ...remote, principal: undefined }, form)',
     test: 'test/unit/store/server/access/cluster.test.ts'
   },
   {

@@ -13,10 +13,26 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'the short form of a put loses its condition',
     rule: 'S10',
-    file: 'store/protocol/client-codec.ts',
+    file: 'store/protocol/level-6-requests.ts',
     find: 'put.ifVersion ?? ',
     replace: '',
-    test: 'test/unit/store/protocol/client-codec.test.ts'
+    test: 'test/unit/store/protocol/level-6-requests.test.ts'
+  },
+  {
+    name: 'a bundle may have steps that the schema refuses',
+    rule: 'S10',
+    file: 'store/protocol/packed-requests.ts',
+    find: 'this.invalidSteps === 0 ?',
+    replace: 'this.invalidSteps >= 0 ?',
+    test: 'test/unit/store/protocol/packed-requests.test.ts'
+  },
+  {
+    name: 'a bundle of small reads waits behind a load',
+    rule: 'overload',
+    file: 'store/protocol/bundles.ts',
+    find: 'isBusy ? BYPASS_STREAM : ORDERED_STREAM',
+    replace: 'ORDERED_STREAM as number',
+    test: 'test/unit/store/protocol/bundles.test.ts'
   },
   {
     name: "a forced recovery ignores the partition's latest era",
@@ -222,16 +238,16 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     name: 'a node serves requests for another cluster',
     rule: 'S13',
     file: 'store/server/node/handlers/client-handler.ts',
-    find: 'if (request.cluster !== responder.cluster && ',
-    replace: 'if (request.cluster < 0 && ',
+    find: 'cluster === this.#responder.cluster ? undefined',
+    replace: 'cluster >= 0 ? undefined',
     test: 'test/unit/store/server/node/handlers/client-handler.test.ts'
   },
   {
     name: 'a write in a bundle gets a new operation id each time it is sent',
     rule: 'S9',
-    file: 'store/protocol/bundles.ts',
-    find: 'numbers.push(request, partition, id.number,',
-    replace: 'numbers.push(request, partition, 2 ** 40 + request,',
+    file: 'store/protocol/packed-requests.ts',
+    find: 'this.#id(message.id)\n        this.#steps(message.operations)',
+    replace: 'this.#id({ ...message.id, number: 2 ** 40 + message.request })\n        this.#steps(message.operations)',
     test: 'test/sim/store/data/batches.test.ts'
   },
   {
@@ -245,9 +261,9 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   {
     name: 'a stalled partition holds back the other responses of a load',
     rule: 'S9',
-    file: 'store/server/node/handlers/client-handler.ts',
-    find: 'if (load.connectionId === remote.connectionId) load.release()',
-    replace: 'void load',
+    file: 'store/server/node/handlers/request-control.ts',
+    find: 'responder.bundles.releaseLoads(remote.connectionId)',
+    replace: 'void responder',
     test: 'test/sim/store/data/loads.test.ts'
   },
   {
@@ -310,8 +326,8 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     name: 'a retried read reserves no room for its response',
     rule: 'overload',
     file: 'store/server/node/handlers/data-handler.ts',
-    find: 'this.#responder.budget.reserve(remote, expects)',
-    replace: 'this.#responder.budget.reserve(remote, 1)',
+    find: 'responder.budget.reserve(remote, expects)',
+    replace: 'responder.budget.reserve(remote, 1)',
     test: 'test/sim/store/data/large-reads.test.ts'
   },
   {

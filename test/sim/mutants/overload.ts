@@ -44,8 +44,8 @@ export const OVERLOAD_MUTANTS: readonly Mutant[] = [
     ...SIMULATED,
     name: 'overload: a node keeps the requests of a closed connection',
     file: 'store/server/node/handlers/request-control.ts',
-    find: 'if (remote.connectionId === connectionId)',
-    replace: 'if (remote.connectionId === -1)'
+    find: '=> remote.connectionId === connectionId',
+    replace: '=> remote.connectionId === -1'
   },
   {
     ...SIMULATED,

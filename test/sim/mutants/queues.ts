@@ -131,7 +131,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     'Q2',
     'job.transaction does not check the claim',
     RETRY_LOOP,
-    'run.fences.add(this.#companion.fence)',
+    'run.addFences(new Set([this.#companion.fence]))',
     '',
     QUEUES
   ),
@@ -268,7 +268,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     'Q12',
     'a transaction ignores the seal',
     ENQUEUING,
-    'run.ifPresent.set(prefix + SEAL_PATH, () => unsealWrites(prefix))',
+    'run.writeIfPresent(prefix + SEAL_PATH, () => unsealWrites(prefix))',
     '',
     REMOVAL
   ),

@@ -415,7 +415,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a stalled leader accepts any number of small records',
     rule: 'S8',
     file: 'store/server/node/handlers/data-handler.ts',
-    find: 'this.#host.unwrittenRecords > unwrittenRecordsMax(bytesInFlightMax)',
+    find: 'host.unwrittenRecords > unwrittenRecordsMax(bytesInFlightMax)',
     replace: 'false',
     test: 'test/sim/store/rebalance/small-records.test.ts'
   },

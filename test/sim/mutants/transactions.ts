@@ -64,7 +64,7 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: 'a write takes the place of a check, but not its version',
     rule: 'X8',
     file: 'store/client/requests/commit.ts',
-    find: 'Object.assign({ ifVersion }, write)',
+    find: 'withVersion(write, ifVersion)',
     replace: 'write',
     test: 'test/sim/store/costs/transaction-costs.test.ts'
   },
@@ -298,8 +298,8 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: 'fences: the written partition is the home of a small put',
     rule: 'F2',
     file: 'store/protocol/transaction-parts.ts',
-    find: 'bytes: stepsBytes(part.steps) }',
-    replace: "bytes: stepsBytes(part.steps.filter(({ kind }) => kind !== 'check')) }",
+    find: 'part.bytes += stepBytes(step)',
+    replace: "if (step.kind !== 'check') part.bytes += stepBytes(step)",
     test: UNRELATED
   },
   {
@@ -422,8 +422,8 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     file: 'store/client/requests/commit.ts',
     find: 'const home = parts[0]!.partition',
     replace:
-      'const one = (part: TransactionPart) => commit(runner, { steps: part.steps, parts: [part], startedAt }, options); ' +
-      'if (parts.length > 1) return (await Promise.all(parts.map(one)))[0]; const home = parts[0]!.partition',
+      'const one = (part: SizedPart) => commit(runner, { steps: part.steps, parts: [part], startedAt }, options); ' +
+      'if (parts.length > 1) return Promise.all(parts.map(one)).then(([first]) => first!); const home = parts[0]!.partition',
     test: 'test/sim/store/data/list-append.test.ts'
   },
   {

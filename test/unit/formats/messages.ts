@@ -36,28 +36,25 @@ import type {
   IncrementInput,
   TouchInput
 } from '../../../store/protocol/records/built-in-inputs.ts'
-import { bundleRequests, packResponses, unpackResponses, unpackWrites } from '../../../store/protocol/bundles.ts'
-import {
-  decodeRequest,
-  decodeResponse,
-  encodeRequest,
-  encodeResponse,
-  type WriteRequest
-} from '../../../store/protocol/client-codec.ts'
+import { packResponses, type RequestFormat, unpackResponses } from '../../../store/protocol/bundles.ts'
+import { decodeResponse, encodeShortResponse, type WriteRequest } from '../../../store/protocol/client-codec.ts'
 import type { ClientRequest, NodeResponse, TwoPhaseMessage } from '../../../store/protocol/client-messages.ts'
 import { clusterNumber } from '../../../store/protocol/cluster/cluster-number.ts'
 import { decodeOutcome, encodeFailure, encodeResult } from '../../../store/protocol/command-outcome.ts'
 import type { LockRefusal, TakeInput } from '../../../store/protocol/records/lock-records.ts'
+import { LEVEL_6_REQUESTS } from '../../../store/protocol/level-6-requests.ts'
+import { PACKED_REQUESTS } from '../../../store/protocol/packed-requests.ts'
 import { ChangeReader, packEntry } from '../../../store/protocol/packed-changes.ts'
 import { decodeUserValue, encodeUserValue } from '../../../store/protocol/records/user-values.ts'
 import type { GroupMessage } from '../../../store/server/replication/protocol/messages.ts'
+import { requestsIn } from '../store/client/fixture.ts'
 import { blockOf, entriesOf } from '../store/server/log/blocks.ts'
 import { ballot, computed, del, id, key, message, put, RUNS, type Sample, sample, value } from './format.ts'
 
 const header = { request: 11, cluster: 12 }
 const write: WriteRequest = { kind: 'write', ...header, partition: 13, id, operations: [put] }
 const written: NodeResponse = { kind: 'written', ...header, seq: 16 }
-const short = (response: NodeResponse): unknown => encodeResponse(response, true)
+const short = ({ request, cluster, ...body }: NodeResponse): unknown => encodeShortResponse(body, request, cluster)
 const round = { generation: 23, ballot, round: 24 }
 const follower = { generation: 23, ballot, incarnation: 25, commit: 26, settled: 27 }
 const SECRET = 'the secret of the recorded samples'
@@ -81,14 +78,14 @@ const blockMessageIn = (bytes: unknown): ReturnType<typeof decodeBlockMessage> =
   decodeBlockMessage(bytes as Uint8Array, new BodyBytes().pool, 1024)
 const ack: BlockAck = { kind: 'ack', number: 34, incarnation: 25, lease: 30, unsynced: true, declined: [1, 200] }
 
-function bundle(writes: readonly WriteRequest[]): unknown {
-  const bundles: unknown[] = []
-  bundleRequests(
-    writes.map(write => ({ message: write, stream: 0 })),
-    sent => bundles.push(sent)
-  )
-  return bundles[0]
+function bundle(format: RequestFormat, requests: readonly ClientRequest[], load?: symbol): unknown {
+  const outgoing = requests.map(message => ({ message, stream: 0, load }))
+  const bytes = outgoing.reduce((sum, request) => sum + format.bytesInBundle(request), 0)
+  return format.encode(outgoing, bytes)
 }
+
+const encodeRequest = (request: ClientRequest): unknown => bundle(LEVEL_6_REQUESTS, [request])
+const decodeRequest = (received: unknown): ClientRequest => requestsIn(received)[0]!
 
 const call = (message: TwoPhaseMessage): CallBlockItem => ({
   kind: 'call',
@@ -175,8 +172,35 @@ export const MESSAGES: Readonly<Record<string, Sample>> = {
   ),
   'bundled writes': message(
     [write, { ...write, request: 18, operations: [del, { ...put, ttlMs: 17 }] }],
-    bundle,
-    unpackWrites
+    (writes: readonly ClientRequest[]) => bundle(LEVEL_6_REQUESTS, writes),
+    requestsIn
+  ),
+  'bundled requests': message<readonly ClientRequest[]>(
+    [
+      { kind: 'read', ...header, partition: 13, keys: [key], after: 14, keysOnly: true },
+      { ...write, operations: [del, { ...put, ifVersion: 16, ttlMs: 17, keepTtl: true }] },
+      { kind: 'transaction', ...header, partition: 13, id, startedAt: 14, rank: 15, steps: [{ ...put, session: 18 }] },
+      { kind: 'transaction', ...header, partition: 13, id, startedAt: 14, needsNoVersions: true, steps: [del] },
+      { kind: 'validate', ...header, partition: 13, steps: [{ kind: 'check', key, ifVersion: 0, since: 19 }] },
+      { kind: 'reserve', ...header, partition: 13, age: 14, holdMs: 15, isReadLock: true, steps: [del] },
+      { kind: 'run', ...header, partition: 13, id, command: 'c', tag: key, input: value, deadlineMs: 14, resent: true }
+    ],
+    requests => bundle(PACKED_REQUESTS, requests),
+    requestsIn
+  ),
+  'bundled load': message<readonly ClientRequest[]>(
+    [write, { ...write, request: 18 }].map(write => ({ ...write, restore: 14 })),
+    requests => bundle(PACKED_REQUESTS, requests, Symbol('load')),
+    requestsIn
+  ),
+  'short responses of level 7': message<readonly NodeResponse[]>(
+    [
+      { kind: 'committed', ...header, seq: 16, partitions: [13], seqs: [17], inexact: true },
+      { kind: 'done', ...header, seq: 16 },
+      { kind: 'ran', ...header, seq: 16, outcome: value }
+    ],
+    responses => packResponses(responses.map(short)),
+    received => unpackResponses(received).map(decodeResponse)
   ),
   'bundled responses': message(
     [written],

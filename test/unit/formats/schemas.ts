@@ -9,6 +9,7 @@ import { Envelope } from '../../../store/server/peers/channel.ts'
 import { StoredMarks } from '../../../store/server/peers/write-marks.ts'
 import { ClientRequest, NodeResponse } from '../../../store/protocol/client-messages.ts'
 import { Controls } from '../../../store/protocol/cluster/cluster-change.ts'
+import { BundleOptions } from '../../../store/protocol/packed-requests.ts'
 import { OwnershipMessage } from '../../../store/protocol/service/ownership-messages.ts'
 import { StoredHomes } from '../../../store/protocol/service/home-record.ts'
 import { QueueCount } from '../../../store/protocol/queue/queue-count.ts'
@@ -19,6 +20,7 @@ import { GroupMessage } from '../../../store/server/replication/protocol/message
 export const SCHEMAS: Readonly<Record<string, wire.Schema<unknown>>> = {
   membership: MembershipMessage,
   request: ClientRequest,
+  'bundle options': BundleOptions,
   response: NodeResponse,
   'watch request': WatchRequest,
   'watch response': WatchResponse,

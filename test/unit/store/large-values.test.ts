@@ -19,7 +19,7 @@ import { appendOfRun, decodeBlockMessage } from '../../../store/server/peers/blo
 import { type Packet, unpack } from '../../../store/server/peers/packets.ts'
 import type { GroupMessage } from '../../../store/server/replication/protocol/messages.ts'
 import { eventually, WAIT_TIMEOUT_MS } from '../../../store/testing/verify/eventually.ts'
-import { decodeRequest } from '../../../store/protocol/client-codec.ts'
+import { requestsIn } from './client/fixture.ts'
 import { extendedTest } from '../../extended.ts'
 
 const PARTITIONS = 16
@@ -53,9 +53,10 @@ function* replicaMessagesIn(message: unknown): Generator<GroupMessage> {
 function listen(transport: Transport, who: () => string): Transport {
   const heard = (channel: Channel, message: unknown): void => {
     if (channel === CHANNELS.client) {
-      const request = decodeRequest(message)
-      if (request.kind === 'read') tell(`${who()}: read ${request.keys.length}`)
-      else if (request.kind === 'write') tell(`${who()}: write ${nameOf(request.operations)}`)
+      for (const request of requestsIn(message)) {
+        if (request.kind === 'read') tell(`${who()}: read ${request.keys.length}`)
+        else if (request.kind === 'write') tell(`${who()}: write ${nameOf(request.operations)}`)
+      }
     } else if (channel === CHANNELS.store) {
       for (const said of replicaMessagesIn(message)) {
         if (said.kind !== 'append') continue

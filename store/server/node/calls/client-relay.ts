@@ -28,8 +28,9 @@ import {
 } from '../../../../membership/environment/index.ts'
 import { isSmall, ORDERED_STREAM } from '../../../protocol/bundles.ts'
 import { type ClientRequest, type NodeResponse, stepsBytes } from '../../../protocol/client-messages.ts'
-import { decodeResponse, encodeLongRequest, requestNumberOf } from '../../../protocol/client-codec.ts'
+import { decodeResponse, encodeRequest, requestNumberOf } from '../../../protocol/client-codec.ts'
 import { isRenewal } from './renewals.ts'
+import { isBeyondLimits } from './responder.ts'
 import { StoreError } from '../../../base/errors.ts'
 import type { ReplicaResponse, Ticket } from '../../replication/protocol/effects.ts'
 
@@ -144,7 +145,13 @@ export class Relay {
     this.#startTimeout(number, forwarded)
     // Connect explicitly. While the transport backs off after a failed connection attempt, it drops messages.
     this.#components.transport.connect(to)
-    this.#components.transport.send(to, CHANNELS.client, encodeLongRequest({ ...request, request: number }), stream)
+    try {
+      this.#components.transport.send(to, CHANNELS.client, encodeRequest({ ...request, request: number }), stream)
+    } catch (error) {
+      // With field names, a request may be far larger than it was in its bundle.
+      if (!isBeyondLimits(error)) throw error
+      this.#giveUp(number, `the request is too large to be relayed: ${error.message}`, true)
+    }
   }
 
   #startTimeout(number: number, forwarded: Forwarded): void {
@@ -176,7 +183,7 @@ export class Relay {
     const { clock, links, transport } = this.#components
     links.movedAt(clock.now(), to)
     const request = ++this.#requests
-    const check = encodeLongRequest({ kind: 'check', request, cluster, requests: [], waitMs: 1 })
+    const check = encodeRequest({ kind: 'check', request, cluster, requests: [], waitMs: 1 })
     transport.send(to, CHANNELS.client, check, request)
   }
 
@@ -186,7 +193,7 @@ export class Relay {
     message: { readonly kind: 'cancel' } | { readonly kind: 'check'; readonly waitMs: number }
   ): void {
     const { to, stream, cluster } = this.#forwarded.get(number)!
-    const request = encodeLongRequest({ ...message, request: ++this.#requests, cluster, requests: [number] })
+    const request = encodeRequest({ ...message, request: ++this.#requests, cluster, requests: [number] })
     this.#components.transport.send(to, CHANNELS.client, request, stream)
   }
 

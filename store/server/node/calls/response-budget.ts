@@ -3,7 +3,7 @@
  *
  * When a limit is reached, the client gets a small error instead of its response, and retries later. Responses without
  * keys and values are never limited. Large responses may use only seven eighths of a limit, so that small responses
- * still fit; these overtake the large responses, because each response has its own stream. If nothing is queued, a
+ * still fit; these overtake the large responses, because each of those has its own stream. If nothing is queued, a
  * response of any size is accepted.
  *
  * The error states the size of the response, and the retry reserves that much before anything is read. Reserved bytes
@@ -49,8 +49,11 @@ export interface Reservation {
 /** The approximate size of the keys and values in a response; 0 for a response that has none and is always sent. */
 export function responseBytes(response: ReplicaResponse): number {
   switch (response.kind) {
-    case 'values':
-      return response.values.reduce((bytes, value) => bytes + (value?.length ?? 0) + ITEM_BYTES, 0)
+    case 'values': {
+      let bytes = 0
+      for (const value of response.values) bytes += ITEM_BYTES + (value?.length ?? 0)
+      return bytes
+    }
     case 'page':
       return response.page.bytes.length + 2 * response.page.lengths.length
     case 'queried':
@@ -67,7 +70,7 @@ export class ResponseBudget {
   readonly #connectionBytesMax: number
   /** The connections that may have queued bytes, by ID. */
   readonly #recipients = new Map<number, Recipient>()
-  /** An upper bound on the bytes queued for all connections. Invariant: never less than the true sum. */
+  /** An upper bound on the bytes queued for all connections. Invariant: never less than the true sum, open bundles aside. */
   #bytesAtMost = 0
   /** The reserved bytes of each connection that has any, by ID. */
   readonly #reserved = new Map<number, number>()

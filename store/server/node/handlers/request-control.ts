@@ -17,12 +17,14 @@ import {
   type Remote,
   TimerSet
 } from '../../../../membership/environment/index.ts'
+import type { SequenceTable } from '../../../base/sequence-table.ts'
 import type { LeaderVerifier } from '../../partitions/reads/leader-verifier.ts'
 import type { ClientRequest } from '../../../protocol/client-messages.ts'
 import type { Ticket } from '../../replication/protocol/effects.ts'
 import type { Responder } from '../calls/responder.ts'
 
 export interface TrackedRequest {
+  readonly ticket: Ticket
   readonly remote: Remote
   readonly request: number
   readonly partition: number
@@ -37,10 +39,10 @@ export interface Quorum {
 export interface RequestControlComponents {
   readonly clock: Clock
   readonly links: LinkProgress
-  readonly responder: Pick<Responder, 'sendProgress'>
+  readonly responder: Pick<Responder, 'sendProgress' | 'bundles'>
   readonly verifier: Pick<LeaderVerifier, 'verify'>
   /** The pending requests. Tickets increase in order of arrival. */
-  readonly pending: ReadonlyMap<Ticket, TrackedRequest>
+  readonly pending: Pick<SequenceTable<TrackedRequest>, 'size' | 'get' | 'filter'>
   readonly lastTicket: () => Ticket
   /** True for a request that is relayed, or that any replica may serve however long it takes. */
   readonly needsNoLeader: (ticket: Ticket) => boolean
@@ -53,6 +55,8 @@ export interface RequestControlComponents {
 const LARGE_BYTES = 64 * 1024
 /** Maximum number of requests per check that are reported in their own streams. */
 const SEPARATE_REPORTS_MAX = 16
+/** Looking up this many tickets is faster than a search of all pending requests, however few there are. */
+const LOOKUPS_MIN = 1024
 
 const nameOf = ({ connectionId }: Remote, request: number): string => `${connectionId}/${request}`
 
@@ -72,7 +76,8 @@ export class RequestControl {
   }
 
   check({ request, requests, waitMs }: ClientRequest & { readonly kind: 'check' }, remote: Remote): void {
-    const { clock, verifier, pending, needsNoLeader } = this.#components
+    const { clock, verifier, pending, needsNoLeader, responder } = this.#components
+    responder.bundles.releaseLoads(remote.connectionId)
     this.#extendIndex()
     const confirmed = new Set<number>()
     const unverified = new Set<number>()
@@ -135,26 +140,28 @@ export class RequestControl {
   /** Cancels the requests of a client whose connection has closed. */
   onLink({ kind, connectionId }: LinkEvent): void {
     if (kind !== 'closed' || connectionId === undefined) return
-    for (const [ticket, { remote }] of this.#components.pending)
-      if (remote.connectionId === connectionId) this.#components.cancel(ticket)
+    const { pending, cancel } = this.#components
+    // One cancellation may complete other requests.
+    for (const { ticket } of pending.filter(({ remote }) => remote.connectionId === connectionId))
+      if (pending.get(ticket) !== undefined) cancel(ticket)
   }
 
   /** Must be called when a request is removed from `pending`. */
-  completed(ticket: Ticket, request: TrackedRequest): void {
+  completed({ ticket, remote, request }: TrackedRequest): void {
     if (ticket > this.#indexedUpTo) return
-    const name = nameOf(request.remote, request.request)
+    const name = nameOf(remote, request)
     if (this.#tickets.get(name) === ticket) this.#tickets.delete(name)
   }
 
   #extendIndex(): void {
     const { pending, lastTicket } = this.#components
     const [first, last] = [this.#indexedUpTo + 1, lastTicket()]
-    const add = (ticket: Ticket): void => {
-      const found = pending.get(ticket)
-      if (found !== undefined) this.#tickets.set(nameOf(found.remote, found.request), ticket)
+    const add = (found: TrackedRequest | undefined): void => {
+      if (found !== undefined) this.#tickets.set(nameOf(found.remote, found.request), found.ticket)
     }
-    if (last - first < pending.size) for (let ticket = first; ticket <= last; ticket++) add(ticket)
-    else for (const ticket of pending.keys()) if (ticket >= first) add(ticket)
+    if (last - first < Math.max(pending.size, LOOKUPS_MIN))
+      for (let ticket = first; ticket <= last; ticket++) add(pending.get(ticket))
+    else for (const found of pending.filter(({ ticket }) => ticket >= first)) add(found)
     this.#indexedUpTo = last
   }
 

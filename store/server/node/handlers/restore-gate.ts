@@ -4,7 +4,6 @@
  *
  * Pure.
  */
-import type { StoreErrorCode } from '../../../base/errors.ts'
 import { NAMES_PREFIX } from '../../../protocol/queue/queue-records.ts'
 import {
   awaitsBackup,
@@ -16,8 +15,7 @@ import {
 import type { ScanSpec } from '../../../protocol/scan-messages.ts'
 import type { PartitionRequest } from '../calls/client-relay.ts'
 import type { AgreedView } from '../calls/view-handler.ts'
-
-type Rejection = readonly [code: StoreErrorCode, message: string]
+import type { Rejection } from './request-checks.ts'
 
 export const RESTORING: Rejection = ['STORE_RESTORING', RESTORE_UNFINISHED]
 const AWAITING: Rejection = ['STORE_RESTORING', RESTORE_AWAITED]

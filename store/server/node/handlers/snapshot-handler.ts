@@ -9,7 +9,7 @@ import type { Respond, SnapshotServer } from '../../partitions/reads/snapshot-se
 import type { SnapshotRequest } from '../../../protocol/client-messages.ts'
 import { isInternalKey } from '../../../protocol/records/internal-keys.ts'
 import { clampRange } from '../../../protocol/key-limit.ts'
-import type { Responder } from '../calls/responder.ts'
+import type { Responder, ResponseForm } from '../calls/responder.ts'
 import type { AgreedView } from '../calls/view-handler.ts'
 import { RESTORING } from './restore-gate.ts'
 
@@ -26,7 +26,7 @@ export class SnapshotHandler {
     this.#log = log
   }
 
-  handle(request: SnapshotRequest, remote: Remote, _isShort: boolean, { state }: AgreedView): void {
+  handle(request: SnapshotRequest, remote: Remote, _form: ResponseForm, { state }: AgreedView): void {
     const responder = this.#responder
     const server = this.#server
     const { partitions, keyBytesMax } = state
@@ -34,7 +34,7 @@ export class SnapshotHandler {
     const reservation = expects === undefined ? undefined : responder.budget.reserve(remote, expects)
     const respond: Respond = response => {
       const body = response.kind === 'error' ? { ...response, epoch: responder.epoch } : response
-      responder.send(remote, request.request, body, false, request.request, reservation)
+      responder.send(remote, request.request, body, 'named', request.request, reservation)
     }
     const isClose = request.kind === 'snapshot' && request.step.kind === 'close'
     if (state.controls.restore?.phase === 'writing' && !isClose) return respond(responder.error(...RESTORING))

@@ -24,10 +24,8 @@ test('a transaction that rewrites 20 keys and creates one has 22 steps', async (
     for (const [index, key] of keys.entries()) await tx.put(key, `${values[index]}+`)
   })
   await simulation.settle(rewrite)
-  const sent = handle.mock.calls.flatMap(([request, , isShort]) =>
-    request.kind === 'transaction' ? { isShort, steps: request.steps.length } : []
-  )
-  expect(sent).toEqual([1, 2].map(() => ({ isShort: true, steps: KEYS.length + 2 })))
+  const sent = handle.mock.calls.flatMap(([request]) => (request.kind === 'transaction' ? request.steps.length : []))
+  expect(sent).toEqual([KEYS.length + 2, KEYS.length + 2])
   expect(await simulation.settle(db.getMany([KEYS[6]!, KEYS[7]!]))).toEqual(['old+', 'changed+'])
 })
 

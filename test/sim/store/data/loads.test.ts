@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { partitionOf } from '../../../../ring/index.ts'
 import { Client } from '../../../../store/client/client.ts'
 import type { ClientRequest } from '../../../../store/protocol/client-messages.ts'
-import { requestsIn } from '../../../unit/store/client/fixture.ts'
+import { bundleOf, requestsIn } from '../../../unit/store/client/fixture.ts'
 import { StoreCluster } from '../harness/cluster.ts'
 
 const PARTITIONS = 16
@@ -22,7 +22,7 @@ class Loader {
     const { transport, clock, random, log } = this.simulation.client('loader')
     const [send, receive] = [transport.send.bind(transport), transport.receive.bind(transport)]
     transport.send = (to, channel, message, stream) => {
-      this.sent.push({ isLoad: (message as ClientRequest).kind === 'load', requests: requestsIn(message) })
+      this.sent.push({ isLoad: bundleOf(message).isLoad, requests: requestsIn(message) })
       send(to, channel, message, stream)
     }
     transport.receive = (channel, receiver) =>

@@ -6,9 +6,8 @@ import { CHANNELS } from '../../../../membership/environment/environment.ts'
 import { createSystemClock, silentLog } from '../../../../membership/environment/system.ts'
 import { createMemoryHub } from '../../../../membership/transport/memory.ts'
 import { createWebSocketTransport } from '../../../../membership/transport/websocket/transport.ts'
-import { decodeRequest } from '../../../../store/protocol/client-codec.ts'
 import { connect } from '../../../../store/client/connect.ts'
-import { FakeCluster } from './fixture.ts'
+import { requestsIn, FakeCluster } from './fixture.ts'
 
 test('reads back a written value, and close() releases all resources', async () => {
   const node = createWebSocketTransport({
@@ -21,7 +20,7 @@ test('reads back a written value, and close() releases all resources', async () 
   const cluster = new FakeCluster(['a'])
   const data = new Map<string, Uint8Array>()
   node.receive(CHANNELS.client, (message, from) => {
-    const request = decodeRequest(message)
+    const request = requestsIn(message)[0]!
     const answer = (response: Record<string, unknown>): void =>
       from.reply({ request: request.request, cluster: cluster.number, ...response })
     if (request.kind === 'view')

@@ -1,4 +1,5 @@
 /** A client whose environment the test controls: a manual clock, and a transport that only records messages. */
+import { asBuffer } from '../../../../membership/base/index.ts'
 import {
   nextConfiguration,
   normalizeCut,
@@ -19,8 +20,15 @@ import { clusterNumber } from '../../../../store/protocol/cluster/cluster-number
 import { LEVELS, levelTags } from '../../../../store/protocol/cluster/levels.ts'
 import { isWatchRequest, type WatchRequest, watchRequests } from '../../../../store/protocol/watch-messages.ts'
 import { Client, type ClientOptions } from '../../../../store/client/client.ts'
-import { isWriteBundle, unpackLoad, unpackWrites } from '../../../../store/protocol/bundles.ts'
-import { checkBundledWrite, decodeRequest } from '../../../../store/protocol/client-codec.ts'
+import type { Bundle } from '../../../../store/protocol/bundles.ts'
+import { decodeRequest } from '../../../../store/protocol/client-codec.ts'
+import {
+  decodeLevel6Transaction,
+  isLevel6Bundle,
+  isLevel6Transaction,
+  unpackLevel6Bundle
+} from '../../../../store/protocol/level-6-requests.ts'
+import { isBundle, unpackBundle } from '../../../../store/protocol/packed-requests.ts'
 
 export const PARTITIONS = 8
 
@@ -79,11 +87,27 @@ export interface Sent {
   readonly message: ClientRequest
 }
 
-/** The requests in a message of a client. */
-export function requestsIn(message: unknown): ClientRequest[] {
-  if (isWriteBundle(message)) return unpackWrites(message).map(checkBundledWrite)
-  const request = decodeRequest(message)
-  return request.kind === 'load' ? unpackLoad(request).map(checkBundledWrite) : [request]
+/** Decodes any message with requests. */
+export function bundleOf(message: unknown): Bundle {
+  if (isBundle(message)) return unpackBundle(message)
+  if (isLevel6Bundle(message)) return unpackLevel6Bundle(message)
+  const request = isLevel6Transaction(message) ? decodeLevel6Transaction(message) : decodeRequest(message)
+  return { requests: [request], isLoad: false }
+}
+
+/** The requests in a message of a client. @throws {StoreError} if one is invalid */
+export const requestsIn = (message: unknown): ClientRequest[] =>
+  bundleOf(message).requests.map(request => {
+    if (request.kind === 'invalid') throw request.error
+    return request
+  })
+
+/** A bundle yields plain views, which tests could not compare with Buffers. */
+function withBuffers<Value>(value: Value): Value {
+  if (value instanceof Uint8Array) return asBuffer(value) as Value
+  if (Array.isArray(value)) return value.map(withBuffers) as Value
+  if (typeof value !== 'object' || value === null) return value
+  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, withBuffers(item)])) as Value
 }
 
 /** Records the client's messages. The test supplies the responses. */
@@ -113,7 +137,7 @@ export class NotingTransport implements Transport {
   send(to: Address, _channel: number, message: unknown): void {
     this.messages++
     if (isWatchRequest(message)) this.watchMessages.push({ to, message: watchRequests.decode(message) })
-    else for (const request of requestsIn(message)) this.#note({ to, message: request })
+    else for (const request of requestsIn(message)) this.#note({ to, message: withBuffers(request) })
   }
 
   #note(sent: Sent): void {

@@ -3,19 +3,20 @@
  */
 import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
+import { RENEWAL_STREAM } from '../../../../membership/environment/index.ts'
 import { decodeMessage, encodeMessage } from '../../../../membership/transport/framing/message-codec.ts'
 import { UNFRAGMENTED_BYTES_MAX } from '../../../../membership/transport/framing/fragments.ts'
-import { BundledRemote } from '../../../../store/server/node/handlers/bundled-remote.ts'
 import {
-  unpackResponses,
   bundleRequests,
   LOAD_BYTES_MAX,
-  packResponses,
-  unpackWrites
+  ORDERED_STREAM,
+  type OutgoingRequest,
+  packResponses
 } from '../../../../store/protocol/bundles.ts'
 import type { WriteRequest } from '../../../../store/protocol/client-codec.ts'
 import type { ClientRequest, Operation } from '../../../../store/protocol/client-messages.ts'
-import { BUNDLE_WRITES_MAX } from '../../../../store/protocol/records/wire-limits.ts'
+import { LEVEL_6_REQUESTS } from '../../../../store/protocol/level-6-requests.ts'
+import { PACKED_REQUESTS } from '../../../../store/protocol/packed-requests.ts'
 import { Fixture, PARTITIONS, requestsIn, type Sent, watch, write } from '../client/fixture.ts'
 
 const writeOf = (request: number, operations: readonly Operation[]): ClientRequest & { kind: 'write' } => ({
@@ -27,21 +28,24 @@ const writeOf = (request: number, operations: readonly Operation[]): ClientReque
   operations
 })
 
-function encoded(requests: readonly ClientRequest[], load?: symbol): Uint8Array[] {
-  const messages: Uint8Array[] = []
-  bundleRequests(
-    requests.map(message => ({ message, stream: 0, load })),
-    message => {
-      messages.push(Uint8Array.from(encodeMessage(message)))
-    }
-  )
-  return messages
-}
-
 /** Makes Buffers and Uint8Arrays comparable. */
 const plain = (value: unknown): unknown => decodeMessage(Buffer.from(encodeMessage(value)))
 
-describe('the encoding', () => {
+describe.each([
+  [6, LEVEL_6_REQUESTS],
+  [7, PACKED_REQUESTS]
+])('the encoding at level %i', (_level, format) => {
+  function encoded(requests: readonly ClientRequest[], load?: symbol): Uint8Array[] {
+    const messages: Uint8Array[] = []
+    bundleRequests(
+      requests.map(message => ({ message, stream: 0, load: message.kind === 'write' ? load : undefined })),
+      format,
+      false,
+      message => messages.push(Uint8Array.from(encodeMessage(message)))
+    )
+    return messages
+  }
+
   test.each([undefined, Symbol('load')])('keeps all requests, in their order, with load %s', async load => {
     const key = fc.uint8Array()
     const operation = fc.oneof(
@@ -91,42 +95,62 @@ describe('the encoding', () => {
     expect(Buffer.compare(encodeMessage((received.at(-1) as WriteRequest).operations), encodeMessage(operations))).toBe(
       0
     )
-    expect((received[0] as WriteRequest).operations[0]!.key.buffer.byteLength).toBe(40_001)
+    expect((received[0] as WriteRequest).operations[0]!.key.buffer.byteLength).toBeLessThan(40_100)
   })
 
-  test.each<[string, unknown, unknown]>([
-    ['no numbers', null, new Uint8Array(0)],
-    ['no bytes', [], 'text'],
-    ['truncated numbers', [1, 0, 1, 0, 2, 1, -1, 0], new Uint8Array(1)],
-    ['a key beyond the end', [1, 0, 1, 0, 1, 2, -1, 0], new Uint8Array(8).subarray(0, 1)],
-    ['a value beyond the end', [1, 0, 1, 0, 1, 1, 1, 0], new Uint8Array(8).subarray(0, 1)],
-    ['a negative request number', [-1, 0, 1, 0, 1, 1, -1, 0], new Uint8Array(1)],
-    ['a negative length', [1, 0, 1, 0, 1, 1, -2, 0], new Uint8Array(1)],
-    ['bytes that are left over', [1, 0, 1, 0, 1, 1, -1, 0], new Uint8Array(2)],
-    ['too many writes', new Array(5 * (BUNDLE_WRITES_MAX + 1)).fill(0), new Uint8Array(0)]
-  ])('rejects %s', (_, numbers, bytes) => {
-    expect(() => unpackWrites([5, 7, 'c', numbers, bytes])).toThrow(
-      expect.objectContaining({ code: 'STORE_INVALID_MESSAGE' })
-    )
+  test('does not let a load exceed the number of keys that a node accepts', () => {
+    const operations = new Array<Operation>(1000).fill({ kind: 'del', key: new Uint8Array(1) })
+    const requests = Array.from({ length: 120 }, (_, index) => writeOf(index, operations))
+    expect(encoded(requests, Symbol('load')).flatMap(bytes => requestsIn(decodeMessage(bytes)))).toHaveLength(120)
   })
 })
 
-test('a node bundles the responses that are ready, and does not wait for the others', async () => {
-  const sent: unknown[] = []
-  const remote = new BundledRemote({
-    address: undefined,
-    connectionId: 1,
-    queuedBytes: () => 0,
-    reply: message => {
-      sent.push(unpackResponses(message))
-    }
+describe('the streams at level 7', () => {
+  const put = (bytes: number): Operation => ({ kind: 'put', key: new Uint8Array(1), value: new Uint8Array(bytes) })
+  const ordered = (request: number, bytes = 1): OutgoingRequest => ({
+    message: writeOf(request, [{ ...put(bytes), ifVersion: 0 }]),
+    stream: ORDERED_STREAM
   })
-  remote.reply('a')
-  remote.reply('b')
-  await Promise.resolve()
-  remote.reply('c')
-  await Promise.resolve()
-  expect(sent).toEqual([['a', 'b'], ['c']])
+  const read = (request: number): OutgoingRequest => ({
+    message: { kind: 'read', request, cluster: 7, partition: 0, keys: [] },
+    stream: request
+  })
+  const transaction = (request: number, bytes = 1): OutgoingRequest => ({
+    message: { ...writeOf(request, []), kind: 'transaction', startedAt: 1, steps: [put(bytes)] },
+    stream: request
+  })
+
+  /** The stream and the request numbers of each message. */
+  function messagesOf(requests: readonly OutgoingRequest[], isBusy = false): [number, number[]][] {
+    const messages: [number, number[]][] = []
+    bundleRequests(requests, PACKED_REQUESTS, isBusy, (message, stream) => {
+      messages.push([stream, requestsIn(message).map(({ request }) => request)])
+    })
+    return messages
+  }
+
+  test('small requests of all kinds share a message', () => {
+    expect(messagesOf([read(1), ordered(2), transaction(3), ordered(4)])).toEqual([[ORDERED_STREAM, [1, 2, 3, 4]]])
+  })
+
+  test('a large request and a renewal keep their streams', () => {
+    const renewal = { ...transaction(3), stream: RENEWAL_STREAM }
+    expect(messagesOf([read(1), transaction(2, 10_000), renewal, read(4)])).toEqual([
+      [ORDERED_STREAM, [1]],
+      [2, [2]],
+      [RENEWAL_STREAM, [3]],
+      [ORDERED_STREAM, [4]]
+    ])
+  })
+
+  test('only the requests that need an order wait behind a load', () => {
+    const load = Symbol('load')
+    const parts = [1, 2, 3].map(request => ({ ...ordered(request, 50_000), load }))
+    const later = [read(4), transaction(5), ordered(6)]
+    const bypass = [expect.toSatisfy(stream => stream !== ORDERED_STREAM), [4, 5]]
+    expect(messagesOf([...parts, ...later])).toEqual([[ORDERED_STREAM, [1, 2, 3]], bypass, [ORDERED_STREAM, [6]]])
+    expect(messagesOf(later, true)).toEqual([bypass, [ORDERED_STREAM, [6]]])
+  })
 })
 
 describe('a batch over all partitions', () => {

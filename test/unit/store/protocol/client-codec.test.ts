@@ -1,110 +1,39 @@
-/** The short forms of gets, puts and transactions lose nothing, and are validated as strictly as the long forms. */
-import * as fc from 'fast-check'
+/** The short forms of responses lose nothing, and are validated. */
 import { expect, test } from 'vitest'
-import {
-  decodeRequest,
-  decodeResponse,
-  encodeRequest,
-  encodeResponse
-} from '../../../../store/protocol/client-codec.ts'
-import { type ClientRequest, type NodeResponse, WIRE_LIMITS } from '../../../../store/protocol/client-messages.ts'
+import { decodeResponse, encodeShortResponse } from '../../../../store/protocol/client-codec.ts'
+import type { NodeResponse } from '../../../../store/protocol/client-messages.ts'
 
-const [key, value] = [Uint8Array.of(1), Uint8Array.of(2)]
-const head = { request: 11, cluster: 12 }
-const get = { kind: 'read', ...head, partition: 13, keys: [key] } as const
-const change = { kind: 'put', key, value } as const
-const put = {
-  kind: 'write',
-  ...head,
-  partition: 13,
-  id: { client: 'c', number: 14, base: -1 },
-  operations: [change]
-} as const
-const relay = { around: ['a:1'], waitMs: 5 }
+const value = Uint8Array.of(2)
+const head = { request: 11, cluster: 12, seq: 15 }
+const committed = { kind: 'committed', ...head, partitions: [1, 2], seqs: [3, 4] } as const
 
-test.each<[ClientRequest, boolean]>([
-  [get, true],
-  [{ ...get, keys: [] }, false],
-  [{ ...get, keys: [key, value] }, false],
-  [{ ...get, after: 0 }, false],
-  [{ ...get, keysOnly: true }, false],
-  [{ ...get, expects: 0 }, false],
-  [{ ...get, relay }, false],
-  [put, true],
-  [{ ...put, operations: [change, change] }, false],
-  [{ ...put, operations: [{ kind: 'del', key }] }, false],
-  [{ ...put, operations: [{ ...change, ifVersion: 0 }] }, false],
-  [{ ...put, operations: [{ ...change, ttlMs: 1 }] }, false],
-  [{ ...put, relay }, false]
-])('request %# arrives unchanged', (request, isShort) => {
-  expect(Array.isArray(encodeRequest(request))).toBe(isShort)
-  expect(decodeRequest(encodeRequest(request))).toEqual(request)
+const encode = ({ request, cluster, ...body }: NodeResponse): unknown => encodeShortResponse(body, request, cluster)
+
+const SHORT: NodeResponse[] = [
+  { kind: 'written', ...head },
+  { kind: 'values', ...head, values: [value], versions: [9] },
+  { kind: 'values', ...head, values: [value], versions: [9], ttlsMs: [5] },
+  { kind: 'values', ...head, values: [null], versions: [0] },
+  committed,
+  { ...committed, inexact: true },
+  { kind: 'done', ...head },
+  { kind: 'ran', ...head, outcome: value }
+]
+const NAMED: NodeResponse[] = [
+  { kind: 'values', ...head, values: [null, value], versions: [0, 9] },
+  { kind: 'values', ...head, values: [value], versions: [9], lengths: [7] },
+  { kind: 'done', ...head, inexact: true },
+  { kind: 'error', ...head, code: 'NOT_LEADER', message: '', definite: true, epoch: 1 }
+]
+
+test.each([...SHORT, ...NAMED])('response %# arrives unchanged', response => {
+  expect(Array.isArray(encode(response))).toBe(SHORT.includes(response))
+  expect(decodeResponse(encode(response))).toEqual(response)
 })
 
-test.each<[NodeResponse, boolean]>([
-  [{ kind: 'written', ...head, seq: 15 }, true],
-  [{ kind: 'values', ...head, seq: 15, values: [value], versions: [9] }, true],
-  [{ kind: 'values', ...head, seq: 15, values: [null], versions: [0] }, true],
-  [{ kind: 'values', ...head, seq: 15, values: [null, value], versions: [0, 9] }, false],
-  [{ kind: 'error', ...head, code: 'NOT_LEADER', message: '', definite: true, epoch: 1 }, false]
-])('response %# arrives unchanged', (response, isShort) => {
-  expect(Array.isArray(encodeResponse(response, true))).toBe(isShort)
-  expect(decodeResponse(encodeResponse(response, true))).toEqual(response)
-})
-
-test('rejects a short form that is truncated or has a value of the wrong type', async () => {
-  const junk = fc.oneof(fc.boolean(), fc.constant(null), fc.constant(0.5), fc.array(fc.nat()), fc.object())
-  await fc.assert(
-    fc.property(fc.constantFrom<ClientRequest>(get, put), fc.nat(), junk, (request, where, other) => {
-      const list = encodeRequest(request) as unknown[]
-      for (const changed of [list.slice(0, where % list.length), list.with(where % list.length, other)]) {
-        expect(() => decodeRequest(changed)).toThrow(
-          expect.objectContaining({ code: 'STORE_INVALID_MESSAGE' }) as Error
-        )
-      }
-    })
-  )
-})
-
-const transaction = {
-  kind: 'transaction',
-  ...head,
-  partition: 13,
-  id: put.id,
-  startedAt: 15,
-  steps: [
-    { ...change, ifVersion: Number.MAX_SAFE_INTEGER, ttlMs: 2 ** 32, keepTtl: true },
-    { kind: 'del', key, session: 16 },
-    { kind: 'check', key, ifVersion: 0, since: 0 },
-    { kind: 'checkRange', key, to: value, since: 17 },
-    { kind: 'checkRange', key, to: null, since: 2 ** 31 }
-  ]
-} as const
-
-test.each<[ClientRequest, boolean]>([
-  [transaction, true],
-  [{ ...transaction, rank: 0 }, true],
-  [{ ...transaction, steps: [] }, true],
-  [{ ...transaction, relay }, false]
-])('transaction %# arrives unchanged', (request, isShort) => {
-  expect(Array.isArray(encodeRequest(request))).toBe(isShort)
-  expect(decodeRequest(encodeRequest(request))).toEqual(request)
-})
-
-test('rejects a short transaction that is malformed or exceeds a limit', () => {
-  const encode = (fields: object): unknown[] => encodeRequest({ ...transaction, ...fields }) as unknown[]
-  const list = encode({})
-  const bytes = list[4] as Uint8Array
-  for (const message of [
-    ...Array.from(bytes, (_, length) => list.with(4, bytes.subarray(0, length))),
-    ...list.map((_, index) => list.with(index, 0.5)),
-    list.with(4, Uint8Array.of(...bytes, 0)),
-    encode({ steps: Array.from({ length: WIRE_LIMITS.transactionStepsMax + 1 }, () => change) }),
-    encode({ steps: [{ ...change, key: new Uint8Array(WIRE_LIMITS.keyBytesMax + 1) }] }),
-    encode({ steps: [{ ...change, ttlMs: 0 }] }),
-    encode({ steps: [{ ...change, ifVersion: 2 ** 53 }] }),
-    encode({ steps: [{ kind: 'check', key }] }),
-    encode({ steps: [], id: { ...put.id, base: 0 } })
-  ])
-    expect(() => decodeRequest(message)).toThrow(expect.objectContaining({ code: 'STORE_INVALID_MESSAGE' }) as Error)
+test('rejects a short form with a value of the wrong type, or with lists that differ in length', () => {
+  const lists = SHORT.map(response => encode(response) as unknown[])
+  const changed = lists.flatMap(list => list.map((_, index) => list.with(index, 0.5)))
+  for (const message of [...changed, encode({ ...committed, seqs: [3] })])
+    expect(() => decodeResponse(message)).toThrow(expect.objectContaining({ code: 'STORE_INVALID_MESSAGE' }) as Error)
 })

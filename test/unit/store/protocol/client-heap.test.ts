@@ -9,9 +9,9 @@ import {
   isMessage,
   valuesIn
 } from '../../../../membership/transport/framing/message-codec.ts'
-import { unpackWrites } from '../../../../store/protocol/bundles.ts'
 import { encodeRequest, valuesOfWrite } from '../../../../store/protocol/client-codec.ts'
 import type { Operation } from '../../../../store/protocol/client-messages.ts'
+import { unpackLevel6Bundle } from '../../../../store/protocol/level-6-requests.ts'
 import { CLIENT_HEAP_BYTES_MAX, WIRE_LIMITS } from '../../../../store/protocol/records/wire-limits.ts'
 
 const key = Uint8Array.of(1)
@@ -63,5 +63,5 @@ test('deltas count with the size of the messages that they yield', () => {
 
 test('a bundle with too many operations is refused before they are unpacked', () => {
   const numbers = [1, 0, 1, 0, 200_000, ...repeat(600_000, 0)]
-  expect(() => unpackWrites([5, 1, 'client', numbers, new Uint8Array(0)])).toThrow('too many operations')
+  expect(() => unpackLevel6Bundle([5, 1, 'client', numbers, new Uint8Array(0)])).toThrow('too many operations')
 })

@@ -1,4 +1,4 @@
-/** The writes that a program starts in one task share a message per node. */
+/** The requests that a program starts in one turn share a message per node. */
 import { expect, test } from 'vitest'
 import { watch, withBase, write, written } from '../fixture.ts'
 
@@ -11,19 +11,24 @@ test('sends the puts of one task in one message, in order, and settles each on i
   const sent = await fixture.take()
   expect(fixture.transport.messages - before).toBe(1)
   expect(sent.map(one => write(one).operations)).toMatchObject(
-    ['0', '1', '2'].map(value => [{ value: new Uint8Array(Buffer.from(value)) }])
+    ['0', '1', '2'].map(value => [{ value: Buffer.from(value) }])
   )
   fixture.answer(sent[1]!, written(11))
   await fixture.turn()
   expect(puts.map(({ state }) => state)).toEqual(['pending', 'done', 'pending'])
 })
 
-test('sends a read at once, after the writes before it', async () => {
-  const { client, transport } = await withBase()
-  watch(client.put('k', 'v'))
-  expect(transport.sent).toEqual([])
-  watch(client.get('k'))
-  expect(transport.sent.map(({ message }) => message.kind)).toEqual(['write', 'read'])
+test('sends the reads, conditional writes and atomic batches of one turn in one message', async () => {
+  const fixture = await withBase('{k}')
+  const { client, transport } = fixture
+  const before = transport.messages
+  for (let index = 0; index < 64; index++) watch(client.put(`{k}${index}`, 'v', { ifAbsent: true }))
+  watch(client.get('{k}a'))
+  watch(client.put('{k}b', 'v', { keepTtl: true, ttlMs: 1000 }))
+  watch(client.batch([{ type: 'check', key: '{k}c', ifAbsent: true }]))
+  const kinds = (await fixture.take()).map(({ message }) => message.kind)
+  expect(kinds.slice(63)).toEqual(['write', 'read', 'write', 'transaction'])
+  expect(transport.messages - before).toBe(1)
 })
 
 test('does not read the bytes of a write after it was aborted', async () => {

@@ -5,6 +5,8 @@ import type { Database, Transport } from '../../../../../membership/environment/
 import { createSystemClock, createSystemRandom, silentLog } from '../../../../../membership/environment/system.ts'
 import { createWebSocketTransport } from '../../../../../membership/transport/websocket/transport.ts'
 import type { ClientRequest } from '../../../../../store/protocol/client-messages.ts'
+import { unpackResponses } from '../../../../../store/protocol/bundles.ts'
+import { decodeResponse } from '../../../../../store/protocol/client-codec.ts'
 import type { ScanSpec } from '../../../../../store/protocol/scan-messages.ts'
 import { Client } from '../../../../../store/client/client.ts'
 import { type CoterieNode, startNode, StoreError } from '../../../../../store/index.ts'
@@ -31,7 +33,7 @@ function noting(): Transport {
   const receive = real.receive.bind(real)
   real.receive = (channel, receiver) => {
     receive(channel, (message, from) => {
-      answered.push(message as (typeof answered)[number])
+      answered.push(...unpackResponses(message).map(decodeResponse))
       receiver(message, from)
     })
   }

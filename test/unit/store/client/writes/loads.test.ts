@@ -4,7 +4,7 @@
 import { expect, test } from 'vitest'
 import { ORDERED_STREAM } from '../../../../../store/protocol/bundles.ts'
 import type { ClientRequest } from '../../../../../store/protocol/client-messages.ts'
-import { FakeCluster, Fixture, values, watch, written } from '../fixture.ts'
+import { bundleOf, FakeCluster, Fixture, values, watch, written } from '../fixture.ts'
 
 /** A client of one node that has a base for the partitions of these keys, and a list of its messages. */
 async function open(keys: string[]): Promise<{ fixture: Fixture; messages: [kind: unknown, stream: unknown][] }> {
@@ -17,7 +17,7 @@ async function open(keys: string[]): Promise<{ fixture: Fixture; messages: [kind
   const messages: [unknown, unknown][] = []
   const send = fixture.transport.send.bind(fixture.transport)
   fixture.transport.send = (to, channel, message, stream?: number) => {
-    const { kind = 'short' } = message as { readonly kind?: string }
+    const { kind = bundleOf(message).isLoad ? 'load' : 'short' } = message as { readonly kind?: string }
     if (kind !== 'view') messages.push([kind, stream])
     send(to, channel, message)
   }

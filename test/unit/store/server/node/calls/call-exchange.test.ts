@@ -28,7 +28,7 @@ class Peer {
   #sent: { to: string; block: CallBlock; stream: number | undefined }[] = []
 
   constructor(seed: number, cluster = 7) {
-    const responder = new Responder(silentLog, 1000)
+    const responder = new Responder({ clock: this.clock, log: silentLog }, 1000)
     responder.cluster = cluster
     this.exchange = new CallExchange({
       links: new LinkProgress({}),

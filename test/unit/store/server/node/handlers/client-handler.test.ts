@@ -12,7 +12,7 @@
 import { expect, test } from 'vitest'
 import type { Configuration } from '../../../../../../membership/model/configuration.ts'
 import { encodeMessage } from '../../../../../../membership/transport/framing/message-codec.ts'
-import { silentLog } from '../../../../../../membership/environment/system.ts'
+import { nextTurn, silentLog } from '../../../../../../membership/environment/system.ts'
 import type { Environment, LinkEvent, Remote } from '../../../../../../membership/environment/environment.ts'
 import type { AgreedState } from '../../../../../../store/protocol/agreed-state.ts'
 import { REPLICATION_DEFAULTS } from '../../../../../../store/server/node/setup/options.ts'
@@ -22,10 +22,12 @@ import {
 } from '../../../../../../store/server/node/handlers/client-handler.ts'
 import { clusterNumber } from '../../../../../../store/protocol/cluster/cluster-number.ts'
 import { unpackResponses } from '../../../../../../store/protocol/bundles.ts'
+import { PACKED_REQUESTS } from '../../../../../../store/protocol/packed-requests.ts'
 import { decodeResponse, requestNumberOf } from '../../../../../../store/protocol/client-codec.ts'
-import { CLIENT_PROTOCOL_VERSION } from '../../../../../../store/protocol/client-messages.ts'
+import { CLIENT_PROTOCOL_VERSION, type ClientRequest } from '../../../../../../store/protocol/client-messages.ts'
 import { LEVELS } from '../../../../../../store/protocol/cluster/levels.ts'
 import type { ReplicaResponse } from '../../../../../../store/server/replication/protocol/effects.ts'
+import { ManualClock } from '../../../client/fixture.ts'
 
 interface Answered {
   readonly request: number
@@ -46,6 +48,8 @@ interface Service {
   /** The tickets of the requests that reached the partition, in order. */
   readonly taken: readonly number[]
   readonly answers: readonly Answered[]
+  /** The messages that the answers came in. */
+  readonly messages: readonly unknown[]
   readonly ask: (message: object) => void
   /** Closes the client's connection. */
   readonly hangUp: () => void
@@ -65,13 +69,14 @@ function service(bytesInFlightMax: number, answerBytesMax = 1000): Service {
   let [queued, unwrittenBytes] = [0, 0]
   let receive: (message: unknown, remote: Remote) => void = () => {}
   let linkEvent: (event: LinkEvent) => void = () => {}
-  const [taken, answers]: [number[], Answered[]] = [[], []]
+  const [taken, answers, messages]: [number[], Answered[], unknown[]] = [[], [], []]
   const reply = (message: unknown, stream?: number): void => {
     if (encodeMessage(message).length > ANSWER_BYTES_MAX) throw new RangeError('too long')
     const bundled = unpackResponses(message)
+    messages.push(message)
     if (bundled[0] !== message) return void answers.push(...bundled.map(decodeResponse))
     expect(stream, 'each answer has a stream of its own').toBe(requestNumberOf(message))
-    answers.push(message as Answered)
+    answers.push(decodeResponse(message))
   }
   const remote: Remote = { address: undefined, connectionId: 1, reply, queuedBytes: () => queued }
   const transport = {
@@ -83,7 +88,7 @@ function service(bytesInFlightMax: number, answerBytesMax = 1000): Service {
       return () => {}
     }
   } as unknown as Environment['transport']
-  const environment = { transport, log: silentLog, clock: { now: () => 0, wallNow: () => 0 } as Environment['clock'] }
+  const environment = { transport, log: silentLog, clock: new ManualClock() }
   const log = { last: 0 }
   const replica = (): object => ({ data: { log } })
   const apply = (_partition: number, { ticket }: { ticket: number }): void => {
@@ -160,7 +165,8 @@ function service(bytesInFlightMax: number, answerBytesMax = 1000): Service {
       made.data.respond(taken[index]!, answer)
     },
     taken,
-    answers
+    answers,
+    messages
   }
 }
 
@@ -379,12 +385,42 @@ test.each(['0.8.0', '0.8.1', '0.9.0-rc.1', '0.10.0', '1.0.0'])('serves a client 
   expect(taken).toHaveLength(1)
 })
 
-test('responds in a short form only to a request in a short form', () => {
-  const { ask, put, answer, answers } = service(1000)
+/** A bundle with the requests of these kinds, numbered from 1. */
+function bundleOf(...kinds: ('read' | 'write')[]): object {
+  const outgoing = kinds.map((kind, index) => {
+    const message = { ...requests[kind], request: index + 1, cluster } as ClientRequest
+    return { message, stream: 0 }
+  })
+  const bytes = outgoing.reduce((sum, request) => sum + PACKED_REQUESTS.bytesInBundle(request), 0)
+  return PACKED_REQUESTS.encode(outgoing, bytes) as object
+}
+
+test('a request with field names gets a response with field names', () => {
+  const { put, answer, messages } = service(1000)
   put(1, 10)
-  ask([2, 2, cluster, 0, Uint8Array.of(1), Uint8Array.of(2), 'c', 2, 0])
-  for (const index of [0, 1]) answer(index, { kind: 'written', seq: 7 })
-  expect(answers).toEqual([{ kind: 'written', request: 1, cluster, seq: 7 }, [4, 2, cluster, 7]])
+  answer(0, { kind: 'written', seq: 7 })
+  expect(messages).toEqual([{ kind: 'written', request: 1, cluster, seq: 7 }])
+})
+
+test('the small responses of a turn share a message, and wait for no others', async () => {
+  const { ask, answer, answers, messages } = service(1000, 100_000)
+  ask(bundleOf('write', 'read', 'read', 'write'))
+  ask([2, 5, cluster, 0, Uint8Array.of(1), Uint8Array.of(2), 'c', 2, 0])
+  answer(0)
+  answer(1, values(10))
+  answer(2, values(10_000))
+  answer(4)
+  await nextTurn()
+  expect(answers.map(({ request }) => request)).toEqual([3, 1, 2, 5])
+  expect(messages).toHaveLength(2)
+})
+
+test('a report of a missing request does not overtake its response', () => {
+  const { ask, answer, answers } = service(1000)
+  ask(bundleOf('write'))
+  answer(0)
+  ask({ kind: 'check', request: 2, cluster, requests: [], waitMs: 1 })
+  expect(answers.map(({ kind }) => kind)).toEqual(['written', 'progress'])
 })
 
 test('a client that knows no cluster may ask for the view and the status', () => {
@@ -419,12 +455,13 @@ const loadOf = (...requests: number[]): object => ({
 test('each write of a load is admitted by itself; errors are sent at once, and successes together', async () => {
   const { ask, answer, answers } = service(250)
   ask(loadOf(1, 2, 3))
-  await Promise.resolve()
+  await nextTurn()
   expect(answers).toMatchObject([{ request: 3, code: 'STORE_OVERLOADED', definite: true }])
   answer(0)
-  await Promise.resolve()
+  await nextTurn()
   expect(answers).toHaveLength(1)
   answer(1)
+  await nextTurn()
   expect(answers.slice(1)).toMatchObject([1, 2].map(request => ({ request, kind: 'written' })))
 })
 
@@ -441,9 +478,10 @@ test.each([
   ['of a restore that is not running', { ...loadOf(1, 2), restore: 1 }, [1, 2], 'STORE_CHANGE_REFUSED'],
   ['without writes', loadOf(), [9], 'STORE_INVALID_MESSAGE'],
   ['with too few bytes', { ...loadOf(1, 2), bytes: Buffer.alloc(201) }, [1], 'STORE_INVALID_MESSAGE']
-])('a load %s is refused', (_, load, requests, code) => {
+])('a load %s is refused', async (_, load, requests, code) => {
   const { ask, answers, taken } = service(1000)
   ask(load)
+  await nextTurn()
   expect(answers).toMatchObject(requests.map(request => ({ request, code, definite: true })))
   expect(taken).toEqual([])
 })
