@@ -151,7 +151,7 @@ export class PoolMonitor {
     this.#components.clock.setTimer(TICK_MS, () => {
       this.#isTicking = false
       this.#ticks++
-      for (const write of this.#writes) this.#probe(write)
+      for (const write of this.#writes) if (this.#ticks - write.startedAt >= SLOW_TICKS) this.#probe(write)
       this.#keepTicking()
     })
   }

@@ -98,11 +98,11 @@ describe.each(seedsToRun(12))('seed %i', seed => {
   })
 })
 
-test('probes at most once per tick while writes are fast', async () => {
+test('probes only for the first write while writes are fast', async () => {
   const model = new Model(4)
   void model.writeLog(200, () => model.work(1))
   await model.run()
-  expect(model.probes).toBeLessThanOrEqual(11)
+  expect(model.probes).toBe(1)
 })
 
 test('stops counting a request that has failed', async () => {
