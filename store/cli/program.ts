@@ -7,12 +7,20 @@ import { createReadStream, fstatSync } from 'node:fs'
 import { createInterface } from 'node:readline/promises'
 import type { Readable } from 'node:stream'
 import { isatty } from 'node:tty'
+import { setFlagsFromString } from 'node:v8'
 import { RELEASE_VERSION } from '../../membership/base/index.ts'
 import { StoreError } from '../base/errors.ts'
 import { EXIT, type Terminal } from './base/command.ts'
 import { OutputStream } from './base/output.ts'
 import { catchSecondSignal, catchSignals } from './base/signals.ts'
 import { printableFields } from './base/text.ts'
+
+/**
+ * V8 counts buffers towards the heap growth that triggers a full collection. A node has a small heap and handles many
+ * buffers, so with large values it would spend 40% of its CPU time re-marking the same objects. This value is the
+ * largest growth that V8 would choose by itself. An operator's own flag takes precedence.
+ */
+const HEAP_GROWTH_PERCENT = 300
 
 /** `process.stdin` is silently empty if it is a directory or a block device. Reading the descriptor is not. */
 function standardInput(): Readable {
@@ -70,6 +78,10 @@ const terminal: Terminal = {
   },
   restrictFiles: mode => {
     process.umask(process.umask(0o077) | (0o777 & ~mode))
+  },
+  tuneHeap: () => {
+    if (!process.execArgv.some(flag => /^--heap[-_]growing[-_]percent/.test(flag)))
+      setFlagsFromString(`--heap-growing-percent=${HEAP_GROWTH_PERCENT}`)
   },
   drained: () => stdout.drained(),
   flushed: () => stdout.flushed(),

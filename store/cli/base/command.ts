@@ -62,6 +62,11 @@ export interface Terminal {
   /** Adds to the umask, so that no new file has more permissions than `mode`. */
   restrictFiles?(mode: number): void
   /**
+   * Tunes the garbage collector for a node, which a library must not do. Call it after loading the code: V8 rejects
+   * cached code, including that of Node.js itself, once a flag has changed.
+   */
+  tuneHeap?(): void
+  /**
    * Waits for the writes to standard output so far, and rejects if one failed or the reader is gone. A command with
    * unbounded output calls it for backpressure, and to stop early. Other commands finish their work regardless.
    */

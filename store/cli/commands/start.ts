@@ -196,6 +196,7 @@ async function run(
     ...(tls === undefined ? {} : { tls })
   }
   const node = (await loadNode()).createNode(options, plugins)
+  terminal.tuneHeap?.()
   await pendingSignals()
   const names = Object.keys(commands)
   if (names.length > 0) log.info({ commands: names }, `loaded commands: ${list(names)}`)
