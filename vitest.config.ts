@@ -74,9 +74,9 @@ export default defineConfig(({ mode }) => ({
     // One more than the cores of the machines it is meant for: some files wait for processes of their own. Benchmarks
     // fill the cores and use the default deadlines, so they run one at a time.
     maxWorkers: mode === 'extended' ? 1 : 3,
-    // Reloading the modules takes as long as most test files do, so only the long run, with fewer and heavier files,
+    // Reloading the modules takes as long as many test files do, so only the extended run, with its benchmarks,
     // isolates them.
-    isolate: mode === 'long' || mode === 'extended',
+    isolate: mode === 'extended',
     execArgv: mode === 'short' || mode === 'long' ? V8_FLAGS : [],
     // Without isolation, a spy on a prototype would outlive its file.
     restoreMocks: true,
