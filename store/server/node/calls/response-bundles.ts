@@ -36,6 +36,7 @@ export class ResponseBundles {
   readonly #open = new Map<number, OpenBundle>()
   /** The loads whose successes are being held. */
   readonly #loads = new Set<Load>()
+  #isStopped = false
 
   constructor(clock: Clock, send: (remote: Remote, responses: readonly unknown[]) => void) {
     this.#send = send
@@ -44,6 +45,7 @@ export class ResponseBundles {
 
   /** @param bytes the size of the response's variable fields */
   add(remote: Remote, response: unknown, bytes: number): void {
+    if (this.#isStopped) return this.#send(remote, [response])
     const ownBytes = RESPONSE_BYTES + bytes
     const bundle = this.#open.get(remote.connectionId)
     if (bundle !== undefined && (bundle.bytes += ownBytes) <= BUNDLE_BYTES_MAX) {
@@ -99,9 +101,10 @@ export class ResponseBundles {
     for (const connectionId of this.#open.keys()) this.flush(connectionId)
   }
 
-  /** Sends all responses now, because the transport may close before the end of the turn. */
+  /** Sends all responses now, and later ones at once, because the transport may close before the end of the turn. */
   stop(): void {
     this.releaseLoads()
     this.#sendAll()
+    this.#isStopped = true
   }
 }

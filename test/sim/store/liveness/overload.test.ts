@@ -95,7 +95,7 @@ test.each([
   ['write', 20, 100],
   ['scan', 100, 60],
   ['run', 50, 40],
-  ['transaction', 20, 100]
+  ['transaction', 20, 200]
 ] as const)('sends each %s request once although it is queued for several timeouts', async (kind, count, readMs) => {
   const load = await Load.start()
   load.slowDown(readMs)

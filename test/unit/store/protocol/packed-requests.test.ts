@@ -128,10 +128,10 @@ test('rejects a bundle that is truncated or empty, or has a field of the wrong t
     expect(() => unpackBundle(message)).toThrow(INVALID)
 })
 
-test('the schema accepts every request that is decoded from damaged bytes', () => {
+test('the schema accepts every request that is decoded from damaged bytes', async () => {
   const bundle = encode(...REQUESTS)
   const damage = fc.array(fc.tuple(fc.nat(), fc.nat(255)), { minLength: 1, maxLength: 8 })
-  fc.assert(
+  await fc.assert(
     fc.property(damage, changes => {
       const bytes = Uint8Array.from(bundle[3] as Uint8Array)
       for (const [place, byte] of changes) bytes[place % bytes.length] = byte

@@ -471,6 +471,8 @@ test('a node that stops sends the responses that it holds', () => {
   answer(1)
   stop()
   expect(answers).toMatchObject([{ request: 2, kind: 'written' }])
+  answer(0)
+  expect(answers).toHaveLength(2)
 })
 
 test.each([
