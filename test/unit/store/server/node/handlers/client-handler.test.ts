@@ -98,6 +98,7 @@ function service(bytesInFlightMax: number, answerBytesMax = 1000): Service {
     replica,
     apply,
     reads: {},
+    prepares: { addSource: () => {} },
     liveness: { contacts: {}, slow: { requests: { working: () => {} } } },
     cancelled: new Set(),
     schedule: { rate: { served: () => {} } },
