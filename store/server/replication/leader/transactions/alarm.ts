@@ -27,7 +27,8 @@ export class Alarm {
   set(at: number): void {
     if (at >= this.#at) return
     this.#at = at
-    this.#wake()
+    // A timer may fire a fraction of a millisecond early.
+    this.#out.wake(Math.max(0, at - this.#state.now) + 1)
   }
 
   /** Like `set`, for a deadline that a tick has left open. It may have passed. */
@@ -38,14 +39,8 @@ export class Alarm {
 
   /** Call it at each tick. If it returns true, the alarm is off, and the module must `keep` its remaining deadlines. */
   rings(): boolean {
-    const leftMs = this.#at - this.#state.now
-    if (leftMs <= 0) this.#at = Infinity
-    // This may be the requested tick, because a timer can fire early.
-    else if (leftMs < RECHECK_MS) this.#wake()
-    return leftMs <= 0
-  }
-
-  #wake(): void {
-    this.#out.wake(Math.max(0, this.#at - this.#state.now) + 1)
+    if (this.#state.now < this.#at) return false
+    this.#at = Infinity
+    return true
   }
 }
