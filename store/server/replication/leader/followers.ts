@@ -150,7 +150,7 @@ export class Followers implements MemberProgress, LeaderModule {
 
   isStable(seq: number): boolean {
     // The first test is only cheaper.
-    return (this.#disk.syncedUpTo === Infinity && this.#lane.isOnMajority(seq)) || seq <= this.stableIndex
+    return (this.#disk.syncedUpTo === Infinity && seq <= this.#lane.durable) || seq <= this.stableIndex
   }
 
   isLagging(member: StoreId): boolean {
