@@ -2,7 +2,7 @@
 import type { Mutant } from './mutant.ts'
 
 const RUNS = 'test/unit/store/server/replication/runs.test.ts'
-const NODE = 'test/unit/store/server/partitions/blocks.test.ts'
+const NODE = 'test/unit/store/server/plane/blocks.test.ts'
 const SIM = 'test/sim/store/data/blocks.test.ts'
 const STEADY = 'test/sim/store/liveness/steady-leaders.test.ts'
 const TICKS = 'test/unit/store/server/partitions/tick-schedule.test.ts'
