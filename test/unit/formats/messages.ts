@@ -290,6 +290,11 @@ export const MESSAGES: Readonly<Record<string, Sample>> = {
     callBlock,
     received => decodeCallBlock(received).items
   ),
+  'call block of early attempts': message<readonly CallBlockItem[]>(
+    [call({ kind: 'inquire', attempt: 'a/@4.1', home: 15 }), call({ kind: 'revoke', attempt: 'a/@4.1', home: 15 })],
+    callBlock,
+    received => decodeCallBlock(received).items
+  ),
   'call block with sessions': message<readonly CallBlockItem[]>(
     [
       call({
