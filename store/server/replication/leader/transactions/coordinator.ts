@@ -61,8 +61,8 @@ const IDLE_SHARE = 0.85
 const BYTES_PER_IDLE_MS = 4096
 /** How often an overdue attempt resends a prepare that a working node has not accepted, usually because it was lost. */
 const LATE_RESENDS_MAX = 3
-/** The home's part of an early attempt is logged twice, which would cost a larger transaction more than it gains. */
-const EARLY_BYTES_MAX = 256 * 1024
+/** An early attempt logs the home's part twice, and starts over if one prepare is late. That is cheap only if small. */
+const EARLY_BYTES_MAX = 16 * 1024
 const AWAITS_PARTITIONS = 'an attempt of the transaction is waiting for its partitions'
 const BACKOFF_FIRST_MS = 2
 const BACKOFF_MAX_MS = 50
