@@ -57,9 +57,13 @@ export class Lookahead {
     return Math.max(min, Math.min(max, perSlot * this.#concurrency, Math.floor(bytes / this.#meanBytes)))
   }
 
-  /** @param used the jobs that the worker holds or is claiming */
-  jobs(used: number, now: number): number {
-    if (used < this.#concurrency && now - this.#finishedAt > IDLE_MS) this.#meanMs = undefined
+  /** @param used the jobs that the worker holds or is claiming, including those that are `running` */
+  jobs(used: number, running: number, now: number): number {
+    if (now - this.#finishedAt > IDLE_MS) {
+      if (used < this.#concurrency) this.#meanMs = undefined
+      // The running handlers may be much slower than the mean.
+      if (running === this.#concurrency) return 0
+    }
     if (this.#meanMs === undefined || this.#meanMs > LOOKAHEAD_MS || now < this.#pausedUntil) return 0
     const horizonMs = this.#claimMs + LOOKAHEAD_MS
     const wanted = Math.min(this.#jobsMax, Math.floor((this.#concurrency * horizonMs) / this.#meanMs))

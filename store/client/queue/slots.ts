@@ -100,7 +100,8 @@ export class Slots implements GateMember {
   /** How many more jobs the worker wants. */
   wanted(now: number): ClaimLimits {
     if (now < this.#closedUntil(now)) return NO_CLAIM
-    return { limit: Math.max(0, this.#concurrency - this.used), ahead: this.#lookahead.jobs(this.used, now) }
+    const ahead = this.#lookahead.jobs(this.used, this.#running, now)
+    return { limit: Math.max(0, this.#concurrency - this.used), ahead }
   }
 
   /** While more jobs are waiting to start or being claimed ahead, outcomes wait this long for the next claim. */

@@ -12,7 +12,13 @@ test.each([
 ])('$concurrency empty handlers claim $ahead jobs of $bytes bytes ahead', ({ concurrency, bytes, ahead }) => {
   const lookahead = new Lookahead(concurrency)
   lookahead.record(0.01, bytes, 0)
-  expect(lookahead.jobs(concurrency, 0)).toBe(ahead)
+  expect(lookahead.jobs(concurrency, concurrency, 0)).toBe(ahead)
+})
+
+test('a worker claims nothing ahead while all its handlers outlast the mean, but does while its claims are slow', () => {
+  const lookahead = new Lookahead(2)
+  lookahead.record(0.01, 100, 0)
+  expect([lookahead.jobs(2, 2, 1000), lookahead.jobs(2, 1, 1000)]).toEqual([0, 128])
 })
 
 test('jobs that were claimed ahead pass to another worker if a handler turns out to be slow', () =>
