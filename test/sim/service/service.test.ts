@@ -181,7 +181,8 @@ describe('the store keeps the states', () => {
 
 describe('a service on nodes', () => {
   test('keeps running when the partition with its records is lost, and fails over as soon as the nodes are removed', async () => {
-    const nodes = await Nodes.form(6, 7)
+    // The victims must not be two of the three granters, or the third could not renew its own lease (rule T3).
+    const nodes = await Nodes.form(7, 7)
     const { cluster, simulation } = nodes
     const services = await nodes.openAll()
     await nodes.add(services[0]!, 1)

@@ -133,6 +133,10 @@ describe('while other writes continue', () => {
     return locked!
   }
 
+  /** Another key of the same partition, with another tag. */
+  const besides = (key: string): string =>
+    [...'stuvwxyz'].find(other => partitionOf(other, PARTITIONS) === partitionOf(key, PARTITIONS))!
+
   test('a participant asks about its lock every second', async () => {
     const steady = await Steady.start()
     let questions = 0
@@ -140,7 +144,7 @@ describe('while other writes continue', () => {
       if (input.kind === 'twoPhase' && input.message.kind === 'resolve') questions++
     })
     for (let round = 1; round <= 4; round++) {
-      const waitedMs = await steady.writeUntil(10_000, () => questions === round, [`{${locked}}other`])
+      const waitedMs = await steady.writeUntil(10_000, () => questions === round, [besides(locked)])
       expect(waitedMs).toBeLessThan(1000 + TICK_MS + SLACK_MS)
     }
   })
@@ -155,7 +159,7 @@ describe('while other writes continue', () => {
       respond.call(this, ticket, response)
     })
     steady.client.put(locked, 'waits').catch(() => {})
-    const waitedMs = await steady.writeUntil(10_000, () => isRefused, [`{${locked}}other`])
+    const waitedMs = await steady.writeUntil(10_000, () => isRefused, [besides(locked)])
     expect(waitedMs).toBeGreaterThanOrEqual(LOCK_WAIT_MS_MAX)
     expect(waitedMs).toBeLessThan(LOCK_WAIT_MS_MAX + TICK_MS + SLACK_MS)
   })
