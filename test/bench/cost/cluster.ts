@@ -33,9 +33,10 @@ export interface Site {
 
 /** Counts the log's writes, and makes them requests of the lockstep. Up to release 0.8.0, they are promises. */
 function inLockstep(watched: PoolCall, { lockstep, tally }: Site): PoolCall {
-  return (start, done) => {
+  const withPromise: PoolRequest = start => lockstep.request(() => (watched as unknown as PoolRequest)(start))
+  return (start, done): unknown => {
     tally.logWrites++
-    if (done === undefined) return lockstep.request(() => (watched as unknown as PoolRequest)(start as never))
+    if (done === undefined) return withPromise(start as never)
     const run = (): Promise<Parameters<typeof done>> =>
       new Promise(resolve => watched(start, (...outcome) => resolve(outcome)))
     return lockstep.request(run).then(outcome => done(...outcome))
