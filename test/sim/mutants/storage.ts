@@ -477,6 +477,14 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/server/storage/database/record-cache.test.ts'
   },
   {
+    name: 'storage: a checkpoint forgets the slots that it has emptied',
+    rule: 'S8',
+    file: 'store/server/storage/database/update-builder.ts',
+    find: '!isNew || cached !== undefined',
+    replace: '(!isNew && length !== DELETION) || cached !== undefined',
+    test: 'test/sim/store/costs/transaction-costs.test.ts'
+  },
+  {
     name: 'storage: the cache survives an update of its records',
     rule: 'S8',
     file: 'store/server/storage/database/store-index.ts',

@@ -41,18 +41,19 @@ test("a write's own condition fails the transaction, although the write also car
   expect(body).toHaveBeenCalledOnce()
 })
 
-test('checkpoints do not read the slots that earlier ones have emptied', async () => {
+test('checkpoints read neither the slots nor the keys that earlier ones have changed', async () => {
   const cluster = await UpgradingCluster.of([NEW, NEW, NEW])
   const { simulation } = cluster
   const db = await cluster.connect()
   const wereRead = vi.spyOn(UpdateBuilder.prototype, 'wereRead')
-  for (const value of ['first', 'second', 'third']) {
+  const recordsRead = async (value: string): Promise<number> => {
     wereRead.mockClear()
     await simulation.settle(db.batch(puts(value)))
     await simulation.runFor(10_000)
+    return wereRead.mock.calls.flatMap(([read]) => read).length
   }
-  const records = wereRead.mock.calls.flatMap(([read]) => read)
-  expect(records.length).toBeGreaterThanOrEqual(3 * KEYS.length)
-  expect(records).not.toContain(undefined)
+  // A new key in ascending order is not cached, so its second change may need a read too.
+  expect((await recordsRead('first')) + (await recordsRead('second'))).toBeGreaterThan(0)
+  expect(await recordsRead('third')).toBe(0)
   await cluster.compareData()
 })
