@@ -25,6 +25,7 @@ describe.each([
       await site.check()
       if (how === 'pinned') site.setLoads(() => UNSENDABLE)
       const successor = await site.open(second)
+      while (how !== 'pinned' && site.owned(second)[0] === 0) await sleep(10)
       await site.check()
       site.setLoads(() => UNSENDABLE)
       if (how === 'released after the rejoin') site.releaseMs.set(first, 15_000)
