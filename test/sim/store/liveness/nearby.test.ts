@@ -1,5 +1,6 @@
 /** Which replicas a client's `stale` and `session` reads go to, by the distances of the nodes. */
 import { describe, expect, test } from 'vitest'
+import { CACHE_LIMITS } from '../../../../store/server/storage/database/record-cache.ts'
 import { createTestWorld } from '../../../../store/testing/index.ts'
 import { seedsToRun } from '../../../effort.ts'
 import { ifExtended } from '../../../extended.ts'
@@ -99,7 +100,8 @@ describe.each(seedsToRun(ifExtended(2, 1)))('seed %i', seed => {
   })
 
   test('reads avoid a near replica while its disk is slow', async () => {
-    const { world, read } = await setUp(seed, [1, 10, 10])
+    // A smaller value would be read from the cache.
+    const { world, read } = await setUp(seed, [1, 10, 10], 0.2, 'x'.repeat(CACHE_LIMITS.recordBytes))
     world.disk('a').slowness = 3000
     expect((await read(90)).reads[0]).toBeLessThan(10)
     world.disk('a').slowness = 1
