@@ -48,7 +48,8 @@ function measure(
     await prepare({ world, db, nodes })
     const carried = linkSites(world, sites, megabits)
     const stopLoad = hasLoad ? startLoad(world, other, PUTS_PER_SECOND, PUT) : undefined
-    const start = world.now
+    const resent = (): number => nodes.reduce((sum, node) => sum + node.status().bytesResent, 0)
+    const [start, resentBefore] = [world.now, resent()]
     const needed = await work({ world, db, nodes })
     const tookMs = world.now - start
     const load = await stopLoad?.()
@@ -59,7 +60,7 @@ function measure(
       seconds: rounded(tookMs / 1000),
       sentRatio: rounded(carried() / needed),
       usefulShare: rounded(needed / bytesPerMs / tookMs),
-      bytesResent: nodes.reduce((sum, node) => sum + node.status().bytesResent, 0),
+      bytesResent: resent() - resentBefore,
       ...load
     }
   })
