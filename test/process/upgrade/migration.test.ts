@@ -30,6 +30,8 @@ import {
   unpackLayout2,
   YEARS_MS
 } from '../harness/layout-2-contents.ts'
+import { encodeRequest } from '../../../store/protocol/client-codec.ts'
+import { requestsIn } from '../../unit/store/client/fixture.ts'
 
 const PROGRAM = fileURLToPath(new URL('../../../dist/test/process/programs/migration-program.js', import.meta.url))
 
@@ -73,12 +75,8 @@ async function startAndCheck(storage: StorageFactory = levelStorage): Promise<st
   const transport = createWebSocketTransport({ clock: createSystemClock(), log: silentLog })
   const send = transport.send.bind(transport)
   transport.send = (to, channel, message, stream) => {
-    send(
-      to,
-      channel,
-      (message as { kind?: string }).kind === 'run' ? { ...(message as object), id: retried } : message,
-      stream
-    )
+    for (const request of requestsIn(message))
+      send(to, channel, encodeRequest(request.kind === 'run' ? { ...request, id: retried! } : request), stream)
   }
   const client = await connect([node.address], { transport })
   try {

@@ -8,9 +8,11 @@ import { partitionOf } from '../../../../ring/index.ts'
 import { StoreError } from '../../../../store/base/errors.ts'
 import { Client } from '../../../../store/client/client.ts'
 import type { Transaction } from '../../../../store/client/transactions/transaction.ts'
+import { encodeRequest } from '../../../../store/protocol/client-codec.ts'
 import { WIRE_LIMITS } from '../../../../store/protocol/records/wire-limits.ts'
 import { seedsToRun } from '../../../effort.ts'
 import { extendedTest } from '../../../extended.ts'
+import { requestsIn } from '../../../unit/store/client/fixture.ts'
 import { StoreCluster, type StoreClusterOptions } from '../harness/cluster.ts'
 
 const PARTITIONS = 4
@@ -60,10 +62,13 @@ async function formed(
   const sent: string[] = []
   const tap: Scene['tap'] = { passes: () => true }
   const send = transport.send.bind(transport)
-  transport.send = (...message) => {
-    const { kind = 'short' } = message[2] as { kind?: string }
-    if (kind !== 'view') sent.push(kind)
-    if (tap.passes(kind, () => send(...message))) send(...message)
+  transport.send = (to, channel, message, stream) => {
+    // The tap decides about each request of a bundle, so they travel one by one.
+    for (const request of requestsIn(message)) {
+      const sendOne = (): void => send(to, channel, encodeRequest(request), stream)
+      if (request.kind !== 'view') sent.push(request.kind)
+      if (tap.passes(request.kind, sendOne)) sendOne()
+    }
   }
   const reader = new Client({ transport, clock, random, log }, { ...limits, seeds: [cluster.addressOf(0)] })
   const settle: Scene['settle'] = promise => simulation.settle(promise)

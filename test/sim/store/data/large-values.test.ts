@@ -1,6 +1,7 @@
 /** Large values cross a thin link between a client and a node once, and real failures are still noticed in time. */
 import { expect, test } from 'vitest'
 import { createTestWorld } from '../../../../store/testing/index.ts'
+import { requestsIn } from '../../../unit/store/client/fixture.ts'
 
 const NODES = ['a', 'b', 'c']
 const CLIENT = 'client-1'
@@ -106,7 +107,7 @@ test.each([
     const send = transport.send.bind(transport)
     let hasMovedOn = false
     transport.send = (to, channel, message, stream) => {
-      hasMovedOn ||= 'relay' in (message as object)
+      hasMovedOn ||= requestsIn(message).some(request => 'relay' in request)
       send(to, channel, message, stream)
     }
     await world.sleep(withinMs)

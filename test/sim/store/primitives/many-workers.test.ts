@@ -8,6 +8,8 @@ import { shardOfJob, shardPrefix } from '../../../../store/protocol/queue/queue-
 import { SimulatedNetwork } from '../../../../store/testing/world/network.ts'
 import { seedsToRun } from '../../../effort.ts'
 import { extendedTest } from '../../../extended.ts'
+import { isBundle } from '../../../../store/protocol/packed-requests.ts'
+import { requestsIn } from '../../../unit/store/client/fixture.ts'
 import { addressOf, StoreCluster } from '../harness/cluster.ts'
 
 afterEach(() => void vi.restoreAllMocks())
@@ -33,7 +35,7 @@ class Fleet {
     const { network } = cluster.simulation
     network.send = (...args) => {
       this.traffic.messages++
-      if ((args[2] as { kind?: string }).kind === 'run') this.traffic.commands++
+      if (isBundle(args[2])) this.traffic.commands += requestsIn(args[2]).filter(({ kind }) => kind === 'run').length
       return SimulatedNetwork.prototype.send.apply(network, args)
     }
   }
