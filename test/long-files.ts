@@ -70,7 +70,7 @@ export const EXTENDED_FILES = [
   'test/process/storage/{aging,damaged-directory,directory-watch,full-disk,killed-writer,quadstore-kills,scrub}',
   'test/process/upgrade/{released-rollback,released-upgrade}',
   'test/sim/membership/{random-histories,restart-traffic}',
-  'test/sim/store/failures/{gap,relay}',
+  'test/sim/store/failures/{gap,rare-branches,relay}',
   'test/sim/store/liveness/slow-link',
   'test/sim/store/primitives/worker-values',
   'test/sim/store/rebalance/{grace,growth,restart-moves}',

@@ -10,7 +10,7 @@
  *     --workers W     processes (one per core)
  *     --durability D  sync, or os: acknowledges before it syncs, and loses power (sync)
  *     --scenario S    store, transactions, both of those, queues, links, restarts, clocks, liveness, indexes,
- *                     declared, recoveries, repairs, downtime, or all (all)
+ *                     declared, recoveries, repairs, downtime, directed, or all (all)
  *     --json          the result as one JSON line
  *
  * For `--scenario liveness`:
@@ -90,6 +90,7 @@ const SCENARIOS = {
     runSeededTests(seed, ['failures/force', 'failures/lost-quorum', 'failures/file-snapshots', 'data/restore']),
   repairs: (seed: number) => runSeededTests(seed, ['failures/scrub']),
   downtime: (seed: number) => runSeededTests(seed, ['failures/downtime', 'data/expired-conditions']),
+  directed: (seed: number) => runSeededTests(seed, ['failures/rare-branches', 'rebalance/space']),
   liveness: (seed: number, durationMs: number, durability: Durability = 'sync', options?: LivenessOptions) =>
     runLivenessScenario(seed, { durationMs, durability, ...options })
 }

@@ -16,6 +16,7 @@ import { recoveryOf } from '../../../../store/protocol/cluster/disk-reserve.ts'
 import { WRITE_AMPLIFICATION } from '../../../../store/server/replication/state/disk-quotas.ts'
 import { EPOCH_TAG } from '../../../../store/server/replication/transfer/next-group.ts'
 import { seedsToRun } from '../../../effort.ts'
+import { expectMarks } from '../../../expect-marks.ts'
 import type { Disk } from '../../../../store/testing/world/disk.ts'
 import type { Simulation } from '../../../../store/testing/world/simulation.ts'
 import { ifExtended } from '../../../extended.ts'
@@ -310,35 +311,39 @@ test('a node that returns stops receiving data before its disk overflows', async
   await cluster.compareData()
 })
 
-test('a full node holds back only its own replicas when their number is raised, also right after another change', async () => {
-  const disks = await Disks.form([LARGE, LARGE, LARGE], 1, { replicas: 1 })
-  const { simulation, cluster } = disks
-  const written = await disks.burst(16)
-  const sum = (count: (status: NodeStatus) => number): number =>
-    [0, 1, 2].reduce((sum, index) => sum + count(disks.status(index)), 0)
-  const setReplicas = (replicas: number): Promise<void> =>
-    simulation.settle(cluster.nodes.get(0)!.configure({ kind: 'replicas', replicas }))
-  // Each round takes three generations in two epochs.
-  for (let round = 0; round < 3; round++) {
-    await disks.leaveFree(2, 2 ** 20)
-    const own = disks.status(2).partitions.replicas
-    await setReplicas(3)
-    await simulation.runFor(10_000)
-    expect([0, 1, 2].map(index => disks.status(index).partitions.replicas)).toEqual([8, 8, own])
-    expect(sum(({ partitions }) => partitions.underReplicated)).toBe(8 - own)
-    expect(sum(({ transfers }) => transfers.pending.space)).toBe(8 - own)
-    disks.foreign[2] = 0
-    await cluster.rest()
-    await setReplicas(1)
-    await cluster.rest()
+test.each(seedsToRun(1))(
+  'a full node holds back only its own replicas when their number is raised, also right after another change: seed %i',
+  async seed => {
+    expectMarks('handover: runs out of interim generations')
+    const disks = await Disks.form([LARGE, LARGE, LARGE], seed, { replicas: 1 })
+    const { simulation, cluster } = disks
+    const written = await disks.burst(16)
+    const sum = (count: (status: NodeStatus) => number): number =>
+      [0, 1, 2].reduce((sum, index) => sum + count(disks.status(index)), 0)
+    const setReplicas = (replicas: number): Promise<void> =>
+      simulation.settle(cluster.nodes.get(0)!.configure({ kind: 'replicas', replicas }))
+    // Each round takes three generations in two epochs.
+    for (let round = 0; round < 3; round++) {
+      await disks.leaveFree(2, 2 ** 20)
+      const own = disks.status(2).partitions.replicas
+      await setReplicas(3)
+      await simulation.runFor(10_000)
+      expect([0, 1, 2].map(index => disks.status(index).partitions.replicas)).toEqual([8, 8, own])
+      expect(sum(({ partitions }) => partitions.underReplicated)).toBe(8 - own)
+      expect(sum(({ transfers }) => transfers.pending.space)).toBe(8 - own)
+      disks.foreign[2] = 0
+      await cluster.rest()
+      await setReplicas(1)
+      await cluster.rest()
+    }
+    const { members } = cluster.nodes.get(0)!.membership.configuration
+    expect(members.some(({ metadata }) => EPOCH_TAG in metadata.tags)).toBe(true)
+    for (const node of cluster.nodes.values())
+      await simulation.settle(node.update({ tags: { ...node.membership.self.metadata.tags, rack: '1' } }))
+    expect(await disks.keys()).toEqual(written)
+    await cluster.compareData()
   }
-  const { members } = cluster.nodes.get(0)!.membership.configuration
-  expect(members.some(({ metadata }) => EPOCH_TAG in metadata.tags)).toBe(true)
-  for (const node of cluster.nodes.values())
-    await simulation.settle(node.update({ tags: { ...node.membership.self.metadata.tags, rack: '1' } }))
-  expect(await disks.keys()).toEqual(written)
-  await cluster.compareData()
-})
+)
 
 test('a returning node that drops its snapshots for lack of space does not hold back a node that joins', async () => {
   const replication = { transfersMax: 1, logEntriesMax: 16, chunkBytes: 1024 }
