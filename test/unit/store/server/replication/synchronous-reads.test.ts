@@ -42,7 +42,7 @@ function disk({ getSync = true, tookMs = () => 0 }: { getSync?: boolean; tookMs?
   const clock = { now: () => nowMs, wallNow: () => 0, setTimer: () => () => {} }
   const reader = new StoreReader(
     database,
-    { buffered: () => undefined } as unknown as StoreIndex,
+    { findItem: () => undefined, keepItem: () => {}, version: 0 } as unknown as StoreIndex,
     segmentReaderOf(database),
     clock
   )
