@@ -8,9 +8,11 @@ const FENCES = `${REPLICATION}/leader/transactions/fences.ts`
 const HOME_PARTS = `${REPLICATION}/leader/transactions/home-parts.ts`
 const PARTICIPANT = `${REPLICATION}/leader/transactions/participant.ts`
 const TRANSACTIONS = `${REPLICATION}/leader/transactions/transactions.ts`
+const WRITES = `${REPLICATION}/leader/writes.ts`
 const EARLY_PARTS = `${REPLICATION}/early-parts.ts`
 
 const STAGED = 'test/unit/store/server/replication/leader/transactions/early.test.ts'
+const QUIET = 'test/sim/store/costs/quiet-clients.test.ts'
 const OBSERVERS = 'test/sim/store/data/early-response.test.ts'
 
 const mutant = (rule: string, name: string, file: string, find: string, replace: string, test = STAGED): Mutant => ({
@@ -154,6 +156,32 @@ export const EARLY_RESPONSE_MUTANTS: readonly Mutant[] = [
     PARTICIPANT,
     '(isEarlyAttempt(attempt) && wasForcedSince(term, attempt))',
     'false'
+  ),
+  mutant(
+    'S9',
+    "the decision has the client's name",
+    HOME_PARTS,
+    'earlyDecisionId(part.record.id)',
+    'part.record.id',
+    QUIET
+  ),
+  mutant('S9', "a finish has the client's name", PARTICIPANT, 'prepared.isEarly ? undefined :', '', QUIET),
+  mutant('S9', 'a retry overlooks the decision', WRITES, '?? (early && data.log.findOperation(early))', ''),
+  mutant(
+    'S9',
+    'a retry overlooks an evicted decision',
+    WRITES,
+    'this.#archivedCandidate(request, early)',
+    'Infinity',
+    QUIET
+  ),
+  mutant(
+    'S9',
+    'a retry overlooks a compacted decision',
+    HOME_PARTS,
+    'id: earlyPartId(record.id, term.data.log.last + 1),',
+    '',
+    QUIET
   ),
   mutant('X19', 'a write passes a part of its tag', COORDINATOR, 'remote.some(writesTaggedKey)', 'false', OBSERVERS),
   mutant(

@@ -17,7 +17,8 @@
  */
 import type { EffectQueue, Ticket } from '../protocol/effects.ts'
 import { compareBallots, type EntryBody, operationName } from '../../log/entries.ts'
-import type { Operation } from '../../../protocol/client-messages.ts'
+import type { Operation, OperationId } from '../../../protocol/client-messages.ts'
+import { earlyDecisionId } from './transactions/attempts.ts'
 import { isLockKey } from '../../../protocol/records/lock-records.ts'
 import type { CommandReadRequest, ExecutedCommand, TransactionRequest, ReplicaWriteRequest } from '../state/inputs.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
@@ -101,13 +102,14 @@ export class Writes implements LeaderModule {
   #begin(request: OperationRequest): void {
     const { ticket, id } = request
     const { data } = this.#term
-    const logged = data.log.findOperation(id)
+    const early = earlyIdOf(request)
+    const logged = data.log.findOperation(id) ?? (early && data.log.findOperation(early))
     if (logged !== undefined) {
       this.respondOnCommit(logged, request)
       return
     }
-    const candidate = id.base < 0 ? undefined : data.log.findArchivedCandidate(id, this.#checkedUpTo?.get(request))
-    if (candidate !== undefined) {
+    const candidate = Math.min(this.#archivedCandidate(request, id), this.#archivedCandidate(request, early))
+    if (candidate < Infinity) {
       this.#readLog(request, candidate)
       return
     }
@@ -143,6 +145,12 @@ export class Writes implements LeaderModule {
     }
   }
 
+  /** The next evicted entry that may have this id, or Infinity. */
+  #archivedCandidate(request: OperationRequest, id: OperationId | undefined): number {
+    if (id === undefined || id.base < 0) return Infinity
+    return this.#term.data.log.findArchivedCandidate(id, this.#checkedUpTo?.get(request)) ?? Infinity
+  }
+
   /** Rejects a write whose outcome is unknown. */
   #rejectExpired(ticket: Ticket, message: string): void {
     const term = this.#term
@@ -173,11 +181,11 @@ export class Writes implements LeaderModule {
    * continues otherwise.
    */
   #readLog(request: OperationRequest, seq: number): void {
-    const { id } = request
+    const names = [request.id, earlyIdOf(request) ?? request.id].map(operationName)
     this.#reading.add(request)
     this.#out.readLog({ dataId: this.#term.data.id, from: seq, to: seq, keysOnly: isPlain(request) }, ([entry]) => {
       if (this.#term.ended || !this.#reading.delete(request)) return
-      if (entry?.body.kind === 'write' && operationName(entry.body.id) === operationName(id))
+      if (entry?.body.kind === 'write' && names.includes(operationName(entry.body.id)))
         this.#respond(seq, entry.body, request)
       else {
         this.#checkedUpTo ??= new WeakMap()
@@ -290,3 +298,7 @@ export class Writes implements LeaderModule {
     return requests
   }
 }
+
+/** The other id under which the log may have a request's outcome. */
+const earlyIdOf = (request: OperationRequest): OperationId | undefined =>
+  request.kind === 'transaction' && request.remote.length > 0 ? earlyDecisionId(request.id) : undefined

@@ -4,6 +4,7 @@
  *
  * Pure.
  */
+import type { OperationId } from '../../../../protocol/client-messages.ts'
 import { earlyStartOf } from '../../../../protocol/transaction-parts.ts'
 import type { Term } from '../../state/term.ts'
 
@@ -17,3 +18,20 @@ export const nameOfTerm = ({ view, group, ballot }: Term): string =>
  */
 export const wasForcedSince = ({ group }: Term, attempt: string): boolean =>
   (earlyStartOf(attempt)?.epoch ?? Number.parseInt(attempt.slice(attempt.indexOf('/') + 1))) < (group.forced ?? 0)
+
+/**
+ * The client of an early attempt learns only the indexes of the parts, and any later entry in its name would make its
+ * next writes look like late retries (rule S9). So the home's part, at `seq`, has the client's name and a number that no
+ * request has. The decision has the request's number under another name, and the finishes have neither.
+ */
+export const earlyPartId = ({ client, base }: OperationId, seq: number): OperationId => ({
+  client,
+  number: 2 ** 52 + seq,
+  base
+})
+
+export const earlyDecisionId = ({ client, number, base }: OperationId): OperationId => ({
+  client: `${client}+`,
+  number,
+  base
+})

@@ -20,7 +20,7 @@ import { routingKey } from '../../../../../ring/index.ts'
 import type { FailedCondition, StoreErrorCode } from '../../../../base/errors.ts'
 import { operationName } from '../../../log/entries.ts'
 import { operationFingerprint } from '../../../log/fingerprint.ts'
-import { isWrite, type Operation, type TwoPhaseMessage } from '../../../../protocol/client-messages.ts'
+import { isWrite, type Operation, type TwoPhaseMessage, WIRE_LIMITS } from '../../../../protocol/client-messages.ts'
 import {
   AGE_RANKS,
   ageOf,
@@ -222,6 +222,8 @@ export class Coordinator implements LeaderModule {
     // The stale reads of a sole replica wait for early parts (rule X19), and must not depend on another node.
     if (term.group.members.length === 1 && term.view.live.size > 1) return false
     if (rank !== undefined && reservations.has(age)) return false
+    // `earlyDecisionId` adds a character.
+    if (request.id.client.length >= WIRE_LIMITS.textMax) return false
     // A later write with the same tag could overtake the finish, and reach a watch first (rule X19).
     if (remote.some(writesTaggedKey)) return false
     return local.steps.some(isWrite) && transactionBytes(local, remote) <= EARLY_BYTES_MAX

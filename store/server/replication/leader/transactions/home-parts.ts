@@ -23,7 +23,7 @@ import { mark } from '../../protocol/marks.ts'
 import type { LeaderModule } from '../../state/term.ts'
 import { Access } from '../guards/access.ts'
 import type { TransactionLock } from '../guards/locks.ts'
-import { wasForcedSince } from './attempts.ts'
+import { earlyDecisionId, earlyPartId, wasForcedSince } from './attempts.ts'
 import { whenDurable } from './commits.ts'
 import type { TransactionContext } from './context.ts'
 import type { Decisions } from './decisions.ts'
@@ -98,7 +98,8 @@ export class HomeParts implements LeaderModule {
   open(record: OpenRecord, access: Access, operation: string): EarlyAttempt | undefined {
     const slot = this.#decisions.takeSlot()
     if (slot === undefined) return undefined
-    const seq = this.#context.records.append({ store: { slot, record } })
+    const { term, records } = this.#context
+    const seq = records.append({ id: earlyPartId(record.id, term.data.log.last + 1), store: { slot, record } })
     return this.#add(record.attempt, operation, slot, seq, this.#lock(record, access), false)
   }
 
@@ -207,7 +208,7 @@ export class HomeParts implements LeaderModule {
       if (attempt.endSeq < Infinity || term.phase !== 'serving' || !gate.hasVersions(keepTtls, log)) return
       attempt.postponed = undefined
       const record = { kind: 'decision', attempt: attempt.name, operation: attempt.operation, votes } as const
-      attempt.endSeq = this.#decisions.log(part.record.id, operations, record, attempt)!
+      attempt.endSeq = this.#decisions.log(earlyDecisionId(part.record.id), operations, record, attempt)!
       whenDurable(term, attempt.endSeq, () => {
         this.#end(attempt)
         locks.release(part)

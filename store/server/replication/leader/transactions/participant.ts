@@ -203,7 +203,8 @@ export class Participant implements LeaderModule {
         mark('two-phase: a finish waits for a handover')
         return this.#postpone(request)
       }
-      if (!this.#logFinish(prepared, finishId(message), () => this.finish(request, message))) return
+      const id = prepared.isEarly ? undefined : finishId(message)
+      if (!this.#logFinish(prepared, id, () => this.finish(request, message))) return
     }
     whenDurable(term, prepared.finishSeq, () => this.#respond(request, { kind: 'done', seq: prepared.finishSeq }))
   }
