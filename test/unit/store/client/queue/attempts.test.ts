@@ -23,7 +23,13 @@ async function supervise(
       // Later jobs would overtake those that the dead process still holds.
       await world.sleep(leaseMs + 100)
       const own = (client = await connect())
-      const crash = (): Promise<never> => (world.crash(own), (client = undefined), never())
+      const crash = (): Promise<never> => {
+        // The process stops first, or its reset could overtake an announcement, which allows an extra run (rule Q8).
+        world.pause(own)
+        void world.sleep(20).then(() => world.crash(own))
+        client = undefined
+        return never()
+      }
       const sleep = (ms: number): Promise<void> => world.sleep(ms).then(() => (client === own ? undefined : never()))
       for (const [name, concurrency] of Object.entries(queues))
         void own.queue<number>(name).work(job => handler(job, crash, sleep), { concurrency, leaseMs, onError })
