@@ -15,7 +15,7 @@ const MARK_ROUTE = `mark: this.#ifMember(({ request }, remote) => {
   let seq = 0
   for (const [partition, { leader }] of components.host.replicas) {
     if (leader?.phase !== 'serving') continue
-    seq = leader.append({ kind: 'mark' }).seq
+    seq = leader.append({ kind: 'mark' })
     components.host.apply(partition, { kind: 'flush' })
   }
   responder.send(remote, request, { kind: 'done', seq })

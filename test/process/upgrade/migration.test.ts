@@ -14,6 +14,7 @@ import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { Database, StorageFactory } from '../../../membership/environment/environment.ts'
 import { createSystemClock, createWebSocketTransport, silentLog } from '../../../membership/index.ts'
 import { connect } from '../../../store/client/connect.ts'
+import { encodeRequest } from '../../../store/protocol/client-codec.ts'
 import type { OperationId } from '../../../store/protocol/client-messages.ts'
 import { levelStorage, startNode } from '../../../store/launch/start.ts'
 import { BINARY } from '../../../store/server/storage/base/layout.ts'
@@ -30,7 +31,6 @@ import {
   unpackLayout2,
   YEARS_MS
 } from '../harness/layout-2-contents.ts'
-import { encodeRequest } from '../../../store/protocol/client-codec.ts'
 import { requestsIn } from '../../unit/store/client/fixture.ts'
 
 const PROGRAM = fileURLToPath(new URL('../../../dist/test/process/programs/migration-program.js', import.meta.url))
@@ -75,6 +75,7 @@ async function startAndCheck(storage: StorageFactory = levelStorage): Promise<st
   const transport = createWebSocketTransport({ clock: createSystemClock(), log: silentLog })
   const send = transport.send.bind(transport)
   transport.send = (to, channel, message, stream) => {
+    if ((message as { kind?: string }).kind?.startsWith('watch') === true) return send(to, channel, message, stream)
     for (const request of requestsIn(message))
       send(to, channel, encodeRequest(request.kind === 'run' ? { ...request, id: retried! } : request), stream)
   }
