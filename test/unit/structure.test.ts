@@ -18,7 +18,7 @@ interface Import {
 }
 
 const parsed = new Map(sources.map(path => [path, parse(path)]))
-// The process goes on to other files, whose every garbage collection would visit these trees.
+// Other test files share this process, and each garbage collection would visit these trees.
 afterAll(() => parsed.clear())
 
 /** Whether an import or export statement names only types. */

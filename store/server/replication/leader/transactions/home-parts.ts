@@ -43,7 +43,7 @@ export interface EarlyAttempt {
   endSeq: number
   /** What it waits to do until the leader accepts writes, or has read what it needs. */
   postponed: (() => void) | undefined
-  /** Set by whoever has requests that wait for the attempt. */
+  /** Set by the coordinator while requests wait for the attempt. */
   listener: { over(): void; unavailable(error: ReplicaErrorResponse): void } | undefined
 }
 

@@ -104,7 +104,7 @@ function overloadsOf(program: ts.Program, holder: string): Map<string, string[][
   return new Map(entries.filter(([name, overloads]) => /^[a-z]/.test(name) && overloads.length > 0))
 }
 
-/** Only the results are kept, because the process goes on to other files, and a program fills the heap. */
+/** Only the results are kept, because other test files share this process, and a compiled program is large. */
 function overloadsByHolder(): Map<string, Map<string, string[][]>> {
   const program = ts.createProgram([SOURCE], config.options)
   return new Map(Object.keys(TABLES).map(holder => [holder, overloadsOf(program, holder)]))
