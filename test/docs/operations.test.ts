@@ -68,7 +68,7 @@ const PHRASES: Readonly<Record<string, () => string[]>> = {
     `Value, command input | ${size(WIRE_LIMITS.valueBytesMax)}`,
     `command input | ${size(WIRE_LIMITS.commandInputBytesMax)}`,
     `${count(WIRE_LIMITS.transactionStepsMax)} writes, checks and read keys, and ${size(WIRE_LIMITS.transactionBytesMax)}`,
-    `${count(WIRE_LIMITS.operationsPerWriteMax)} operations and ${size(CLIENT_LIMITS.writeBytesMax)}`,
+    `${count(WIRE_LIMITS.operationsPerWriteMax)} operations and ${size(WIRE_LIMITS.writeBytesMax)}`,
     `1 ms to ${years(WIRE_LIMITS.ttlMsMax)} years`,
     `${count(WIRE_LIMITS.commandKeysMax)} keys, ${size(WIRE_LIMITS.commandWriteBytesMax)} of writes`,
     `${size(store('server/commands/run', 'RANGE_BYTES_MAX'))} read from ranges`,

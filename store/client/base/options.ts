@@ -342,8 +342,6 @@ export const CLIENT_LIMITS = Object.freeze({
   seedsMax: 1000,
   /** The longest delay that a timer supports. */
   deadlineMaxMs: 2 ** 31 - 1,
-  /** Maximum bytes of keys and values in one write. A batch for one partition is sent in one message. */
-  writeBytesMax: 16 * 1024 * 1024,
   /** Maximum number of keys in one read request. Larger reads are split. */
   keysPerRequestMax: 1024
 })

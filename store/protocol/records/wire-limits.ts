@@ -10,6 +10,8 @@ export const WIRE_LIMITS = Object.freeze({
   valueBytesMax: 8 * 1024 * 1024,
   /** Maximum number of operations in one write to a partition. */
   operationsPerWriteMax: 100_000,
+  /** Maximum bytes of their keys and values. The entry of a larger write might not fit into a message to a follower. */
+  writeBytesMax: 16 * 1024 * 1024,
   /** Maximum number of keys in one read from a partition. */
   keysPerReadMax: 100_000,
   /** Maximum number of requests that one `check` or `cancel` message lists. */

@@ -361,5 +361,13 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     find: 'known === undefined || incarnation > known',
     replace: 'known === undefined || incarnation >= known',
     test: 'test/unit/store/server/node/incarnation.test.ts'
+  },
+  {
+    name: 'a write of any size is accepted',
+    rule: 'wire',
+    file: 'store/server/node/handlers/request-checks.ts',
+    find: 'stepsBytes(steps) > WIRE_LIMITS.writeBytesMax',
+    replace: 'false',
+    test: 'test/unit/store/server/node/handlers/client-handler.test.ts'
   }
 ]

@@ -24,7 +24,11 @@ import { clusterNumber } from '../../../../../../store/protocol/cluster/cluster-
 import { unpackResponses } from '../../../../../../store/protocol/bundles.ts'
 import { PACKED_REQUESTS } from '../../../../../../store/protocol/packed-requests.ts'
 import { decodeResponse, requestNumberOf } from '../../../../../../store/protocol/client-codec.ts'
-import { CLIENT_PROTOCOL_VERSION, type ClientRequest } from '../../../../../../store/protocol/client-messages.ts'
+import {
+  CLIENT_PROTOCOL_VERSION,
+  type ClientRequest,
+  WIRE_LIMITS
+} from '../../../../../../store/protocol/client-messages.ts'
 import { LEVELS } from '../../../../../../store/protocol/cluster/levels.ts'
 import type { ReplicaResponse } from '../../../../../../store/server/replication/protocol/effects.ts'
 import { ManualClock } from '../../../client/fixture.ts'
@@ -494,4 +498,14 @@ test('a two-phase call is refused as a request', () => {
   ask({ kind: 'twoPhase', request: 1, cluster, partition: 0, message: { kind: 'abort', attempt: 'a' } })
   expect(answers).toMatchObject([{ request: 1, code: 'STORE_INVALID_MESSAGE', definite: true }])
   expect(taken).toEqual([])
+})
+
+test('refuses a write above the size limit, whose entry might not fit into a message to the followers', () => {
+  const { ask, taken, answers } = service(Infinity)
+  const put = { kind: 'put', key: Buffer.alloc(0), value: Buffer.alloc(WIRE_LIMITS.valueBytesMax) }
+  const write = { kind: 'write', request: 1, cluster, partition: 0, id: { client: 'c', number: 1, base: 0 } }
+  ask({ ...write, operations: [put, put, { kind: 'del', key: Buffer.from('k') }] })
+  expect([taken, answers]).toMatchObject([[], [{ code: 'STORE_INVALID_VALUE', definite: true }]])
+  ask({ ...write, operations: [put, put] })
+  expect(taken).toHaveLength(1)
 })
