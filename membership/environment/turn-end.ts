@@ -14,6 +14,7 @@
  *
  * Owns the scheduled tasks of each event loop.
  */
+import { captureContext } from './async-context.ts'
 import type { Clock } from './environment.ts'
 import { inMicrotask, onNextTurn } from './system.ts'
 
@@ -75,7 +76,10 @@ function turnEndOf(clock: TurnClock): TurnEnd {
   return otherTurnEnds.getOrInsertComputed(clock, () => new TurnEnd(clock.afterTurn?.bind(clock) ?? inMicrotask))
 }
 
-/** Work that runs once at the end of each turn in which it was scheduled. */
+/**
+ * Work that runs once at the end of each turn in which it was scheduled. It has the async context of its creation.
+ * Otherwise it would inherit that of the turn's first task, and a node's errors could pass for those of a user's command.
+ */
 export class TurnEndTask {
   readonly #turnEnd: TurnEnd
   readonly #stage: number
@@ -86,9 +90,10 @@ export class TurnEndTask {
   constructor(clock: TurnClock, stage: TurnStage, run: Task) {
     this.#turnEnd = turnEndOf(clock)
     this.#stage = STAGES.indexOf(stage)
+    const inContext = captureContext()
     this.#run = () => {
       this.#isScheduled = false
-      run()
+      inContext(run)
     }
   }
 

@@ -89,5 +89,13 @@ export const TRANSPORT_MUTANTS: readonly Mutant[] = [
     find: 'this.#window = new SendWindow()',
     replace: '',
     test: 'test/unit/membership/transport/websocket/awaited-acks.test.ts'
+  },
+  {
+    name: 'a task inherits the async context of the end of its turn',
+    rule: 'wire',
+    file: 'membership/environment/turn-end.ts',
+    find: 'inContext(run)',
+    replace: 'run()',
+    test: 'test/unit/membership/environment/turn-end.test.ts'
   }
 ]

@@ -1,5 +1,6 @@
 /** Tests the stages in which a turn of the event loop ends. */
-import { expect, test } from 'vitest'
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { expect, onTestFinished, test } from 'vitest'
 import { createRealClock, nextTurn, TurnEndTask } from '../../../../membership/environment/index.ts'
 
 /** An event loop whose turns the test runs. */
@@ -47,4 +48,17 @@ test('still runs the other tasks after one has thrown', () => {
   expect(loop.turn).toThrow('a bug')
   loop.turn()
   expect(events).toEqual(['messages', 'log'])
+})
+
+test('runs a task in the async context of its creation, whoever has scheduled the end of the turn', async () => {
+  const storage = new AsyncLocalStorage<string>()
+  onTestFinished(() => storage.disable())
+  const seen: unknown[] = []
+  const taskOf = (owner: string): TurnEndTask =>
+    storage.run(owner, () => new TurnEndTask(createRealClock(), 'work', () => seen.push(storage.getStore())))
+  const [client, node] = [taskOf('client'), taskOf('node')]
+  storage.run('command', () => client.schedule())
+  node.schedule()
+  await nextTurn()
+  expect(seen).toEqual(['client', 'node'])
 })
