@@ -521,7 +521,15 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     rule: 'S8',
     file: 'store/server/storage/database/stored-replicas.ts',
     find: '[[dataId, undefined]]',
-    replace: '[[dataId, new ByteWriter(0)]]',
+    replace: '[[dataId, { bytes: new Uint8Array(0), length: 0 }]]',
     test: 'test/unit/store/server/storage/engine-crashes.test.ts'
+  },
+  {
+    name: 'storage: the highest key of a replica comes from the buffer pool',
+    rule: 'memory',
+    file: 'store/server/storage/database/stored-replicas.ts',
+    find: 'new Uint8Array(keyEnd - keyStart)',
+    replace: 'Buffer.allocUnsafe(keyEnd - keyStart)',
+    test: 'test/unit/store/server/storage/database/stored-replicas.test.ts'
   }
 ]

@@ -12,12 +12,15 @@
  * Pure.
  */
 import { read16, read32 } from '../../log/big-endian.ts'
-import { ByteWriter, copyBytes } from '../../log/byte-writer.ts'
+import { copyBytes } from '../../log/byte-writer.ts'
 import type { HashedKey } from './key-hasher.ts'
 import { compareAt } from './record-table.ts'
 
-/** The highest data key that a replica has ever stored, which is empty at first. Undefined if it is unknown. */
-type HighestKey = ByteWriter | undefined
+/**
+ * The highest data key that a replica has ever stored, `bytes[0..length)`, which is empty at first. Undefined if it is
+ * unknown. It lives as long as its replica, so it must not come from Node's buffer pool, whose slab it would keep alive.
+ */
+type HighestKey = { bytes: Uint8Array; length: number } | undefined
 
 export class StoredReplicas {
   /** By partition and data ID. */
@@ -36,16 +39,15 @@ export class StoredReplicas {
     if (!this.#isRestored) return
     let replicas = this.#replicas.get(partition)
     if (replicas === undefined) this.#replicas.set(partition, (replicas = new Map<number, HighestKey>()))
-    if (!replicas.has(dataId)) replicas.set(dataId, new ByteWriter(0))
+    if (!replicas.has(dataId)) replicas.set(dataId, { bytes: new Uint8Array(0), length: 0 })
   }
 
   /** Notes that a data record of a registered replica is about to be written. Returns true if it is certainly new. */
   add({ bytes, keyStart, keyEnd }: HashedKey): boolean {
     const highest = this.#replicas.get(read16(bytes, keyStart + 1))?.get(read32(bytes, keyStart + 3))
     if (highest === undefined || compareAt(bytes, keyStart, keyEnd, highest.bytes, 0, highest.length) <= 0) return false
-    highest.length = 0
-    highest.reserve(keyEnd - keyStart)
-    copyBytes(highest.bytes, 0, bytes, keyStart, keyEnd)
+    if (keyEnd - keyStart > highest.bytes.length) highest.bytes = new Uint8Array(keyEnd - keyStart)
+    highest.length = copyBytes(highest.bytes, 0, bytes, keyStart, keyEnd)
     return true
   }
 
