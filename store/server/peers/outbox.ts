@@ -5,6 +5,9 @@
  * A large message is sent alone, on its partition's stream. Anything may overtake it except messages of the same
  * partition to the same peer: an append that arrives out of order is useless, and both appends would have to be resent.
  * Only the messages that show who leads never wait, or a slow link would delay reads and depose the leader.
+ *
+ * A large message follows the partition's earlier packets and blocks only because the WebSocket transport lets nothing
+ * overtake a small message of stream 0. Another transport may reorder them, which costs a resend.
  */
 import { type Address, type Channel, CHANNELS } from '../../../membership/environment/index.ts'
 import type { BodyBytes } from '../log/body-bytes.ts'

@@ -25,6 +25,7 @@ export interface LinkResult extends Partial<LoadResult> {
 
 const VALUE_BYTES = 16_000
 const PUTS_PER_SECOND = 10
+const NODE_SITES = OLD.map(name => [name])
 const PATIENT = Object.freeze({ deadlineMs: 500_000 })
 
 interface Setting {
@@ -45,11 +46,12 @@ function measure(
     const nodes = await world.startCluster(OLD, { partitions })
     const [db, other] = [await world.connect(), await world.connect()]
     await db.waitFor('balanced')
+    // Without a link, the simulator lets any stream overtake another. A link has the queue of the real transport.
+    linkSites(world, NODE_SITES, Infinity, 1)
     await prepare({ world, db, nodes })
     const carried = linkSites(world, sites, megabits)
     const stopLoad = hasLoad ? startLoad(world, other, PUTS_PER_SECOND, PUT) : undefined
-    const resent = (): number => nodes.reduce((sum, node) => sum + node.status().bytesResent, 0)
-    const [start, resentBefore] = [world.now, resent()]
+    const start = world.now
     const needed = await work({ world, db, nodes })
     const tookMs = world.now - start
     const load = await stopLoad?.()
@@ -60,7 +62,7 @@ function measure(
       seconds: rounded(tookMs / 1000),
       sentRatio: rounded(carried() / needed),
       usefulShare: rounded(needed / bytesPerMs / tookMs),
-      bytesResent: resent() - resentBefore,
+      bytesResent: nodes.reduce((sum, node) => sum + node.status().bytesResent, 0),
       ...load
     }
   })
@@ -99,7 +101,7 @@ export const rebalance = (options: LinkCase): Promise<LinkResult> =>
     }
   )
 
-const FOUR_SITES = [...OLD.map(name => [name]), CLIENTS]
+const FOUR_SITES = [...NODE_SITES, CLIENTS]
 
 /** The value goes to its leader, and from there to two followers. */
 export const largePut = (options: LinkCase): Promise<LinkResult> =>
