@@ -39,7 +39,6 @@ export const MARKS = [
   'transfer: the log outruns the first chunk',
   'transfer: the live data overtakes the copy',
   'transfer: starts again',
-  'transfer: a copy waits for an entry to compare',
   'transfer: the log already has the copy',
   'transfer: rebuilds a damaged replica',
   'transfer: the log already has the delta',

@@ -399,9 +399,12 @@ export class TransferReceiver {
     const end = partial.data.commit
     const ballot = partial.data.log.ballotAt(end)
     const overlaps = live !== undefined && live.log.last >= end
-    // Without an entry, the full transfer cannot be compared with the log. The next catch-up entry settles it.
-    if (overlaps && live.commit < end && ballot === undefined)
-      return mark('transfer: a copy waits for an entry to compare')
+    // A sender's log keeps its last applied entry, so a complete transfer lacks one only at the start of a history,
+    // where no log overlaps it. Replacing the log without a comparison could lose acknowledged entries.
+    if (overlaps && live.commit < end && ballot === undefined) {
+      this.#out.push({ kind: 'fault', message: `a snapshot at ${end} came without its last entry` })
+      return
+    }
     const common = overlaps && (live.commit >= end || compareBallots(live.log.ballotAt(end)!, ballot!) === 0)
     const { isDamaged } = this.#state
     if (common && isDamaged && !carryOverLog(live, partial.data, writes)) return

@@ -24,7 +24,6 @@ import type { GroupMessage } from '../../../../../store/server/replication/proto
 import { entryOf, readSummaries, storedForm, SummaryWriter } from '../../../../../store/server/log/entry-summary.ts'
 import { Journal } from '../../../../../store/server/storage/wal/journal.ts'
 import { rebalanceStatsKey } from '../../../../../store/server/storage/base/layout.ts'
-import { expectMarks } from '../../../../expect-marks.ts'
 import { ifExtended } from '../../../../extended.ts'
 import { ballot as ballotOf, of, type ReplicaNet } from './replica-harness.ts'
 import { createNet, test } from './routes.ts'
@@ -289,8 +288,7 @@ describe('a message', () => {
     )
   }, 60_000)
 
-  test('that completes a full transfer without any entry does not stop a store whose log overlaps it', () => {
-    expectMarks('transfer: a copy waits for an entry to compare')
+  test('that completes a full transfer without any entry is a fault, and replaces no log that overlaps it', () => {
     const net = cluster()
     const { data } = net.replica('C')
     const start = data!.log.last
@@ -310,6 +308,7 @@ describe('a message', () => {
       time: 0,
       retries: empty
     })
+    expect(net.faults).toEqual([`C: a snapshot at ${start} came without its last entry`])
     expect(net.replica('C').data).toBe(data)
   })
 
