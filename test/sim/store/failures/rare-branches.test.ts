@@ -51,6 +51,58 @@ async function decide({ stage, truth, partitions }: Apart): Promise<{ participan
   return { participant: partitions.find(partition => stage.key(partition) === unfinished)!, done }
 }
 
+/** Starts a transaction that can get an early response. It adds 1 to a key in each partition, so a repeat would show. */
+function increment({ stage, partitions }: Apart): Promise<void> {
+  const keys = partitions.map(partition => stage.untaggedKey(partition))
+  return stage.client.transaction(async tx => {
+    const values = await tx.getMany(keys)
+    for (const [at, key] of keys.entries()) await tx.put(key, String(Number(values[at] ?? 0) + 1))
+  })
+}
+
+/** Reads the keys of `increment`, in the order of `partitions`. */
+function counters(stage: Stage, partitions: readonly number[]): Promise<(string | undefined)[]> {
+  return stage.simulation.settle(stage.client.getMany(partitions.map(partition => stage.untaggedKey(partition))))
+}
+
+/** Runs `increment` up to its early response, while the decision reaches no follower of the home. */
+async function acknowledgeEarly(apart: Apart): Promise<{ home: number; participant: number }> {
+  const { stage, truth, partitions } = apart
+  let unfinished: string | undefined
+  truth.onDecision = key => void (unfinished = key)
+  const done = increment(apart)
+  await stage.until('the home appends its decision', () => unfinished !== undefined)
+  const participant = partitions.find(partition => stage.untaggedKey(partition) === unfinished)!
+  const home = partitions.find(partition => partition !== participant)!
+  const [leader, ...followers] = stage.members(home) as Three
+  stage.link([leader], followers, BLOCKED)
+  await stage.simulation.settle(done)
+  return { home, participant }
+}
+
+/**
+ * Has the leader start a full transfer to a follower that has all of its entries, and does not know that they have
+ * committed. Returns once the first chunk has arrived.
+ */
+async function copyNeedlessly(stage: Stage): Promise<void> {
+  const { cluster, simulation } = stage
+  const [leader, other, follower] = stage.members(0) as Three
+  stage.disk(other).stall(100)
+  stage.link([leader], [follower], BLOCKED)
+  void stage.write(0, 40, 'v'.repeat(300))
+  await simulation.runFor(20)
+  // The next write reveals the gap. The leader repeats the burst, which is longer than its log, and gets no ack.
+  stage.link([leader], [follower], {})
+  void stage.write(0)
+  cluster.onMessage = (index, { kind }) => {
+    if (kind === 'appended' && index === follower) stage.link([follower], [leader], BLOCKED)
+    if (kind !== 'transferStart') return
+    stage.link([follower], [leader], {})
+    cluster.onMessage = () => {}
+  }
+  await stage.until('the first chunk arrives', () => stage.replica(follower, 0)!.receiver.active)
+}
+
 describe.each(seedsToRun(1))('seed %i', seed => {
   describe('transactions', () => {
     test('a TTL runs out under the lock of a put that keeps it', async () => {
@@ -101,6 +153,51 @@ describe.each(seedsToRun(1))('seed %i', seed => {
     })
   })
 
+  describe('early responses', () => {
+    test("the home's leader crashes after its response, before a follower has the decision", async () => {
+      expectMarks('two-phase: a new leader inherits an early attempt')
+      const apart = await formApart(seed)
+      const { stage, partitions } = apart
+      const { home } = await acknowledgeEarly(apart)
+      const [leader] = stage.members(home) as Three
+      stage.cluster.crash(leader)
+      expect(await counters(stage, partitions)).toEqual(['1', '1'])
+      await stage.finish([leader])
+    })
+
+    test("the home's leader crashes after its own part has committed, and its prepare was lost", async () => {
+      expectMarks('two-phase: a participant lacks an inherited attempt')
+      const apart = await formApart(seed)
+      const { stage, truth, partitions } = apart
+      const leaders = partitions.map(partition => stage.members(partition)[0]!)
+      const commits = (): number[] =>
+        partitions.map((partition, at) => stage.replica(leaders[at]!, partition)!.data!.commit)
+      const before = commits()
+      // Either partition may be the home.
+      const [one, other] = leaders as [number, number]
+      stage.link([one], [other], BLOCKED)
+      stage.link([other], [one], BLOCKED)
+      const done = increment(apart)
+      await stage.until('the home has its part', () => truth.records > 0)
+      const leader = leaders[commits().findIndex((commit, at) => commit > before[at]!)]!
+      stage.cluster.crash(leader)
+      await stage.simulation.settle(done)
+      expect(await counters(stage, partitions)).toEqual(['1', '1'])
+      await stage.finish([leader])
+    })
+
+    test('the home loses all its replicas after its response', async () => {
+      expectMarks('recovery: finishes a part that its home has lost')
+      const apart = await formApart(seed)
+      const { stage } = apart
+      const { home, participant } = await acknowledgeEarly(apart)
+      apart.stopJudging()
+      await stage.force(await stage.lose(stage.members(home)))
+      expect(await counters(stage, [home, participant])).toEqual([undefined, '1'])
+      await stage.finish()
+    })
+  })
+
   test('a new leader loses its majority while it reads the clock record', async () => {
     expectMarks('expiry: reloads the clock record')
     const stage = await Stage.form({ seed, size: 5, replicas: 2, partitions: 1 })
@@ -130,7 +227,7 @@ describe.each(seedsToRun(1))('seed %i', seed => {
         const { log, commit } = stage.replica(index, 0)!.data!
         return log.last > commit && log.entry(log.last)!.body.kind === 'stop'
       }
-      await stage.simulation.settle(stage.cluster.nodes.get(0)!.configure({ kind: 'replicas', replicas: 2 }))
+      await stage.setReplicas(2)
       await stage.until('a follower has the stop sign', () => members.slice(1).some(hasStopSign))
       const survivor = members.slice(1).find(hasStopSign)
       await stage.force(await stage.lose(members.filter(index => index !== survivor)))
@@ -175,12 +272,20 @@ describe.each(seedsToRun(1))('seed %i', seed => {
 
     test('a slow leader nominates a store that has just become slow too', async () => {
       expectMarks('election: a slow store passes a request on')
-      const stage = await Stage.form({ seed, size: 5, replicas: 5, partitions: 1 })
-      const [leader, heir] = stage.members(0) as Five
-      // The leader is the last to hear that its heir is slow.
-      stage.link([heir], [leader], BLOCKED)
-      for (const index of [leader, heir]) stage.disk(index).stall(10_000)
+      const stage = await Stage.form({ seed, size: 5, replicas: 5, partitions: 2 })
+      const [leader, heir, ...rest] = stage.members(0) as Five
+      stage.disk(leader).stall(10_000)
       void stage.write(0)
+      // A nominee must have all entries, so the heir stalls on a write to the other partition. It finds itself slow a
+      // little later than the leader, while its nomination is on the way.
+      await stage.simulation.runFor(300)
+      stage.disk(heir).stall(10_000)
+      void stage.write(1)
+      stage.cluster.onMessage = (index, { kind }) => {
+        if (kind !== 'transferLeader' || index !== leader) return
+        stage.link([leader], [heir, ...rest], { latencyMs: 700 })
+        stage.cluster.onMessage = () => {}
+      }
       await stage.simulation.runFor(10_000)
       await stage.finish()
     })
@@ -229,9 +334,7 @@ describe.each(seedsToRun(1))('seed %i', seed => {
       const stage = await Stage.form({ seed, size: 3, partitions: 1 })
       const { cluster, simulation } = stage
       const [leader, , last] = stage.members(0) as Three
-      const setReplicas = (replicas: number): Promise<void> =>
-        simulation.settle(cluster.nodes.get(leader)!.configure({ kind: 'replicas', replicas }))
-      await setReplicas(2)
+      await stage.setReplicas(2)
       await stage.until('the group has shrunk', () => stage.replica(leader, 0)!.group!.members.length === 2)
       // Its requests for a release are lost.
       stage.link([last], [leader], BLOCKED)
@@ -239,12 +342,12 @@ describe.each(seedsToRun(1))('seed %i', seed => {
       for (let epoch = 0; epoch <= 256; epoch++)
         await simulation.settle(cluster.nodes.get(leader)!.update({ tags: { epoch: String(epoch) } }))
       // The placement forgets such stores at its next change.
-      await setReplicas(1)
+      await stage.setReplicas(1)
       stage.disk(leader).readSlowness = 2000
       cluster.onMessage = (_index, { kind }) => {
         if (kind === 'transferStart') stage.link([last], [leader], {})
       }
-      await setReplicas(3)
+      await stage.setReplicas(3)
       await simulation.runFor(2000)
       await stage.finish()
     })
@@ -252,22 +355,40 @@ describe.each(seedsToRun(1))('seed %i', seed => {
     test('a follower has all entries of a full transfer, and does not know that they have committed', async () => {
       expectMarks('transfer: the log already has the copy')
       const stage = await Stage.form({ seed, size: 5, partitions: 1, replication: SHORT_LOGS })
-      const { cluster, simulation } = stage
-      const [leader, other, follower] = stage.members(0) as Three
-      stage.disk(other).stall(100)
+      await copyNeedlessly(stage)
+      await stage.simulation.runFor(2000)
+      await stage.finish()
+    })
+
+    test('that follower hears nothing until it has left the group, and is to join it again', async () => {
+      expectMarks('transfer: the live data overtakes the copy')
+      const stage = await Stage.form({ seed, size: 3, partitions: 1, replication: SHORT_LOGS })
+      const [leader, , follower] = stage.members(0) as Three
+      await copyNeedlessly(stage)
       stage.link([leader], [follower], BLOCKED)
-      void stage.write(0, 40, 'v'.repeat(300))
-      await simulation.runFor(20)
-      // The next write reveals the gap. The leader repeats the burst, which is longer than its log, and gets no ack.
-      stage.link([leader], [follower], {})
-      void stage.write(0)
-      cluster.onMessage = (index, { kind }) => {
-        if (kind === 'appended' && index === follower) stage.link([follower], [leader], BLOCKED)
-        if (kind !== 'transferStart') return
-        stage.link([follower], [leader], {})
-        cluster.onMessage = () => {}
+      await stage.setReplicas(2)
+      await stage.until('the group has shrunk', () => stage.replica(leader, 0)!.group!.members.length === 2)
+      // The request names the next group, from which the follower infers that its whole log has committed.
+      stage.cluster.onMessage = (_index, { kind }) => {
+        if (kind === 'transferStart') stage.link([leader], [follower], {})
       }
-      await simulation.runFor(2000)
+      await stage.setReplicas(3)
+      await stage.until('the copy is dropped', () => !stage.replica(follower, 0)!.receiver.active)
+      await stage.finish()
+    })
+
+    test('writes overrun the log while the leader reads the first chunk', async () => {
+      expectMarks('transfer: the log outruns the first chunk')
+      const stage = await Stage.form({ seed, size: 3, replicas: 2, partitions: 1, replication: SHORT_LOGS })
+      const [leader] = stage.members(0) as [number, number]
+      stage.disk(leader).readSlowness = 20_000
+      await stage.setReplicas(3)
+      await stage.until('the read starts', () => stage.replica(leader, 0)!.leader!.handover.neededAfter() < Infinity)
+      // Only the read that has begun stays slow, so that the writes do not wait for the disk.
+      await stage.simulation.runFor(20)
+      stage.disk(leader).readSlowness = 1
+      // Each burst is more than the log retains for a transfer. The log drops only applied entries, with a later batch.
+      for (let burst = 0; burst < 3; burst++) await stage.simulation.settle(stage.write(0, 40, 'v'.repeat(300)))
       await stage.finish()
     })
   })

@@ -6,7 +6,7 @@
 import type { StoreId } from '../../../../membership/model/configuration.ts'
 import { partitionOf } from '../../../../ring/index.ts'
 import type { Client } from '../../../../store/client/client.ts'
-import { planForce } from '../../../../store/server/admin/force.ts'
+import { type ForcePlan, planForce } from '../../../../store/server/admin/force.ts'
 import type { Replica } from '../../../../store/server/replication/replica.ts'
 import type { Disk } from '../../../../store/testing/world/disk.ts'
 import type { LinkFaults } from '../../../../store/testing/world/faults.ts'
@@ -55,6 +55,11 @@ export class Stage {
     return `{${tag}}${name}`
   }
 
+  /** A key in the partition that has no tag. Only transactions of such keys get an early response. */
+  untaggedKey(partition: number): string {
+    return this.key(partition).slice(1, -1)
+  }
+
   /** The indexes of the running members of a partition's group. The preferred leader comes first. */
   members(partition: number): number[] {
     const nodes = [...this.cluster.nodes]
@@ -92,6 +97,12 @@ export class Stage {
     await this.simulation.settle(Promise.all(this.partitions.map(partition => this.write(partition))))
   }
 
+  /** Changes the number of replicas, through the preferred leader of partition 0. */
+  async setReplicas(replicas: number): Promise<void> {
+    const node = this.cluster.nodes.get(this.members(0)[0]!)!
+    await this.simulation.settle(node.configure({ kind: 'replicas', replicas }))
+  }
+
   /** Runs until the condition holds, which is tested after every event. */
   async until(what: string, holds: () => boolean): Promise<void> {
     const { simulation } = this
@@ -118,8 +129,13 @@ export class Stage {
   /** Gives up lost stores, and tells the oracle which partitions may lose their entries. */
   async force(lost: readonly StoreId[]): Promise<void> {
     const nodes = [...this.cluster.nodes.values()]
-    const surveys = nodes.map(node => node.survey())
-    const { partitions, order } = planForce(surveys, lost)
+    const plan = (): ForcePlan => {
+      const surveys = nodes.map(node => node.survey())
+      return planForce(surveys, lost)
+    }
+    // A plan leaves out a partition while one of its replicas is writing to disk.
+    await this.until('every partition can be forced', () => plan().refused.length === 0)
+    const { partitions, order } = plan()
     const others = nodes.map(({ storeId }) => storeId)
     for (const { partition } of partitions) this.cluster.oracle.givenUp.set(partition, { others })
     await this.simulation.settle(nodes[0]!.force(order))
