@@ -281,6 +281,11 @@ export async function applyForceOrder(
   const present = members.find(({ storeId }) => order.abandoned.includes(storeId))
   if (present !== undefined)
     throw new StoreError('STORE_FORCE_REFUSED', `store ${present.storeId} is in the cluster: it is not lost`)
+  if (order.survivors.length === 0)
+    throw new StoreError(
+      'STORE_FORCE_REFUSED',
+      'the order names no partition: none needs to be forced, or the plan lists under `refused` why it cannot be'
+    )
   const tags = withOrder(ownTags, order)
   await membership.update({ tags }, signal === undefined ? {} : { signal })
   if (inEffect(membership.state, order)) return

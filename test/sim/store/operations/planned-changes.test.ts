@@ -293,7 +293,9 @@ describe('a change that undoes another', () => {
 test('a forced recovery does not take back tags that are not agreed yet', async () => {
   const { settle, last } = await formed(3)
   const tagged = last.update({ tags: { rack: '7' } })
-  const order = { epoch: last.status().epoch, abandoned: ['0'.repeat(32)], survivors: [] }
+  // The order is proposed, and has no effect, because there is no such partition.
+  const survivors = [{ partition: 2 ** 20, store: last.storeId, empty: false }]
+  const order = { epoch: last.status().epoch, abandoned: ['0'.repeat(32)], survivors }
   await settle(Promise.all([tagged, Promise.allSettled([last.force(order as never)])]))
   expect(last.membership.self.metadata.tags).toMatchObject({ rack: '7' })
 })

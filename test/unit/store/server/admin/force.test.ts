@@ -270,6 +270,17 @@ describe('applying an order', () => {
     expect(updates).toBe(1)
   })
 
+  test('refuses an order without a partition, before it changes the configuration', async () => {
+    const chain = formed()
+    const membership = memberOf(chain, () => expect.unreachable('the order was proposed'))
+    await expect(
+      applyForceOrder(membership, { ...order(chain.configuration.epoch), survivors: [] })
+    ).rejects.toMatchObject({
+      ...refused,
+      message: expect.stringContaining('names no partition') as string
+    })
+  })
+
   test('fails for a late order, even if the same stores were abandoned before for other partitions', async () => {
     const chain = formed()
     await expect(applyForceOrder(memberOf(chain, late), order(chain.configuration.epoch))).rejects.toMatchObject(
