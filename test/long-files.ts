@@ -12,7 +12,7 @@ export const LONG_FILES = [
   'test/sim/service/{cuts,flow-control,handover,idle,kept-states,large-states,member-service,ownership,service}',
   'test/sim/store/costs/{idle-syncs,quiet-clients,request-costs,transaction-trips}',
   'test/sim/store/data/{atomic-reads,batches,blocks,deletions,large-reads,large-values,list-append,overdue,restore*}',
-  'test/sim/store/data/{early-response,expired-conditions,scans,snapshots,transactions,write-order}',
+  'test/sim/store/data/{expired-conditions,scans,snapshots,transactions,write-order}',
   'test/sim/store/failures/{clocks,job-delays,unrelated-failure}',
   'test/sim/store/failures/{blackout,deposed,disks,downtime,failover,file-snapshots,force,group-cuts,links}',
   'test/sim/store/failures/{lost-quorum,power,restart,restarts,scrub,split-merge,strangers,tunnel,two-of-three}',

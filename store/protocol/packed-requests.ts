@@ -57,7 +57,6 @@ const KIND_BITS = 7
 const AFTER = 8
 const KEYS_ONLY = 16
 const RANK = 8
-const NO_VERSIONS = 16
 const READ_LOCK = 8
 const DEADLINE = 8
 const RESENT = 16
@@ -186,7 +185,7 @@ class RequestWriter extends StepWriter {
         this.integer(8, message.startedAt)
         if (message.rank !== undefined) this.integer(2, message.rank)
         this.#steps(message.steps)
-        return KIND.transaction | bit(RANK, message.rank) | bit(NO_VERSIONS, message.needsNoVersions)
+        return KIND.transaction | bit(RANK, message.rank)
       case 'validate':
         this.#steps(message.steps)
         return KIND.validate
@@ -325,7 +324,6 @@ class RequestReader extends StepReader {
         const steps = this.#transactionSteps(end)
         if (steps.length === 0 && id.base >= 0) fail('a transaction has no steps')
         const transaction: OpenTransaction = { kind: 'transaction', request, cluster, partition, id, startedAt, steps }
-        if (tag & NO_VERSIONS) transaction.needsNoVersions = true
         if (rank !== undefined) transaction.rank = rank
         return transaction
       }

@@ -25,26 +25,6 @@ export const AGE_RANKS = 1024
 /** Orders transactions that contend for keys. Lower is older, and wins. */
 export const ageOf = (startedAt: number, rank: number): number => startedAt * AGE_RANKS + rank
 
-/** When an early attempt began at its home (rule X17). */
-export interface EarlyStart {
-  /** The end of the home's log before its part. */
-  readonly seq: number
-  readonly epoch: number
-}
-
-const EARLY_MARK = '/@'
-
-/** The name of an early attempt: its home's term, and its start. */
-export const earlyAttempt = (term: string, { seq, epoch }: EarlyStart): string => `${term}${EARLY_MARK}${seq}.${epoch}`
-
-export const isEarlyAttempt = (attempt: string): boolean => attempt.includes(EARLY_MARK)
-
-/** Undefined if the attempt is not early. */
-export function earlyStartOf(attempt: string): EarlyStart | undefined {
-  const [, seq, epoch] = /\/@(\d{1,15})\.(\d{1,15})$/.exec(attempt) ?? []
-  return seq === undefined ? undefined : { seq: Number(seq), epoch: Number(epoch) }
-}
-
 /** A `reserve` request waits this long for older transactions. It is then rejected, and its client sends it again. */
 export const RESERVE_WAIT_MS_MAX = 2000
 

@@ -8,10 +8,6 @@
  *     coterie.transaction/slots    the number of slots
  *     coterie.transaction/<slot>   [0, attempt, home, age, steps]           a participant's prepared part
  *                                  [1, attempt, operation, [partition, seq, ...]]   a home's decision to commit
- *                                  [2, attempt, home, age, steps, [client, number, base], participants]
- *                                                                           a home's own part, from level 7
- *                                  [3, attempt, operation, participants]    a home's decision to abort, from level 7
- *     coterie.transaction/1024     [home, seq, ...]                         a participant's fences, from level 7
  *
  *     step                         [0, key, value, ttlMs or 0, keepTtl]   put
  *                                  [1, key]                               delete
@@ -25,7 +21,7 @@
  * Pure.
  */
 import { Packr } from 'msgpackr/pack'
-import type { OperationId, TransactionStep } from './client-messages.ts'
+import type { TransactionStep } from './client-messages.ts'
 import { isInternalKey } from './records/internal-keys.ts'
 
 const RECORD_KEY_PREFIX = 'coterie.transaction/'
@@ -57,22 +53,7 @@ export interface CommitRecord {
   readonly votes: ReadonlyMap<number, number>
 }
 
-/** The home's part of an early attempt, with all that a later leader needs to decide it. */
-export interface OpenRecord extends Omit<PreparedRecord, 'kind'> {
-  readonly kind: 'open'
-  readonly id: OperationId
-  readonly participants: readonly number[]
-}
-
-/** States that an early attempt is aborted. The home keeps it until none of these participants can have a part. */
-export interface AbortRecord {
-  readonly kind: 'abort'
-  readonly attempt: string
-  readonly operation: string
-  readonly participants: readonly number[]
-}
-
-export type TransactionRecord = PreparedRecord | CommitRecord | OpenRecord | AbortRecord
+export type TransactionRecord = PreparedRecord | CommitRecord
 
 type StoredStep =
   | readonly [0, Uint8Array, Uint8Array, number, boolean]
@@ -80,9 +61,7 @@ type StoredStep =
   | readonly [3, Uint8Array, Uint8Array | null]
   | readonly [4, Uint8Array, Uint8Array, number]
 type StoredRecord =
-  | readonly [0, string, number, number, readonly StoredStep[]]
-  | readonly [1 | 3, string, string, readonly number[]]
-  | readonly [2, string, number, number, readonly StoredStep[], readonly [string, number, number], readonly number[]]
+  readonly [0, string, number, number, readonly StoredStep[]] | readonly [1, string, string, readonly number[]]
 
 const packr = new Packr({ useRecords: false })
 
@@ -91,9 +70,6 @@ export const encodeSlotCount = (count: number): Uint8Array => Buffer.from(packr.
 
 /** Maximum number of transactions in progress in one partition. Further transactions back off. */
 export const SLOTS_MAX = 1024
-
-/** Every release has reserved the keys with a number, and no slot has this one. */
-export const FENCES_KEY: Uint8Array = keyOfSlot(SLOTS_MAX)
 
 /** The number of slots starts at 2, and doubles. */
 const SLOT_COUNTS = Array.from({ length: Math.log2(SLOTS_MAX) }, (_, index) => 2 << index)
@@ -107,12 +83,10 @@ export const isSlotCount = (bytes: Uint8Array): boolean => slotCountOf(bytes) !=
 /** If the value is a user's, any slot may be in use. */
 export const decodeSlotCount = (bytes: Uint8Array): number => slotCountOf(bytes) ?? SLOTS_MAX
 
-/** By kind, the first byte of a record: that of an array of four, five or seven items. */
-const RECORD_HEADS = Object.freeze([0x95, 0x94, 0x97, 0x94])
-
 /** Reads stored data: false for a user's value that Coterie 0.1.0 stored under the key of a slot. */
 export function isRecord(bytes: Uint8Array): boolean {
-  if (bytes.length < 2 || bytes[0] !== RECORD_HEADS[bytes[1]!]) return false
+  // An array of five items that starts with 0, or of four that starts with 1.
+  if (!((bytes[0] === 0x95 && bytes[1] === 0) || (bytes[0] === 0x94 && bytes[1] === 1))) return false
   try {
     return typeof decodeRecord(bytes).attempt === 'string'
   } catch {
@@ -124,13 +98,9 @@ export function isRecord(bytes: Uint8Array): boolean {
 export function encodeRecord(record: TransactionRecord): Uint8Array {
   if (record.kind === 'prepared')
     return packr.pack([0, record.attempt, record.home, record.age, record.steps.map(storedStep)] satisfies StoredRecord)
-  if (record.kind === 'decision')
-    return packr.pack([1, record.attempt, record.operation, flattened(record.votes)] satisfies StoredRecord)
-  if (record.kind === 'abort')
-    return packr.pack([3, record.attempt, record.operation, record.participants] satisfies StoredRecord)
-  const { attempt, home, age, steps, id, participants } = record
-  const operation = [id.client, id.number, id.base] as const
-  return packr.pack([2, attempt, home, age, steps.map(storedStep), operation, participants] satisfies StoredRecord)
+  const votes: number[] = []
+  for (const [partition, seq] of record.votes) votes.push(partition, seq)
+  return packr.pack([1, record.attempt, record.operation, votes] satisfies StoredRecord)
 }
 
 export function decodeRecord(bytes: Uint8Array): TransactionRecord {
@@ -139,48 +109,10 @@ export function decodeRecord(bytes: Uint8Array): TransactionRecord {
     const [, attempt, home, age, steps] = stored
     return { kind: 'prepared', attempt, home, age, steps: steps.map(loadedStep) }
   }
-  if (stored[0] === 2) {
-    const [, attempt, home, age, steps, [client, number, base], participants] = stored
-    return {
-      kind: 'open',
-      attempt,
-      home,
-      age,
-      steps: steps.map(loadedStep),
-      id: { client, number, base },
-      participants
-    }
-  }
-  const [kind, attempt, operation, numbers] = stored
-  if (kind === 3) return { kind: 'abort', attempt, operation, participants: numbers }
-  return { kind: 'decision', attempt, operation, votes: paired(numbers) }
-}
-
-/** Like `encodeRecord`, for the log index of each home up to which its early attempts are refused. */
-export const encodeFences = (fences: ReadonlyMap<number, number>): Uint8Array => packr.pack(flattened(fences))
-
-/** Reads stored data: undefined for a user's value that Coterie 0.1.0 stored under the same key. */
-export function decodeFences(bytes: Uint8Array): Map<number, number> | undefined {
-  let stored: unknown
-  try {
-    stored = packr.unpack(Buffer.from(bytes))
-  } catch {
-    return undefined
-  }
-  const isFences = Array.isArray(stored) && stored.length > 0 && stored.length % 2 === 0
-  return isFences && (stored as unknown[]).every(Number.isSafeInteger) ? paired(stored as number[]) : undefined
-}
-
-function flattened(indexes: ReadonlyMap<number, number>): number[] {
-  const numbers: number[] = []
-  for (const [partition, seq] of indexes) numbers.push(partition, seq)
-  return numbers
-}
-
-function paired(numbers: readonly number[]): Map<number, number> {
-  const indexes = new Map<number, number>()
-  for (let index = 0; index < numbers.length; index += 2) indexes.set(numbers[index]!, numbers[index + 1]!)
-  return indexes
+  const [, attempt, operation, numbers] = stored
+  const votes = new Map<number, number>()
+  for (let index = 0; index < numbers.length; index += 2) votes.set(numbers[index]!, numbers[index + 1]!)
+  return { kind: 'decision', attempt, operation, votes }
 }
 
 function storedStep(step: TransactionStep): StoredStep {

@@ -25,8 +25,6 @@ export interface Commit {
   readonly startedAt: number
   /** Set for a function, which can run again. */
   readonly rank?: number
-  /** True if nothing depends on the log indexes in the response. */
-  readonly needsNoVersions?: boolean
 }
 
 export type Committed = Extract<NodeResponse, { readonly kind: 'committed' }>
@@ -54,13 +52,13 @@ export function sizeProblem(...lists: readonly (readonly TransactionStep[])[]): 
  */
 export function commit(
   runner: Runner,
-  { steps, parts, startedAt, rank, needsNoVersions }: Commit,
+  { steps, parts, startedAt, rank }: Commit,
   options: PerformOptions
 ): Promise<Committed> {
   const home = parts[0]!.partition
   let bytes = 0
   for (const part of parts) bytes += part.bytes
-  return runner.perform({ kind: 'transaction', startedAt, rank, needsNoVersions, steps }, home, bytes, options)
+  return runner.perform({ kind: 'transaction', startedAt, rank, steps }, home, bytes, options)
 }
 
 /** Returns by partition the log index of its writes, if any; undefined if a retry came too late to find them. */

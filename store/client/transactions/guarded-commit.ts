@@ -45,9 +45,7 @@ export async function commitGuarded(
     if (problem !== undefined) throw new StoreError('TRANSACTION_TOO_LARGE', `the write is too large: ${problem}`)
     try {
       const parts = splitTransaction(steps, runner.router.partitions)
-      // A session remembers the versions of its keys.
-      const needsNoVersions = order.needsNoVersions === true && session === undefined
-      const response = await commit(runner, { steps, parts, ...order, needsNoVersions }, options())
+      const response = await commit(runner, { steps, parts, ...order }, options())
       const logIndexes = logIndexesOf(parts, response)
       if (logIndexes !== undefined) session?.committed(given, logIndexes)
       return logIndexes

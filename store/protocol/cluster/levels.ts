@@ -76,9 +76,6 @@ export const DECLARED_INDEX_LEVEL = 7
 /** The level from which a client packs all its frequent requests into bundles (../packed-requests.ts). */
 export const PACKED_REQUEST_LEVEL = 7
 
-/** A transaction can be acknowledged once all its parts are committed (rule X17). */
-export const EARLY_RESPONSE_LEVEL = 7
-
 /**
  * The levels that this release runs. It raises a stopped cluster of a lower level
  * (../../server/node/setup/level-floor.ts).

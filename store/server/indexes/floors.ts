@@ -2,8 +2,6 @@
  * Finds the floors of a query: for each partition that this node leads, a log index that includes every acknowledged
  * write, and the removal of every key of the index that has expired (rule I3).
  *
- * That includes the finishes of transactions which may have been acknowledged early (rule X19).
- *
  * Leaders remove expired values a little later, in the background. Waiting for that would slow down all queries wherever
  * any keys expire, so the keys that matter are looked up and removed at once, as a read would remove them.
  */
@@ -16,8 +14,6 @@ import type { Leader } from '../replication/leader/leader.ts'
 import type { ReplicaErrorResponse, ReplicaResponse, Ticket } from '../replication/protocol/effects.ts'
 import { definiteError } from '../replication/state/rejections.ts'
 import type { StorageEngine } from '../storage/engine.ts'
-import { earlyFinishes } from '../partitions/reads/early-finishes.ts'
-import { STUCK_MS } from '../replication/leader/guards/locks.ts'
 
 export interface FloorsComponents {
   readonly clock: Clock
@@ -32,8 +28,6 @@ export interface FloorsRequest {
   readonly partitions: readonly number[]
   /** True for the keys that can appear in the answer. */
   readonly matters: (key: Uint8Array) => boolean
-  /** True if the query need not see the latest writes. */
-  readonly isStale: boolean
   readonly signal: AbortSignal
 }
 
@@ -51,28 +45,11 @@ export async function findFloors(
   const confirmed = await local(ticket => host.reads.scans.confirm(ticket, anchor, partitions))
   if (confirmed.kind !== 'page') return confirmed as ReplicaErrorResponse
   const floors = [...confirmed.page.logIndexes]
-  const leaders = partitions.map((partition, at) =>
-    floors[at] === NOT_COVERED ? undefined : host.replica(partition)?.leader
-  )
-  const finishes = request.isStale
-    ? undefined
-    : earlyFinishes(
-        clock,
-        leaders.filter(leader => leader !== undefined),
-        request.matters,
-        STUCK_MS
-      )
-  const unfinished = finishes && (await finishes)
   const now = clock.now()
   const removals: Promise<ReplicaErrorResponse | undefined>[] = []
   for (const [at, partition] of partitions.entries()) {
     if (floors[at] === NOT_COVERED) continue
-    const leader = leaders[at]
-    if (leader !== undefined && (leader.ended || unfinished?.has(leader) === true)) {
-      if (partition === anchor) return definiteError(leader, 'NOT_READY', 'a transaction has not completed yet')
-      floors[at] = NOT_COVERED
-      continue
-    }
+    const leader = host.replica(partition)?.leader
     const backlog = leader?.expiry.backlog(now)
     if (leader !== undefined && backlog === undefined) {
       // A removal may have committed since the confirmation.

@@ -45,7 +45,7 @@ export async function serveQuery(
       query.floors ??
       (await findFloors(
         { ...components, local: send => calls.local(send) },
-        { anchor, partitions, signal, isStale: query.stale === true, matters: key => matters(key, prefix, tag) }
+        { anchor, partitions, signal, matters: key => matters(key, prefix, tag) }
       ))
     if ('kind' in logIndexes) return logIndexes
     const floors = new Map<number, number>()

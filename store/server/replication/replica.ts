@@ -143,7 +143,7 @@ export class Replica implements ReplicaCallbacks {
     this.receiver = new TransferReceiver(state, disk, out, this, this.#slot, this.#surplus)
     this.#election = new Election(state, out, this, this.#surplus)
     this.#follower = new Follower(state, disk, out, this, this.#slot)
-    this.#followerReads = new FollowerReads(state, out, request => this.#request(state.now, request))
+    this.#followerReads = new FollowerReads(state, out)
     this.#generations = new Generations(state, disk, out, this, this.receiver)
   }
 
@@ -546,7 +546,7 @@ export class Replica implements ReplicaCallbacks {
 
   #keysRead(now: number, token: number, values: StoredValues): void {
     if (this.#leader?.keysRead(now, token, values) === true) return
-    this.#followerReads.keysRead(token, values)
+    this.#followerReads.keysRead(token, values, request => this.#request(now, request))
   }
 
   /** Throws if an invariant is broken. Tests and the simulator call this after every step. */

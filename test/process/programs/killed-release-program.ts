@@ -37,8 +37,7 @@ async function inspect(directory: string): Promise<Record<'unapplied' | 'prepare
         records.set(Buffer.from(operation.key).toString(), operation.kind === 'put' ? operation.value : undefined)
       }
     }
-    for (const record of records.values())
-      if (record !== undefined) found['steps' in decodeRecord(record) ? 'prepared' : 'decision']++
+    for (const record of records.values()) if (record !== undefined) found[decodeRecord(record).kind]++
   }
   await stopped.close()
   return found

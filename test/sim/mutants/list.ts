@@ -42,7 +42,6 @@ import { SICK_STORE_MUTANTS } from './sick-stores.ts'
 import { SNAPSHOT_MUTANTS } from './snapshots.ts'
 import { STORAGE_MUTANTS } from './storage.ts'
 import { TRANSACTION_MUTANTS } from './transactions.ts'
-import { EARLY_RESPONSE_MUTANTS } from './early-response.ts'
 import { TRANSPORT_MUTANTS } from './transport.ts'
 import { UPGRADE_MUTANTS } from './upgrades.ts'
 import { WATCH_MUTANTS } from './watches.ts'
@@ -91,7 +90,6 @@ export const MUTANTS: readonly Mutant[] = [
   ...SNAPSHOT_MUTANTS,
   ...STORAGE_MUTANTS,
   ...TRANSACTION_MUTANTS,
-  ...EARLY_RESPONSE_MUTANTS,
   ...TRANSPORT_MUTANTS,
   ...UPGRADE_MUTANTS,
   ...WRITE_ORDER_MUTANTS,

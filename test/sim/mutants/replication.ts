@@ -359,7 +359,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a write whose entry was evicted is logged again',
     rule: 'S9',
     file: 'store/server/replication/leader/writes.ts',
-    find: 'if (candidate < Infinity) {\nthis.#readLog(request, candidate)\nreturn\n}',
+    find: 'if (candidate !== undefined) {\nthis.#readLog(request, candidate)\nreturn\n}',
     replace: '',
     test: 'test/unit/store/server/log/log-memory.test.ts'
   },
@@ -367,8 +367,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a write is confused with an evicted entry that has its fingerprint',
     rule: 'S9',
     file: 'store/server/replication/leader/writes.ts',
-    find: 'names.includes(operationName(entry.body.id))',
-    replace: 'names.length > 0',
+    find: 'operationName(entry.body.id) === operationName(id)',
+    replace: 'id.number >= 0',
     test: 'test/unit/store/server/log/log-memory.test.ts'
   },
   {

@@ -126,7 +126,7 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     'B4',
     'an uncommitted decision counts',
     'store/server/replication/leader/transactions/decisions.ts',
-    '|| (seq > data.commit && partSeq === undefined)',
+    '|| seq > this.#context.term.data.commit',
     ''
   ),
   mutant('B6', "a backup's positions are not synced", SERVER, 'durable && stopped.some', 'false && stopped.some'),

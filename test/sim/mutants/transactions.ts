@@ -128,14 +128,14 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: '5: a deposed home responds to a resolve',
     rule: 'X5',
     file: TRANSACTIONS,
-    find: 'term.confirm(() => { const isOpen',
-    replace: 'term.whenCommitted(0, () => { const isOpen'
+    find: 'term.confirm(() => { const aborted',
+    replace: 'this.#context.commits.after(0, () => { const aborted'
   },
   {
     name: '5: a resolve ignores open attempts',
     rule: 'X5',
     file: TRANSACTIONS,
-    find: 'this.#coordinator.isOpen(attempt) ||',
+    find: '!this.#coordinator.isOpen(attempt) &&',
     replace: ''
   },
   {
@@ -156,14 +156,14 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: "6: the decision does not carry the client's operation id",
     rule: 'X6',
     file: DECISIONS,
-    find: 'records.append({ id, operations, preparedAt',
-    replace: 'records.append({ operations, preparedAt'
+    find: 'records.append({ id, operations, store',
+    replace: 'records.append({ operations, store'
   },
   {
     name: '6: a failed condition is not logged under the operation id',
     rule: 'X6',
     file: COORDINATOR,
-    find: 'records.append({ id: transaction.request.id, failed })',
+    find: 'records.append({ id: transaction.requests[0].id, failed })',
     replace: 'records.append({ failed })'
   },
   {

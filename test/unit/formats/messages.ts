@@ -180,7 +180,6 @@ export const MESSAGES: Readonly<Record<string, Sample>> = {
       { kind: 'read', ...header, partition: 13, keys: [key], after: 14, keysOnly: true },
       { ...write, operations: [del, { ...put, ifVersion: 16, ttlMs: 17, keepTtl: true }] },
       { kind: 'transaction', ...header, partition: 13, id, startedAt: 14, rank: 15, steps: [{ ...put, session: 18 }] },
-      { kind: 'transaction', ...header, partition: 13, id, startedAt: 14, needsNoVersions: true, steps: [del] },
       { kind: 'validate', ...header, partition: 13, steps: [{ kind: 'check', key, ifVersion: 0, since: 19 }] },
       { kind: 'reserve', ...header, partition: 13, age: 14, holdMs: 15, isReadLock: true, steps: [del] },
       { kind: 'run', ...header, partition: 13, id, command: 'c', tag: key, input: value, deadlineMs: 14, resent: true }
@@ -287,11 +286,6 @@ export const MESSAGES: Readonly<Record<string, Sample>> = {
       { kind: 'response', number: 11, response: { kind: 'done', seq: 20, inexact: true } },
       { kind: 'response', number: 11, response: { kind: 'resolved', seq: 20, aborted: true } }
     ],
-    callBlock,
-    received => decodeCallBlock(received).items
-  ),
-  'call block of early attempts': message<readonly CallBlockItem[]>(
-    [call({ kind: 'inquire', attempt: 'a/@4.1', home: 15 }), call({ kind: 'revoke', attempt: 'a/@4.1', home: 15 })],
     callBlock,
     received => decodeCallBlock(received).items
   ),

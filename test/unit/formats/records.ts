@@ -268,17 +268,7 @@ const TRANSACTIONS: { readonly [Kind in transactions.TransactionRecord['kind']]:
     age: 2,
     steps: [{ ...put, ttlMs: 3, keepTtl: true }, del, { kind: 'checkRange', key, to: value, since: 0 }]
   },
-  decision: { kind: 'decision', attempt: 'a', operation: 'o', votes: new Map([[1, 2]]) },
-  open: {
-    kind: 'open',
-    attempt: 'a/@4.1',
-    home: 1,
-    age: 2,
-    steps: [del],
-    id: { client: 'c', number: 3, base: 4 },
-    participants: [5]
-  },
-  abort: { kind: 'abort', attempt: 'a/@4.1', operation: 'o', participants: [5] }
+  decision: { kind: 'decision', attempt: 'a', operation: 'o', votes: new Map([[1, 2]]) }
 }
 
 // Membership and the agreed state
@@ -433,9 +423,6 @@ export const RECORDS: Readonly<Record<string, Sample>> = {
 
   // Values of internal keys
   ...named('transaction', TRANSACTIONS, stored => sample(stored, transactions.encodeRecord, transactions.decodeRecord)),
-  ...named('transaction', { fences: new Map([[1, 2]]) }, stored =>
-    sample(stored, transactions.encodeFences, bytes => transactions.decodeFences(bytes)!)
-  ),
   'transaction prepared with a session': sample<transactions.TransactionRecord>(
     { kind: 'prepared', attempt: 'a', home: 1, age: 2, steps: [{ ...put, session: 2 ** 45 - 1 }] },
     transactions.encodeRecord,

@@ -8,8 +8,6 @@
  *     finish     <call> <seq:8> [<operation>]
  *     abort      <call>
  *     resolve    <call> <participant:2> <seq:8>
- *     inquire    <call> <home:2>
- *     revoke     <call> <home:2>
  *     done       <seq:8>
  *     packed     <length:4> <any other response, as MessagePack>
  *
@@ -56,7 +54,7 @@ export interface CallBlock {
 export const CALL_BLOCK_BYTES = 48 * 1024
 
 const KIND_BITS = 7
-const ITEM = Object.freeze({ prepare: 0, finish: 1, abort: 2, resolve: 3, done: 4, packed: 5, inquire: 6, revoke: 7 })
+const ITEM = Object.freeze({ prepare: 0, finish: 1, abort: 2, resolve: 3, done: 4, packed: 5 })
 const RELAY = 8
 const ALONE = 16
 const YIELDS = 32
@@ -99,7 +97,7 @@ export class CallBlockWriter {
     } else if (message.kind === 'resolve') {
       this.#integer(2, message.participant)
       this.#integer(8, message.seq)
-    } else if (message.kind !== 'abort') this.#integer(2, message.home)
+    }
   }
 
   addResponse(number: number, response: ReplicaResponse): void {
@@ -210,10 +208,6 @@ class ItemReader extends StepReader {
         return { kind: 'abort', attempt }
       case ITEM.resolve:
         return { kind: 'resolve', attempt, participant: this.integer(2), seq: this.integer(8) }
-      case ITEM.inquire:
-        return { kind: 'inquire', attempt, home: this.integer(2) }
-      case ITEM.revoke:
-        return { kind: 'revoke', attempt, home: this.integer(2) }
       default:
         return fail('an item is of an unknown kind')
     }

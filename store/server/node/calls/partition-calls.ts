@@ -25,7 +25,7 @@ import {
   type TransactionStep,
   type TwoPhaseMessage
 } from '../../../protocol/client-messages.ts'
-import { isEarlyAttempt, LARGE_TRANSACTION_BYTES, splitTransaction } from '../../../protocol/transaction-parts.ts'
+import { LARGE_TRANSACTION_BYTES, splitTransaction } from '../../../protocol/transaction-parts.ts'
 import type { ReplicaErrorResponse, ReplicaResponse, Ticket } from '../../replication/protocol/effects.ts'
 import { LOCK_WAIT_MS_MAX } from '../../replication/leader/guards/locks.ts'
 import type { PartitionCall } from './call-block.ts'
@@ -212,7 +212,7 @@ export class PartitionCalls {
         this.#targets.set(partition, to)
         return then(response)
       }
-      const hint = mustNotRepeat(message, response) ? undefined : hintIn(response)
+      const hint = hintIn(response)
       if (hint !== undefined && this.#addresses.has(hint) && redirects < REDIRECTS_MAX)
         return this.#send(partition, message, hint, redirects + 1, then)
       const candidates = this.#candidates(partition)
@@ -272,7 +272,6 @@ export class PartitionCalls {
     if (refusal !== undefined) return respond(refusal)
     if (relay === undefined) return this.#sendToReplica(partition, message, respond)
     this.#sendToReplica(partition, message, response => {
-      if (mustNotRepeat(message, response)) return respond(response)
       const { host, responder } = this.#components
       const address = this.#addresses.get(relay.to)
       const replica = host.replica(partition)
@@ -356,10 +355,6 @@ export class PartitionCalls {
 
 const isMisdirected = (response: ReplicaResponse): response is ReplicaErrorResponse =>
   response.kind === 'error' && ['NOT_LEADER', 'NOT_OWNER', 'STORE_FAILED'].includes(response.code)
-
-/** True if the prepare of an early attempt may have been logged (rule X13). */
-const mustNotRepeat = (message: TwoPhaseMessage, response: ReplicaResponse): boolean =>
-  response.kind === 'error' && !response.definite && message.kind === 'prepare' && isEarlyAttempt(message.attempt)
 
 /** The store to which a response redirects. */
 const hintIn = (response: ReplicaResponse): StoreId | undefined =>

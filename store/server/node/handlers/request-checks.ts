@@ -62,7 +62,7 @@ export function stateRejection(request: PartitionRequest, state: AgreedState): R
     const rejection = keyRejection(step.key, required, state, step.kind === 'checkRange' ? Infinity : state.keyBytesMax)
     if (rejection !== undefined) return rejection
   }
-  const problem = kind === 'twoPhase' ? problemOfTwoPhase(request, state.partitions) : undefined
+  const problem = kind === 'twoPhase' ? problemOfPrepare(request, state.partitions) : undefined
   return problem === undefined ? undefined : ['STORE_INVALID_MESSAGE', problem]
 }
 
@@ -85,14 +85,14 @@ function keyRejection(
 }
 
 /** Finds what would leave a participant with a record that it cannot replicate, or a lock that no home can release. */
-function problemOfTwoPhase(
+function problemOfPrepare(
   { partition, message }: PartitionRequest & { readonly kind: 'twoPhase' },
   partitions: number
 ): string | undefined {
-  if (!('home' in message)) return undefined
-  const { home } = message
+  if (message.kind !== 'prepare') return undefined
+  const { home, steps } = message
   if (home >= partitions || home === partition) return `partition ${home} cannot be the home of this part`
-  return message.kind === 'prepare' && stepsBytes(message.steps) > PART_BYTES_MAX ? PART_TOO_LARGE : undefined
+  return stepsBytes(steps) > PART_BYTES_MAX ? PART_TOO_LARGE : undefined
 }
 
 /** The parts that the home's node leads itself never arrive as prepares, so their size is checked here. */

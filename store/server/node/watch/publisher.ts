@@ -14,8 +14,6 @@ import type { ResponseBudget } from '../calls/response-budget.ts'
 import type { Dispatcher, StreamWorker } from './dispatcher.ts'
 import { EntryChanges } from './entry-changes.ts'
 import type { NodeStream } from './stream.ts'
-import { earlyFinishes } from '../../partitions/reads/early-finishes.ts'
-import { STUCK_MS } from '../../replication/leader/guards/locks.ts'
 
 export interface PublisherComponents {
   readonly clock: Clock
@@ -147,40 +145,22 @@ export class Publisher {
    * Activates or releases the partitions that a stream has subscribed to, depending on whether this node leads them.
    */
   subscribe(subscriber: Subscriber, partitions: readonly number[]): void {
-    const { clock, host } = this.#components
-    const { stream } = subscriber
-    host.reads.sharedVerifier.verify(partitions, (confirmed, failed) => {
-      // A transaction that was acknowledged before the watch began is not news (rule X19).
-      const starting = confirmed.filter(partition => stream.startsNow(partition))
-      const leaders = starting.flatMap(partition => host.replica(partition)?.leader ?? [])
-      const finishes = earlyFinishes(clock, leaders, key => stream.matches(key), STUCK_MS)
-      if (finishes === undefined) return this.#activate(subscriber, confirmed, failed)
-      const verified = new Map(confirmed.map(partition => [partition, host.replica(partition)?.leader]))
-      void finishes.then(unfinished => {
-        const isCurrent = (partition: number): boolean => {
-          const leader = verified.get(partition)
-          return leader?.ended === false && !unfinished.has(leader)
-        }
-        this.#activate(subscriber, confirmed.filter(isCurrent), failed.concat(confirmed.filter(one => !isCurrent(one))))
-      })
-    })
-  }
-
-  #activate(subscriber: Subscriber, confirmed: readonly number[], failed: readonly number[]): void {
     const { stream, worker } = subscriber
-    if (subscriber.isClosed) return
-    for (const partition of confirmed) {
-      const data = this.#leaderData(partition)
-      if (data === undefined) stream.release(partition)
-      else {
-        stream.activate(partition, data.commit)
-        if (!this.#commits.has(partition)) this.#commits.set(partition, data.commit)
-        if (worker !== undefined && !stream.hasFailed) this.#components.dispatcher.subscribe(worker, partition)
+    this.#components.host.reads.sharedVerifier.verify(partitions, (confirmed, failed) => {
+      if (subscriber.isClosed) return
+      for (const partition of confirmed) {
+        const data = this.#leaderData(partition)
+        if (data === undefined) stream.release(partition)
+        else {
+          stream.activate(partition, data.commit)
+          if (!this.#commits.has(partition)) this.#commits.set(partition, data.commit)
+          if (worker !== undefined && !stream.hasFailed) this.#components.dispatcher.subscribe(worker, partition)
+        }
       }
-    }
-    for (const partition of failed) stream.release(partition)
-    stream.respond()
-    this.serve(subscriber)
+      for (const partition of failed) stream.release(partition)
+      stream.respond()
+      this.serve(subscriber)
+    })
   }
 
   /**

@@ -110,15 +110,6 @@ export class NodeStream {
     return true
   }
 
-  /** True if the client has subscribed to the changes of a partition without a position. */
-  startsNow(partition: number): boolean {
-    return this.#options.hasWakes !== true && this.#reported[partition - this.#options.firstPartition] === FROM_NOW
-  }
-
-  matches(key: Uint8Array): boolean {
-    return this.#filter.matches(key, false)
-  }
-
   /** Starts to carry a partition. The node was verified as its leader after the subscription arrived. */
   activate(partition: number, commit: number): void {
     const index = partition - this.#options.firstPartition

@@ -27,13 +27,10 @@ import type { Pins } from '../../storage/reads/pins.ts'
 import type { LeaderVerifier } from './leader-verifier.ts'
 import { type StoppedPartition, Barriers } from './barriers.ts'
 import { decidedRecords, PinnedPartitions } from './pinned-partitions.ts'
-import { earlyFinishes } from './early-finishes.ts'
 import { ReadQueue } from './read-queue.ts'
 
 /** Partitions whose leadership is not confirmed within this time are left out of a pin's result. */
 const CONFIRM_MS_MAX = 1000
-/** How long a snapshot waits for the finishes of early attempts. Clients wait longer for the response. */
-const FINISH_MS_MAX = 400
 /** The approximate memory of a queued key, without its bytes. */
 const KEY_OVERHEAD_BYTES = 150
 /** The number of lost pins whose reasons are remembered for error messages. */
@@ -102,8 +99,10 @@ export class SnapshotServer {
     const succeed = (result: SnapshotResult): void => respond({ kind: 'snapshot', result })
     if ((step.kind === 'locate' || step.kind === 'pinTag') && this.#isFull) return respond(this.#tooManyPins())
     switch (step.kind) {
-      case 'locate':
-        return this.#locate(succeed)
+      case 'locate': {
+        const partitions = [...this.#components.replicas].filter(([, replica]) => canPin(replica)).map(([key]) => key)
+        return succeed({ kind: 'located', partitions, waitMs: this.#barriers.waitMs })
+      }
       case 'hold':
         return succeed(this.#raiseBarrier(step))
       case 'release':
@@ -122,22 +121,6 @@ export class SnapshotServer {
         }
         return succeed({ kind: 'ok' })
     }
-  }
-
-  /**
-   * Lets the transactions finish that may have been acknowledged before the snapshot, so that it has their versions. If
-   * they take too long, it still has their values (rule B4).
-   */
-  #locate(succeed: (result: SnapshotResult) => void): void {
-    const { clock, replicas } = this.#components
-    const respond = (): void => {
-      const partitions = [...replicas].filter(([, replica]) => canPin(replica)).map(([key]) => key)
-      if (!this.#stopped) succeed({ kind: 'located', partitions, waitMs: this.#barriers.waitMs })
-    }
-    const leaders = [...replicas.values()].filter(canPin).map(({ leader }) => leader!)
-    const finishes = earlyFinishes(clock, leaders, () => true, FINISH_MS_MAX)
-    if (finishes === undefined) respond()
-    else void finishes.then(respond)
   }
 
   get #isFull(): boolean {
@@ -172,7 +155,7 @@ export class SnapshotServer {
   #raiseBarrier({ partitions, holdMs, tag }: SnapshotStep & { kind: 'hold' }): SnapshotResult {
     const stopped = this.#currentStates(
       partitions === undefined ? this.#components.replicas.keys() : new Set(partitions)
-    ).filter(({ leader }) => leader.transactions.knowsDecisions)
+    )
     if (stopped.length === 0) return NOTHING_STOPPED
     const barrier = this.#barriers.start(stopped, holdMs)
     if (barrier === undefined) return { ...NOTHING_STOPPED, throttled: true }

@@ -175,11 +175,8 @@ export class Leader implements Term {
   get settledEpoch(): number {
     return this.handover.settledEpoch
   }
-  get transactions(): Pick<Transactions, 'preparedParts' | 'decidedParts' | 'knowsDecisions'> {
+  get transactions(): Pick<Transactions, 'preparedParts' | 'decidedParts'> {
     return this.#transactions
-  }
-  get isBehindBarrier(): boolean {
-    return this.barrier.stopsCommits
   }
   get view(): PartitionView {
     return this.#state.view!
@@ -606,7 +603,6 @@ export class Leader implements Term {
 
   resume(now: number): void {
     this.#phase = 'serving'
-    this.#transactions.resume()
     const waiting = this.#waiting
     this.#waiting = []
     for (const request of waiting) this.request(now, request)

@@ -17,8 +17,7 @@
  */
 import type { EffectQueue, Ticket } from '../protocol/effects.ts'
 import { compareBallots, type EntryBody, operationName } from '../../log/entries.ts'
-import type { Operation, OperationId } from '../../../protocol/client-messages.ts'
-import { earlyDecisionId } from './transactions/attempts.ts'
+import type { Operation } from '../../../protocol/client-messages.ts'
 import { isLockKey } from '../../../protocol/records/lock-records.ts'
 import type { CommandReadRequest, ExecutedCommand, TransactionRequest, ReplicaWriteRequest } from '../state/inputs.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
@@ -102,14 +101,13 @@ export class Writes implements LeaderModule {
   #begin(request: OperationRequest): void {
     const { ticket, id } = request
     const { data } = this.#term
-    const early = earlyIdOf(request)
-    const logged = data.log.findOperation(id) ?? (early && data.log.findOperation(early))
+    const logged = data.log.findOperation(id)
     if (logged !== undefined) {
       this.respondOnCommit(logged, request)
       return
     }
-    const candidate = Math.min(this.#archivedCandidate(request, id), this.#archivedCandidate(request, early))
-    if (candidate < Infinity) {
+    const candidate = id.base < 0 ? undefined : data.log.findArchivedCandidate(id, this.#checkedUpTo?.get(request))
+    if (candidate !== undefined) {
       this.#readLog(request, candidate)
       return
     }
@@ -145,12 +143,6 @@ export class Writes implements LeaderModule {
     }
   }
 
-  /** The next evicted entry that may have this id, or Infinity. */
-  #archivedCandidate(request: OperationRequest, id: OperationId | undefined): number {
-    if (id === undefined || id.base < 0) return Infinity
-    return this.#term.data.log.findArchivedCandidate(id, this.#checkedUpTo?.get(request)) ?? Infinity
-  }
-
   /** Rejects a write whose outcome is unknown. */
   #rejectExpired(ticket: Ticket, message: string): void {
     const term = this.#term
@@ -181,11 +173,11 @@ export class Writes implements LeaderModule {
    * continues otherwise.
    */
   #readLog(request: OperationRequest, seq: number): void {
-    const names = [request.id, earlyIdOf(request) ?? request.id].map(operationName)
+    const { id } = request
     this.#reading.add(request)
     this.#out.readLog({ dataId: this.#term.data.id, from: seq, to: seq, keysOnly: isPlain(request) }, ([entry]) => {
       if (this.#term.ended || !this.#reading.delete(request)) return
-      if (entry?.body.kind === 'write' && names.includes(operationName(entry.body.id)))
+      if (entry?.body.kind === 'write' && operationName(entry.body.id) === operationName(id))
         this.#respond(seq, entry.body, request)
       else {
         this.#checkedUpTo ??= new WeakMap()
@@ -298,7 +290,3 @@ export class Writes implements LeaderModule {
     return requests
   }
 }
-
-/** The other id under which the log may have a request's outcome. */
-const earlyIdOf = (request: OperationRequest): OperationId | undefined =>
-  request.kind === 'transaction' && request.remote.length > 0 ? earlyDecisionId(request.id) : undefined

@@ -63,15 +63,12 @@ export const MARKS = [
   'two-phase: looks for a finish on disk',
   'two-phase: aborts an orphaned part',
   'two-phase: a new leader resumes a decision',
-  'two-phase: a new leader inherits an early attempt',
-  'two-phase: a participant lacks an inherited attempt',
   'recovery: ignores a group of the ended history',
   'recovery: learns of a restore from a peer',
   'recovery: the chosen store continues alone',
   'recovery: starts a lost partition empty',
   'recovery: drops an uncommitted stop sign',
   'recovery: ignores a transfer of the ended history',
-  'recovery: finishes a part that its home has lost',
   'recovery: a participant may have lost its part'
 ] as const
 

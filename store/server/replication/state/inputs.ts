@@ -72,7 +72,6 @@ export type Request =
       readonly id: OperationId
       readonly startedAt: number
       readonly rank?: number | undefined
-      readonly needsNoVersions?: true | undefined
       readonly local: TransactionPart
       readonly remote: readonly TransactionPart[]
       readonly isRenewal?: boolean

@@ -51,8 +51,6 @@ export interface Term {
   readonly phase: Phase
   /** True in the phases that serve reads: `serving` and `pausing`. */
   readonly serving: boolean
-  /** True while a snapshot keeps the leader from committing (rule B1). */
-  readonly isBehindBarrier: boolean
   /** True once the term has ended. Callbacks must then ignore what the disk returns. */
   readonly ended: boolean
   /**

@@ -18,14 +18,7 @@ import { type EntryChange, plainEntry } from '../../log/entries.ts'
 import { WIRE_LIMITS } from '../../../protocol/client-messages.ts'
 import { isInternalKey } from '../../../protocol/records/internal-keys.ts'
 import { isQueue } from '../../../protocol/records/lock-records.ts'
-import {
-  decodeFences,
-  FENCES_KEY,
-  isRecord,
-  isRecordKey,
-  isSlotCount,
-  SLOT_COUNT_KEY
-} from '../../../protocol/transaction-records.ts'
+import { isRecord, isRecordKey, isSlotCount, SLOT_COUNT_KEY } from '../../../protocol/transaction-records.ts'
 import { pagesOf } from '../base/batches.ts'
 import { dataKey, userKeyOf } from '../base/layout.ts'
 import type { OpenedStore } from './open.ts'
@@ -43,7 +36,6 @@ interface DisplacedKey {
 
 /** True if the key is reserved, was free in 0.1.0, and has a value that Coterie would not have written there. */
 function isDisplaced(key: Buffer, value: Buffer): boolean {
-  if (key.equals(FENCES_KEY)) return decodeFences(value) === undefined
   if (isRecordKey(key)) return !(key.equals(SLOT_COUNT_KEY) ? isSlotCount(value) : isRecord(value))
   const name = key.toString('latin1')
   return name.includes('}.wake/') || (name.endsWith('}.queue') && !isQueue(value.toString()))

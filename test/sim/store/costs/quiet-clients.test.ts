@@ -166,28 +166,3 @@ test.each([false, true])('a put is one request, and the first to a partition two
     }
   })
 })
-
-test.each([
-  ['evicted', { status: 'fulfilled' }],
-  ['compacted', { reason: { code: 'OPERATION_EXPIRED', definite: false } }]
-])('a batch whose early response was lost is not repeated once its entries are %s', async (fate, outcome) => {
-  const world = createTestWorld(1)
-  await world.run(async () => {
-    const { quiet, busy, start, flood } = await sceneOf(world, ['a'], 4)
-    const keys = puts('batch').map(({ key }) => key)
-    await quiet.batchEntries(puts('batch'))
-    await busy.clear()
-    await quiet.getMany(keys)
-    world.disturb({ lossProbability: 1 }, undefined, 'client-1')
-    const outcomes = Promise.allSettled([quiet.batch(puts('batch'))])
-    while (!(await busy.has(keys[0]!))) await world.sleep(1)
-    world.disturb({ lossProbability: 1 }, 'client-1')
-    await busy.clear()
-    await (fate === 'compacted' ? flood() : world.sleep(10_000))
-    world.crash('a')
-    await start('a')
-    world.heal()
-    expect(await outcomes).toMatchObject([outcome])
-    expect(await busy.hasMany(keys)).not.toContain(true)
-  })
-})

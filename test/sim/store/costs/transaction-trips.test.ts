@@ -73,16 +73,6 @@ test.each([3, 5])('contenders for two keys commit once per 6.5 round trips, in t
   })
 )
 
-test.each([3, 5])('the commit of an uncontended transaction takes 3 round trips at most: %i nodes', nodes =>
-  inCluster(nodes, async ({ world, db, trips }) => {
-    for (const key of KEYS.slice(1)) {
-      await world.sleep(100)
-      const commit = () => db.transaction(tx => Promise.all([tx.put(KEYS[0]!, 'value'), tx.put(key, 'value')]))
-      expect(await trips(commit)).toBeLessThanOrEqual(3)
-    }
-  })
-)
-
 const FENCED_WRITES: Record<string, (db: Client, key: string, value: string, lock: Lock) => Promise<unknown>> = {
   'a put': (db, key, value, lock) => db.put(key, value, { lock }),
   'a delete': (db, key, value, lock) => db.del(`{${key}}${value}`, { lock }),
@@ -105,8 +95,6 @@ test.each([3, 5])('a write under a lock takes 4 round trips, a tiny one 6, and t
       ] as const)
         for (const [name, write] of Object.entries(FENCED_WRITES))
           expect(await trips(() => write(db, key, value, lock)), `${name} of ${key}`).toBeLessThanOrEqual(limit)
-      // The release would wait for the finishes of an early response, so it follows a write that needs its version.
-      await db.putEntry(key, PADDING, { lock })
       expect(await trips(() => lock.release())).toBeLessThanOrEqual(2)
     }
   })

@@ -312,7 +312,7 @@ describe('pins', () => {
 
 describe('transactions', () => {
   /** Starts a transaction whose home has the first key, and keeps back the home's messages of one kind. */
-  async function stalledAt(kind: 'finish' | 'prepare', method: 'batch' | 'batchEntries' = 'batchEntries') {
+  async function stalledAt(kind: 'finish' | 'prepare') {
     const fixture = await formed()
     const { simulation, writer, keys, addressOf } = fixture
     await fixture.settle(writer.put(keys[1], 'old', { ttlMs: 60_000 }))
@@ -320,21 +320,18 @@ describe('transactions', () => {
     const [home, stalled] = [addressOf(keys[0]), addressOf(kind === 'finish' ? keys[1] : third)]
     const { transport } = simulation.host(home).environment
     const resume = keepBack(transport, (to, message) => to === stalled && hasCall(message, kind))
-    const operations: Parameters<typeof writer.batchEntries<string, string>>[0] = [
+    const committing = writer.batch([
       { type: 'put', key: keys[0], value: 'new, and the largest part' },
       { type: 'put', key: keys[1], value: 'new', keepTtl: true, ttlMs: 1 },
       { type: 'del', key: third }
-    ]
-    const committing: Promise<unknown> = method === 'batch' ? writer.batch(operations) : writer.batchEntries(operations)
+    ])
     await simulation.runFor(100)
     return { ...fixture, written: [...keys, third], resume, committing }
   }
   const NEW = ['new, and the largest part', 'new', undefined]
-  /** Only the first can get an early response (rule X17). */
-  const METHODS = ['batch', 'batchEntries'] as const
 
-  test.each(METHODS)('a snapshot between the decision and a finish has the whole of a %s', async method => {
-    const { settle, reader, keys, written, resume, committing, read, taken } = await stalledAt('finish', method)
+  test('a snapshot between the decision and a finish has the whole transaction', async () => {
+    const { settle, reader, keys, written, resume, committing, read, taken } = await stalledAt('finish')
     const [snapshot, ofTag] = [await taken(), await taken(keys[1])]
     resume()
     await settle(committing)
@@ -343,8 +340,8 @@ describe('transactions', () => {
     expect((await settle(reader.getEntry(keys[1], { snapshot })))?.ttlMs).toBeGreaterThan(50_000)
   })
 
-  test.each(METHODS)('a %s that is decided after the snapshot is not in it', async method => {
-    const { settle, keys, written, resume, committing, read, taken } = await stalledAt('prepare', method)
+  test('a transaction that is decided after the snapshot is not in it', async () => {
+    const { settle, keys, written, resume, committing, read, taken } = await stalledAt('prepare')
     const [snapshot, ofTag] = [await taken(), await taken(keys[1])]
     resume()
     await settle(committing)

@@ -1,8 +1,6 @@
 /**
  * The true state of all keys over time, derived from the committed entries of every partition. A transaction changes
- * all its keys at once, when its decision commits, although its participants log their parts later. If the home has logged a
- * part of its own, the transaction counts as soon as that term has appended the decision, because it may then have
- * responded. From then on, no leader may abort it.
+ * all its keys at once, when its decision commits, although its participants log their parts later.
  *
  * It also checks the logs themselves: a decision names records that are prepared, no other entry touches a locked key
  * except to renew a lock, and the record of a committed transaction is removed only by a finish that has its writes.
@@ -13,7 +11,7 @@
  *
  * Owns the states. The simulation calls `update` after every event.
  */
-import { type EntryChange, type Entry, compareBallots, plainEntry } from '../../../../store/server/log/entries.ts'
+import { type EntryChange, type Entry, plainEntry } from '../../../../store/server/log/entries.ts'
 import { isWrite, type TransactionStep } from '../../../../store/protocol/client-messages.ts'
 import { isWithin } from '../../../../store/protocol/records/key-range.ts'
 import { isLockKey, type LockRecord } from '../../../../store/protocol/records/lock-records.ts'
@@ -21,21 +19,17 @@ import {
   type CommitRecord,
   decodeRecord,
   isRecordKey,
-  FENCES_KEY,
-  type OpenRecord,
   type PreparedRecord,
   SLOT_COUNT_KEY
 } from '../../../../store/protocol/transaction-records.ts'
 import type { StoreCluster } from '../harness/cluster.ts'
 import { Lifetimes } from './lifetimes.ts'
 import { RebootOutages } from './reboot-outages.ts'
-import type { Ballot } from '../../../../store/protocol/records/log-position.ts'
 
 export type State = ReadonlyMap<string, string>
 
 interface Prepared {
-  readonly record: PreparedRecord | OpenRecord
-  readonly ballot: Ballot
+  readonly record: PreparedRecord
   readonly seq: number
   isCommitted: boolean
 }
@@ -51,8 +45,6 @@ interface PartitionState {
 const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
 const describe = (changes: readonly EntryChange[]): string =>
   changes.map(change => `${text(change.key)}=${change.kind === 'put' ? text(change.value) : ''}`).join(' ')
-const isSlot = (key: Uint8Array): boolean =>
-  isRecordKey(key) && Buffer.compare(key, SLOT_COUNT_KEY) !== 0 && Buffer.compare(key, FENCES_KEY) !== 0
 const covers = (step: TransactionStep, key: Uint8Array): boolean =>
   step.kind === 'checkRange' ? isWithin(key, { from: step.key, to: step.to }) : Buffer.compare(step.key, key) === 0
 
@@ -105,65 +97,32 @@ export class TrueState {
       const history = this.#cluster.oracle.history(partition)
       while (state.seen < history.lastWrite) this.#replay(state, history.entryAt(++state.seen)!)
     }
-    for (const [partition, state] of this.#partitions.entries())
-      for (const part of state.prepared.values()) {
-        const decision = part.record.kind === 'open' && !part.isCommitted && this.#appended(partition, part)
-        if (decision) this.#decide(this.#commit(decision, part))
-      }
-  }
-
-  /** The decision that the term of a home's part has appended for it, if any. */
-  #appended(partition: number, { record, ballot }: Prepared): CommitRecord | undefined {
-    for (const { replicas } of this.#cluster.nodes.values()) {
-      const log = replicas.get(partition)?.data?.log
-      for (let seq = this.#partitions[partition]!.seen + 1; log !== undefined && seq <= log.last; seq++) {
-        const entry = log.entry(seq)
-        if (entry?.body.kind !== 'write' || compareBallots(entry.ballot, ballot) !== 0) continue
-        for (const change of entry.body.operations ?? []) {
-          const other = isSlot(change.key) && change.kind === 'put' ? decodeRecord(change.value) : undefined
-          if (other?.kind === 'decision' && other.attempt === record.attempt) return other
-        }
-      }
-    }
-    return undefined
-  }
-
-  #decide(changes: readonly EntryChange[]): void {
-    this.#apply(changes)
-    this.onDecision(text(changes.at(-1)!.key))
   }
 
   #replay(partition: PartitionState, entry: Entry): void {
     const { prepared, decisions } = partition
-    const { seq, ballot, body } = plainEntry(entry)
+    const { seq, body } = plainEntry(entry)
     if (body.kind !== 'write') return
     const changes = body.operations!.filter(({ key }) => !isRecordKey(key))
     const remote: EntryChange[] = []
     let isFinish = false
     for (const change of body.operations!) {
-      if (!isSlot(change.key)) continue
+      if (!isRecordKey(change.key) || Buffer.compare(change.key, SLOT_COUNT_KEY) === 0) continue
       const slot = text(change.key)
       const removed = prepared.get(slot)
-      const record = change.kind === 'put' ? decodeRecord(change.value) : undefined
       if (removed !== undefined) {
-        const { kind, attempt } = removed.record
-        const isDecided = kind === 'open' && record?.kind === 'decision' && record.attempt === attempt
-        const isAborted = kind === 'open' && record?.kind === 'abort' && record.attempt === attempt
-        if (record !== undefined && !isDecided && !isAborted)
-          throw new Error(`X7: the record of ${attempt} is overwritten`)
-        if (kind === 'open' && removed.isCommitted && !isDecided)
-          throw new Error(`X17: ${attempt} is aborted, although it may have been acknowledged`)
-        if (isDecided && !removed.isCommitted) this.#decide(this.#commit(record, removed))
+        if (change.kind === 'put') throw new Error(`X7: the record of ${removed.record.attempt} is overwritten`)
         this.#finish(removed, changes, seq)
         isFinish = true
       }
       prepared.delete(slot)
       decisions.delete(slot)
-      if (record === undefined) continue
-      if ('steps' in record) prepared.set(slot, { record, ballot, seq, isCommitted: false })
+      if (change.kind === 'del') continue
+      const record = decodeRecord(change.value)
+      if (record.kind === 'prepared') prepared.set(slot, { record, seq, isCommitted: false })
       else {
         decisions.add(slot)
-        if (record.kind === 'decision' && removed === undefined) remote.push(...this.#commit(record))
+        remote.push(...this.#commit(record))
       }
     }
     for (const { record } of prepared.values()) {
@@ -200,11 +159,10 @@ export class TrueState {
     return old!.holder === next!.holder && old!.phase === undefined && next!.phase === undefined
   }
 
-  /** @returns the writes of the home's part, if it has logged one, and of the participants */
-  #commit({ attempt, votes }: CommitRecord, own?: Prepared): EntryChange[] {
+  /** @returns the writes of the participants */
+  #commit({ attempt, votes }: CommitRecord): EntryChange[] {
     this.decisions++
-    const parts = own === undefined ? [...votes] : [[own.record.home, own.seq] as const, ...votes]
-    return parts.flatMap(([partition, seq]) => {
+    return [...votes].flatMap(([partition, seq]) => {
       const part = [...this.#partitions[partition]!.prepared.values()].find(other => other.seq === seq)
       if (part?.record.attempt !== attempt)
         throw new Error(`X4: ${attempt} has committed, but partition ${partition} has no record at ${seq}`)

@@ -39,7 +39,6 @@ const REQUESTS: ClientRequest[] = [
     ]
   },
   transaction,
-  { ...transaction, needsNoVersions: true },
   {
     ...transaction,
     rank: 0,

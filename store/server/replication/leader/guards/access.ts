@@ -6,7 +6,6 @@
  *
  * Pure.
  */
-import { routingKey } from '../../../../../ring/index.ts'
 import type { TransactionStep } from '../../../../protocol/client-messages.ts'
 import { isBelow, isWithin, type KeyRange, keyText } from '../../../../protocol/records/key-range.ts'
 
@@ -49,8 +48,6 @@ export class Access {
   #writes: KeyList | undefined
   #reads: KeyList | undefined
   #ranges: KeyRange[] | undefined
-  /** The tags of the written keys that have one. */
-  #tags: KeyList | undefined
 
   static of(steps: readonly TransactionStep[]): Access {
     const access = new Access()
@@ -65,8 +62,6 @@ export class Access {
   write(key: Uint8Array): void {
     this.#writes ??= new KeyList()
     this.#writes.keys.push(key)
-    const tag = routingKey(key)
-    if (tag !== key) (this.#tags ??= new KeyList()).keys.push(tag)
   }
 
   read(keys: readonly Uint8Array[]): this {
@@ -85,15 +80,6 @@ export class Access {
     return (this.#ranges ?? []).some(
       range => isWithin(step.key, range) && (range.to === null || (step.to !== null && !isBelow(range.to, step.to)))
     )
-  }
-
-  writesSome(matches: (key: Uint8Array) => boolean): boolean {
-    return this.#writes?.keys.some(key => matches(key)) === true
-  }
-
-  /** True if it writes a key whose tag is a key that `other` writes, as with `{a}b` and `a`. */
-  writesUnder(other: Access): boolean {
-    return this.#tags !== undefined && other.#writes?.intersects(this.#tags) === true
   }
 
   conflictsWith(other: Access): boolean {

@@ -71,15 +71,9 @@ export interface TransactionLock {
   readonly home: number
   /** When this leader granted or loaded the lock. */
   readonly since: number
-  /** True if its transaction may be acknowledged while it is held (rule X17). */
-  readonly isEarly: boolean
   /** True once the record's removal is in the log. The lock is then released without further messages. */
   readonly isFinishing: boolean
 }
-
-/** A key is the tag of others, whose later writes must follow its early part in the log (rule X19). */
-const excludes = (lock: TransactionLock, access: Access): boolean =>
-  lock.access.conflictsWith(access) || (lock.isEarly && access.writesUnder(lock.access))
 
 /** Called when a request should try again, or with the error for its client if it has waited too long. */
 type Resume = (timeout?: ReplicaErrorResponse) => void
@@ -97,21 +91,12 @@ interface ScanCordon {
   onFree: (() => void) | undefined
 }
 
-/** Waits until the early locks that were held when it began are released. */
-interface EarlyWait {
-  readonly matters: (key: Uint8Array) => boolean
-  /** Undefined until the locks are loaded. */
-  locks: TransactionLock[] | undefined
-  readonly then: (areFinished: boolean) => void
-}
-
 export class LockTable implements LeaderModule {
   readonly #state: ReplicaState
   readonly #held = new Set<TransactionLock>()
   readonly #readLocks = new Set<ReadLock>()
   readonly #waiters = new Set<LockWaiter>()
   readonly #cordons = new Set<ScanCordon>()
-  readonly #earlyWaits = new Set<EarlyWait>()
   /** True if a cordon was removed since the last tick. */
   #mustResume = false
   #isLoaded = false
@@ -202,7 +187,7 @@ export class LockTable implements LeaderModule {
   }
 
   #isHeld(access: Access): boolean {
-    for (const lock of this.#held) if (excludes(lock, access)) return true
+    for (const lock of this.#held) if (lock.access.conflictsWith(access)) return true
     return false
   }
 
@@ -218,7 +203,7 @@ export class LockTable implements LeaderModule {
 
   #holdersOf(access: Access): TransactionLock[] {
     const holders: TransactionLock[] = []
-    for (const lock of this.#held) if (excludes(lock, access)) holders.push(lock)
+    for (const lock of this.#held) if (lock.access.conflictsWith(access)) holders.push(lock)
     return holders
   }
 
@@ -263,33 +248,6 @@ export class LockTable implements LeaderModule {
     }
   }
 
-  /** False if no transaction that may have been acknowledged has yet to write a key that `matters`. */
-  hasEarly(matters: (key: Uint8Array) => boolean): boolean {
-    return !this.#isLoaded || (this.#held.size > 0 && this.#earlyLocks(matters).length > 0)
-  }
-
-  #earlyLocks(matters: (key: Uint8Array) => boolean): TransactionLock[] {
-    return [...this.#held].filter(({ isEarly, access }) => isEarly && access.writesSome(matters))
-  }
-
-  /**
-   * If `hasEarly`, calls `then` once those transactions are finished here, or with false when the leader drops its
-   * waiters. It may be called between the replica's inputs, and `then` is called during one.
-   * @returns a function that cancels the wait
-   */
-  afterEarly(matters: (key: Uint8Array) => boolean, then: (areFinished: boolean) => void): () => void {
-    const wait = { matters, locks: this.#isLoaded ? this.#earlyLocks(matters) : undefined, then }
-    this.#earlyWaits.add(wait)
-    return () => void this.#earlyWaits.delete(wait)
-  }
-
-  #endEarlyWaits(): void {
-    for (const wait of this.#earlyWaits) {
-      wait.locks ??= this.#earlyLocks(wait.matters)
-      if (!wait.locks.some(lock => this.#held.has(lock)) && this.#earlyWaits.delete(wait)) wait.then(true)
-    }
-  }
-
   /** Calls `resume` once, when the claim may have become grantable. @returns a function that cancels the wait */
   wait(claim: LockClaim, resume: Resume): () => void {
     const waiter = { claim, since: this.#state.now, resume }
@@ -301,7 +259,6 @@ export class LockTable implements LeaderModule {
 
   /** Resumes the oldest first. Waiters that hold locks are always resumed, because they may have to back off now. */
   #resumeWaiters(): void {
-    if (this.#isLoaded) this.#endEarlyWaits()
     for (const cordon of this.#cordons) if (!this.blocks(cordon.access)) notify(cordon)
     if (this.#waiters.size === 0 || !this.#isLoaded) return
     for (const waiter of [...this.#waiters].sort((a, b) => a.claim.age - b.claim.age)) {
@@ -335,7 +292,6 @@ export class LockTable implements LeaderModule {
   /** Drops all waiters silently. The modules that own their requests hand them back. */
   clear(): void {
     this.#waiters.clear()
-    for (const wait of this.#earlyWaits) if (this.#earlyWaits.delete(wait)) wait.then(false)
     for (const cordon of this.#cordons) notify(cordon)
   }
 }

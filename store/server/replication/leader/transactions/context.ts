@@ -3,7 +3,6 @@ import type { EffectQueue } from '../../protocol/effects.ts'
 import type { ReplicaState } from '../../state/replica-state.ts'
 import type { Term } from '../../state/term.ts'
 import type { Calls } from './calls.ts'
-import type { Fences } from './fences.ts'
 import type { TransactionGate } from './gate.ts'
 import type { LockTable } from '../guards/locks.ts'
 import type { TransactionRecords } from './records.ts'
@@ -16,7 +15,6 @@ export interface TransactionContext {
   readonly locks: LockTable
   readonly gate: TransactionGate
   readonly records: TransactionRecords
-  readonly fences: Fences
   readonly calls: Calls
   readonly reservations: Reservations
 }

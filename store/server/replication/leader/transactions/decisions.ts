@@ -36,19 +36,12 @@ const ERASE_AFTER_MS = 3000
  */
 const FINISH_WAIT_MS_MAX = 10_000
 
-interface LoggedPart {
-  readonly slot: number
-  readonly seq: number
-}
-
 interface UnfinishedDecision {
   readonly record: CommitRecord
   /** Undefined if the record was erased earlier, and the participants are asked only for their log indexes. */
   readonly slot: number | undefined
   /** The log index of the decision. */
   readonly seq: number
-  /** The log index of the home's own part, if this term has decided an early attempt. */
-  partSeq: number | undefined
   isStarted: boolean
   /** For each participant that has finished, a log index that includes its part. */
   readonly finished: Map<number, number>
@@ -80,16 +73,11 @@ export class Decisions implements LeaderModule {
     )
   }
 
-  /**
-   * The parts of the decisions that are not known to be finished. The decision of an early attempt counts before it is
-   * committed, because its client may have the response, and no leader can decide otherwise (rule B4).
-   */
+  /** The parts of the committed decisions that are not known to be finished. */
   decidedParts(): DecidedPart[] {
     const parts: DecidedPart[] = []
-    const { data, view } = this.#context.term
-    for (const { record, slot, seq, partSeq, finished } of this.#unfinished.values()) {
-      if (slot === undefined || (seq > data.commit && partSeq === undefined)) continue
-      if (seq > data.commit) parts.push({ attempt: record.attempt, partition: view.partition, seq: partSeq! })
+    for (const { record, slot, seq, finished } of this.#unfinished.values()) {
+      if (slot === undefined || seq > this.#context.term.data.commit) continue
       for (const [partition, vote] of record.votes)
         if (!finished.has(partition)) parts.push({ attempt: record.attempt, partition, seq: vote })
     }
@@ -101,18 +89,13 @@ export class Decisions implements LeaderModule {
     return this.#spareSlots.shift()?.slot ?? this.#context.records.freeSlot()
   }
 
-  /**
-   * Logs a decision together with the home's writes. @returns its log index, or undefined if no slot is free
-   * @param part the home's part of an early attempt, whose record the decision replaces
-   */
-  log(id: OperationId, operations: readonly Operation[], record: CommitRecord, part?: LoggedPart): number | undefined {
+  /** Logs a decision together with the home's writes. @returns its log index, or undefined if no slot is free */
+  log(id: OperationId, operations: readonly Operation[], record: CommitRecord): number | undefined {
     const { records } = this.#context
-    const slot = part?.slot ?? this.takeSlot()
+    const slot = this.takeSlot()
     if (slot === undefined) return undefined
-    const seq = records.append({ id, operations, preparedAt: part?.seq, store: { slot, record } })
-    const decision = this.#add(record, slot, seq)
-    decision.partSeq = part?.seq
-    this.#start(decision)
+    const seq = records.append({ id, operations, store: { slot, record } })
+    this.#start(this.#add(record, slot, seq))
     return seq
   }
 
@@ -127,7 +110,6 @@ export class Decisions implements LeaderModule {
       record,
       slot,
       seq,
-      partSeq: undefined,
       isStarted: false,
       finished: new Map(),
       isInexact: false,
@@ -187,15 +169,14 @@ export class Decisions implements LeaderModule {
   }
 
   #complete({ record, slot, seq, finished, isInexact, requests }: UnfinishedDecision): void {
-    const { out } = this.#context
+    const { state, out } = this.#context
     this.#unfinished.delete(record.operation)
     for (const request of requests.keys())
       out.respond(request.ticket, committed(seq, finished, isInexact && hasRemoteWrites(request)))
     requests.clear()
     if (slot === undefined) return
-    const eraseAt = this.#context.state.now + ERASE_AFTER_MS
-    this.#spareSlots.push({ slot, eraseAt })
-    this.#alarm.set(eraseAt)
+    this.#spareSlots.push({ slot, eraseAt: state.now + ERASE_AFTER_MS })
+    this.#alarm.set(state.now + ERASE_AFTER_MS)
   }
 
   get quiescent(): boolean {
@@ -243,7 +224,7 @@ export class Decisions implements LeaderModule {
 
 const hasRemoteWrites = ({ remote }: TransactionRequest): boolean => remote.some(({ steps }) => steps.some(isWrite))
 
-export const committed = (seq: number, indexes: ReadonlyMap<number, number>, isInexact: boolean): ReplicaResponse => ({
+const committed = (seq: number, indexes: ReadonlyMap<number, number>, isInexact: boolean): ReplicaResponse => ({
   kind: 'committed',
   seq,
   partitions: [...indexes.keys()],

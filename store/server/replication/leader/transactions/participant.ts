@@ -14,14 +14,12 @@
  */
 import { eraOf, operationName } from '../../../log/entries.ts'
 import { isWrite, type OperationId, type TwoPhaseMessage } from '../../../../protocol/client-messages.ts'
-import type { OpenRecord, PreparedRecord } from '../../../../protocol/transaction-records.ts'
+import type { PreparedRecord } from '../../../../protocol/transaction-records.ts'
 import type { ReplicaResponse } from '../../protocol/effects.ts'
 import type { TwoPhaseRequest } from '../../state/inputs.ts'
-import { conditionFailed, definiteError, leadershipMoved } from '../../state/rejections.ts'
+import { conditionFailed, definiteError } from '../../state/rejections.ts'
 import type { LeaderModule } from '../../state/term.ts'
-import { wasForcedSince } from './attempts.ts'
 import { whenDurable } from './commits.ts'
-import { isEarlyAttempt } from '../../../../protocol/transaction-parts.ts'
 import { Alarm } from './alarm.ts'
 import type { TransactionContext } from './context.ts'
 import type { Decisions } from './decisions.ts'
@@ -44,7 +42,7 @@ const REJECTIONS = Object.freeze({
 type Message<Kind> = TwoPhaseMessage & { readonly kind: Kind }
 
 export interface LockedPart {
-  readonly record: PreparedRecord | OpenRecord
+  readonly record: PreparedRecord
   /** The log index of the record. */
   readonly seq: number
 }
@@ -80,20 +78,7 @@ export class Participant implements LeaderModule {
     const { age, home, attempt } = record
     const since = this.#context.state.now
     const resolveAt = since + RESOLVE_AFTER_MS
-    const isEarly = isEarlyAttempt(attempt)
-    const prepared = {
-      record,
-      slot,
-      seq,
-      access,
-      age,
-      home,
-      since,
-      isEarly,
-      resolveAt,
-      isFinishing: false,
-      finishSeq: 0
-    }
+    const prepared = { record, slot, seq, access, age, home, since, resolveAt, isFinishing: false, finishSeq: 0 }
     this.#prepared.set(attempt, prepared)
     this.#alarm.set(resolveAt)
     this.#context.locks.acquire(prepared)
@@ -148,9 +133,6 @@ export class Participant implements LeaderModule {
     if (verdict.kind === 'refused') return this.#respond(request, verdict.error)
     if (verdict.kind === 'backOff') return this.#reject(request, 'TRANSACTION_CONFLICT')
     const { attempt, home, age } = message
-    // `force` may have cut the fence off.
-    if (this.#context.fences.refuses(home, attempt) || (isEarlyAttempt(attempt) && wasForcedSince(term, attempt)))
-      return this.#reject(request, 'TRANSACTION_CONFLICT')
     const steps = gate.effective(message.steps)
     // The writes are logged twice, and the finish cannot be refused.
     const writes = steps.filter(isWrite)
@@ -168,33 +150,9 @@ export class Participant implements LeaderModule {
     whenDurable(this.#context.term, seq, () => this.#respond(request, { kind: 'done', seq }))
   }
 
-  /** Tells a home that has inherited an early attempt whether it has a part here, once that can no longer change. */
-  inquire(request: TwoPhaseRequest, { attempt, home }: Message<'inquire'>): void {
-    const { term, fences } = this.#context
-    if (term.phase !== 'serving') return term.wait(request)
-    this.#requests.add(request)
-    fences.raise(home, attempt)
-    const seq = this.#prepared.get(attempt)?.seq
-    const forced = wasForcedSince(term, attempt) || undefined
-    const response = { kind: 'resolved', seq: seq ?? 0, aborted: seq === undefined, ...(forced && { forced }) } as const
-    whenDurable(term, term.data.log.last, () => this.#respond(request, response))
-  }
-
-  /** Aborts an early attempt, and responds once no leader of this partition can have its part (rule X13). */
-  revoke(request: TwoPhaseRequest, { attempt, home }: Message<'revoke'>): void {
-    const { term, fences } = this.#context
-    if (term.phase !== 'serving') return term.wait(request)
-    this.#requests.add(request)
-    // The prepare is sent only once, but it may still be on its way.
-    if (!this.#prepared.has(attempt) && !this.#entering.has(attempt)) fences.raise(home, attempt)
-    this.#drop(attempt)
-    const seq = term.data.log.last
-    whenDurable(term, seq, () => this.#respond(request, { kind: 'done', seq }))
-  }
-
   /** Applies the writes of a committed transaction. Responds once they are durable, however often it is asked. */
   finish(request: TwoPhaseRequest, message: Message<'finish'>): void {
-    const { term } = this.#context
+    const { term, gate, records, locks, reservations } = this.#context
     this.#requests.add(request)
     const prepared = this.#prepared.get(message.attempt)
     if (prepared?.seq !== message.seq) return this.#confirmFinished(request, message)
@@ -203,30 +161,27 @@ export class Participant implements LeaderModule {
         mark('two-phase: a finish waits for a handover')
         return this.#postpone(request)
       }
-      const id = prepared.isEarly ? undefined : finishId(message)
-      if (!this.#logFinish(prepared, id, () => this.finish(request, message))) return
+      const operations = prepared.record.steps.filter(isWrite)
+      // The conditions were tested at the prepare. Only a kept TTL depends on the stored item.
+      const keepTtls = operations.filter(operation => 'keepTtl' in operation)
+      if (!gate.hasVersions(keepTtls, () => this.finish(request, message))) return
+      prepared.isFinishing = true
+      prepared.finishSeq = records.append({
+        id: finishId(message),
+        operations,
+        preparedAt: prepared.seq,
+        erase: [prepared.slot]
+      })
+      whenDurable(term, prepared.finishSeq, () => {
+        this.#prepared.delete(message.attempt)
+        locks.release(prepared)
+      })
+      reservations.end(prepared.age)
+      // The client may have its response already, and its next write should not wait for this entry. Shared locks
+      // hold back only writes, which now follow the finish in the log.
+      if (operations.length === 0) locks.release(prepared)
     }
     whenDurable(term, prepared.finishSeq, () => this.#respond(request, { kind: 'done', seq: prepared.finishSeq }))
-  }
-
-  /** Returns false if the disk must be read first, and then calls `retry`. */
-  #logFinish(prepared: Prepared, id: OperationId | undefined, retry: () => void): boolean {
-    const { term, gate, records, locks, reservations } = this.#context
-    const operations = prepared.record.steps.filter(isWrite)
-    // The conditions were tested at the prepare. Only a kept TTL depends on the stored item.
-    const keepTtls = operations.filter(operation => 'keepTtl' in operation)
-    if (!gate.hasVersions(keepTtls, retry)) return false
-    prepared.isFinishing = true
-    prepared.finishSeq = records.append({ id, operations, preparedAt: prepared.seq, erase: [prepared.slot] })
-    whenDurable(term, prepared.finishSeq, () => {
-      this.#prepared.delete(prepared.record.attempt)
-      locks.release(prepared)
-    })
-    reservations.end(prepared.age)
-    // The client may have its response already, and its next write should not wait for this entry. Shared locks
-    // hold back only writes, which now follow the finish in the log.
-    if (operations.length === 0) locks.release(prepared)
-    return true
   }
 
   /** A missing record means that it was finished earlier, unless this leader is deposed and never saw it (rule X7). */
@@ -263,14 +218,8 @@ export class Participant implements LeaderModule {
   }
 
   abort(request: TwoPhaseRequest, { attempt }: Message<'abort'>): void {
-    const { term, out } = this.#context
+    const { term, out, locks } = this.#context
     if (term.phase !== 'serving') return term.wait(request)
-    this.#drop(attempt)
-    out.respond(request.ticket, { kind: 'done', seq: term.data.commit })
-  }
-
-  #drop(attempt: string): void {
-    const { locks } = this.#context
     this.#leaveGate(attempt, 'TRANSACTION_CONFLICT')
     const prepared = this.#prepared.get(attempt)
     if (prepared?.isFinishing === false) {
@@ -278,6 +227,7 @@ export class Participant implements LeaderModule {
       // The attempt can never commit, and if this entry is lost, so is everything that is logged after it.
       locks.release(prepared)
     }
+    out.respond(request.ticket, { kind: 'done', seq: term.data.commit })
   }
 
   /** Logs the removal of a record. The caller releases the lock. @returns the log index */
@@ -332,17 +282,10 @@ export class Participant implements LeaderModule {
       this.#alarm.set(prepared.resolveAt)
       if (term.phase !== 'serving') return
       if (response.kind !== 'resolved' || !response.aborted || prepared.isFinishing) return
-      const warn = (message: string): void => {
+      if (response.forced === true || this.#wasForcedAfter(prepared.seq)) {
         const keys = steps.slice(0, LOGGED_KEYS_MAX).map(({ key }) => Buffer.from(key).toString())
-        out.push({ kind: 'warn', fields: { attempt, home, keys }, message })
+        out.push({ kind: 'warn', fields: { attempt, home, keys }, message: TORN_BY_ABORT })
       }
-      if (response.forced === true && prepared.isEarly && !wasForcedSince(term, attempt)) {
-        // It may have been acknowledged, and no client was told that it has failed (rule X13).
-        mark('recovery: finishes a part that its home has lost')
-        if (this.#logFinish(prepared, undefined, () => this.#resolve(prepared))) warn(TORN_BY_FINISH)
-        return
-      }
-      if (response.forced === true || this.#wasForcedAfter(prepared.seq)) warn(TORN_BY_ABORT)
       mark('two-phase: aborts an orphaned part')
       // The home gives the same response once the transaction has committed and a later leader of this partition has
       // finished it. A deposed leader must keep the lock, or it would serve the old values. It cannot commit the entry.
@@ -351,12 +294,6 @@ export class Participant implements LeaderModule {
   }
 
   takeRetryable(): TwoPhaseRequest[] {
-    // The next leader could refuse an early prepare that a later one still finds in the log, so none gets it again.
-    for (const request of this.#requests) {
-      const { kind, attempt } = request.message
-      if (kind === 'prepare' && isEarlyAttempt(attempt) && !this.#entering.has(attempt))
-        this.#respond(request, leadershipMoved(this.#context.term))
-    }
     const requests = [...this.#requests]
     this.#requests.clear()
     this.#entering.clear()
@@ -375,7 +312,5 @@ function finishId({ operation, seq }: Message<'finish'>): OperationId | undefine
 
 const TORN_BY_ABORT =
   'aborted a transaction after the forced recovery of this partition or of its home; other partitions may have applied their parts'
-const TORN_BY_FINISH =
-  'applied a part of a transaction that its force-recovered home has lost; other partitions may lack their parts'
 const TORN_AT_PARTICIPANT =
   'this partition was force-recovered and may have lost its part of a transaction that other partitions have applied'

@@ -1,7 +1,7 @@
 /**
  * Logs the entries of transactions, allocates the slots of their records, and loads the records for a new leader.
  *
- * The entry that first creates slots, and a fence, carry the partition's time (../guards/expiry.ts). A history without any time
+ * The entry that first creates slots carries the partition's time (../guards/expiry.ts). A history without any time
  * therefore has no records, and its leader serves without reading the disk.
  *
  * Pure.
@@ -10,10 +10,7 @@ import { type EntryChange, ownOperation } from '../../../log/entries.ts'
 import type { FailedCondition } from '../../../../base/errors.ts'
 import type { Operation, OperationId } from '../../../../protocol/client-messages.ts'
 import {
-  decodeFences,
   decodeRecord,
-  encodeFences,
-  FENCES_KEY,
   decodeSlotCount,
   encodeRecord,
   encodeSlotCount,
@@ -41,10 +38,9 @@ interface TransactionEntry {
   readonly failed?: FailedCondition
   readonly operations?: readonly Operation[]
   /** In a finish, the log index of the prepared record. */
-  readonly preparedAt?: number | undefined
+  readonly preparedAt?: number
   readonly store?: { readonly slot: number; readonly record: TransactionRecord }
   readonly erase?: readonly number[]
-  readonly fences?: ReadonlyMap<number, number>
 }
 
 interface RecordItem {
@@ -67,9 +63,9 @@ export class TransactionRecords {
   }
 
   /** Reads all records as of the end of the log. The lock table keeps the log from changing them meanwhile. */
-  load(then: (records: readonly LoadedRecord[], fences?: ReadonlyMap<number, number>) => void): void {
+  load(then: (records: readonly LoadedRecord[]) => void): void {
     if (this.#term.data.log.time === 0) return then([])
-    this.#read([SLOT_COUNT_KEY, FENCES_KEY], ([count, fences]) => {
+    this.#read([SLOT_COUNT_KEY], ([count]) => {
       this.#count = count == null ? 0 : decodeSlotCount(count.value)
       this.#read(
         Array.from({ length: this.#count }, (_, slot) => slotKey(slot)),
@@ -78,7 +74,7 @@ export class TransactionRecords {
             item === null || !isRecord(item.value) ? [] : [{ slot, seq: item.seq, record: decodeRecord(item.value) }]
           )
           for (const { slot } of records) this.#used.add(slot)
-          then(records, fences == null ? undefined : decodeFences(fences.value))
+          then(records)
         }
       )
     })
@@ -101,7 +97,7 @@ export class TransactionRecords {
   }
 
   /** Appends one entry to the log. @returns its index */
-  append({ id, failed, operations = [], preparedAt, store, erase = [], fences }: TransactionEntry): number {
+  append({ id, failed, operations = [], preparedAt, store, erase = [] }: TransactionEntry): number {
     const written = this.#expiry.changes(operations, preparedAt)
     const changes: EntryChange[] = [...written.operations]
     let { time } = written
@@ -110,7 +106,7 @@ export class TransactionRecords {
       changes.push({ kind: 'del', key: slotKey(slot) })
     }
     if (store !== undefined) {
-      for (const step of 'steps' in store.record ? store.record.steps : []) {
+      for (const step of store.record.kind === 'prepared' ? store.record.steps : []) {
         if (step.kind !== 'put' || step.ttlMs === undefined) continue
         // The TTL counts from this entry, however late the finish comes.
         this.#expiry.beforeTtl(step.key)
@@ -123,10 +119,6 @@ export class TransactionRecords {
         changes.push({ kind: 'put', key: SLOT_COUNT_KEY, value: encodeSlotCount(this.#count) })
         time ??= this.#expiry.takeTime()
       }
-    }
-    if (fences !== undefined) {
-      changes.push({ kind: 'put', key: FENCES_KEY, value: encodeFences(fences) })
-      time ??= this.#expiry.takeTime()
     }
     id ??= ownOperation(this.#term.data.log.last + 1)
     const body = { kind: 'write', id, operations: changes } as const

@@ -69,11 +69,6 @@ export class Reservations implements LeaderModule {
     this.#grant()
   }
 
-  /** True for a transaction that is running again after a conflict. */
-  has(age: number): boolean {
-    return this.#reservations.has(age)
-  }
-
   /** True if an older transaction has a conflicting reservation, or waits for one. */
   blocks(access: Access, age: number): boolean {
     for (const [otherAge, other] of this.#reservations)

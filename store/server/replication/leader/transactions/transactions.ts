@@ -25,9 +25,6 @@ import { conditionFailed, definiteError } from '../../state/rejections.ts'
 import type { ReplicaState } from '../../state/replica-state.ts'
 import type { LeaderModule, Term } from '../../state/term.ts'
 import { Calls } from './calls.ts'
-import { wasForcedSince } from './attempts.ts'
-import { Fences } from './fences.ts'
-import { HomeParts } from './home-parts.ts'
 import { whenDurable } from './commits.ts'
 import type { TransactionContext } from './context.ts'
 import { Coordinator, type RespondOnCommit } from './coordinator.ts'
@@ -58,7 +55,6 @@ export class Transactions implements LeaderModule {
   readonly #context: TransactionContext
   readonly #lease: ReadLease
   readonly #coordinator: Coordinator
-  readonly #homeParts: HomeParts
   readonly #decisions: Decisions
   readonly #participant: Participant
   readonly #readLocks: ReadLocks
@@ -69,7 +65,6 @@ export class Transactions implements LeaderModule {
   constructor({ state, term, out, locks, conditions, expiry, lease, respondOnCommit }: TransactionsComponents) {
     const calls = new Calls(state, term, out)
     const reservations = new Reservations(state, term, out)
-    const records = new TransactionRecords(term, conditions, expiry)
     const context = (this.#context = {
       state,
       term,
@@ -78,25 +73,14 @@ export class Transactions implements LeaderModule {
       calls,
       reservations,
       gate: new TransactionGate(term, conditions, expiry, locks, reservations),
-      records,
-      fences: new Fences(records)
+      records: new TransactionRecords(term, conditions, expiry)
     })
     this.#lease = lease
     this.#decisions = new Decisions(context)
-    this.#homeParts = new HomeParts(context, this.#decisions)
-    this.#coordinator = new Coordinator(context, this.#decisions, this.#homeParts, respondOnCommit)
+    this.#coordinator = new Coordinator(context, this.#decisions, respondOnCommit)
     this.#participant = new Participant(context, this.#decisions)
     this.#readLocks = new ReadLocks(context)
-    this.modules = [
-      this,
-      calls,
-      this.#coordinator,
-      this.#homeParts,
-      this.#decisions,
-      this.#participant,
-      reservations,
-      this.#readLocks
-    ]
+    this.modules = [this, calls, this.#coordinator, this.#decisions, this.#participant, reservations, this.#readLocks]
   }
 
   /** Number of client requests in progress. Two-phase messages do not count, because they free locks (rule X11). */
@@ -115,11 +99,9 @@ export class Transactions implements LeaderModule {
     // A tick may have loaded them while the clock was catching up. A lock that is taken twice is never released.
     if (locks.isLoaded || this.#isLoading) return
     this.#isLoading = true
-    records.load((loaded, fences) => {
-      if (fences !== undefined) this.#context.fences.load(fences)
+    records.load(loaded => {
       for (const { record, slot, seq } of loaded) {
         if (record.kind === 'prepared') this.#participant.hold(record, slot, seq)
-        else if (record.kind !== 'decision') this.#homeParts.inherit(record, slot, seq)
         else {
           mark('two-phase: a new leader resumes a decision')
           this.#decisions.inherit(record, slot, seq)
@@ -131,17 +113,7 @@ export class Transactions implements LeaderModule {
   }
 
   preparedParts(): LockedPart[] {
-    return [...this.#participant.preparedParts(), ...this.#homeParts.lockedParts()]
-  }
-
-  /** False while `decidedParts` may lack a transaction that an earlier leader has acknowledged. */
-  get knowsDecisions(): boolean {
-    return !this.#homeParts.hasInherited
-  }
-
-  /** Called when the leader accepts writes again. */
-  resume(): void {
-    this.#homeParts.tick()
+    return this.#participant.preparedParts()
   }
 
   decidedParts(): DecidedPart[] {
@@ -192,10 +164,6 @@ export class Transactions implements LeaderModule {
         return this.#participant.finish(request, message)
       case 'abort':
         return this.#participant.abort(request, message)
-      case 'inquire':
-        return this.#participant.inquire(request, message)
-      case 'revoke':
-        return this.#participant.revoke(request, message)
       case 'resolve':
         return this.#resolve(request, message)
     }
@@ -206,9 +174,9 @@ export class Transactions implements LeaderModule {
     const { term } = this.#context
     this.#waiting.add(request)
     term.confirm(() => {
-      const isOpen = this.#coordinator.isOpen(attempt) || this.#homeParts.has(attempt)
-      const aborted = !isOpen && !this.#decisions.commits(attempt, participant, seq)
-      const isForced = wasForcedSince(term, attempt)
+      const aborted = !this.#coordinator.isOpen(attempt) && !this.#decisions.commits(attempt, participant, seq)
+      const generation = Number.parseInt(attempt.slice(attempt.indexOf('/') + 1))
+      const isForced = generation < (term.group.forced ?? 0)
       this.#respond(request, { kind: 'resolved', seq: term.data.commit, aborted, ...(isForced && { forced: true }) })
     })
   }

@@ -106,17 +106,6 @@ test('a failed condition is definite and has the version, even while an earlier 
   })
 })
 
-test('a commit says so unless its caller needs the new versions', async () => {
-  const fixture = await Fixture.open()
-  const { client } = fixture
-  const batchOn = (key: string) => [{ type: 'check' as const, key, ifAbsent: true as const }]
-  watch(client.batch(batchOn('{k}a')))
-  watch(client.batchEntries(batchOn('{k}b')))
-  watch(client.transaction(tx => tx.put('{k}c', 'v')))
-  const sent = await fixture.take()
-  expect(sent.map(({ message }) => 'needsNoVersions' in message)).toEqual([true, false, true])
-})
-
 test('rejects invalid conditions before sending anything', async () => {
   const fixture = await Fixture.open(new FakeCluster(['a', 'b', 'c']))
   const { client } = fixture

@@ -124,7 +124,6 @@ export class FakeTerm implements Term {
   readonly startedAt = 0
   phase: Phase = 'serving'
   readonly ended = false
-  readonly isBehindBarrier = false
   readonly confirmedEpoch = 1
   readonly settledEpoch = 1
   readonly members: MemberProgress = {

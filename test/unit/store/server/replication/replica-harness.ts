@@ -159,8 +159,6 @@ export class ReplicaNet {
   unreachable = new Set<string>()
   now = 0
   partition = 0
-  /** The cluster's level, shared by all replicas. */
-  readonly cluster = { level: 1 }
   /** The messages to other partitions that no test has taken yet. */
   readonly calls: (Effect & { readonly kind: 'call'; readonly from: string })[] = []
   readonly warnings: (Effect & { readonly kind: 'warn' })[] = []
@@ -307,7 +305,6 @@ export class ReplicaNet {
       },
       nonce,
       durability: this.#durability,
-      cluster: this.cluster,
       crashed,
       closing,
       slow: this.unfit,

@@ -1,7 +1,6 @@
 /** Two-phase calls through a node that knows nothing about the partition's group. */
 import { expect, test, vi } from 'vitest'
 import { LinkProgress } from '../../../../../../membership/environment/index.ts'
-import { earlyAttempt } from '../../../../../../store/protocol/transaction-parts.ts'
 import {
   PartitionCalls,
   type PartitionCallsComponents
@@ -71,21 +70,6 @@ test.each([
   expect(sent.map(({ to }) => to)).toEqual(targets)
   expect(contacts.doubt.mock.calls.flat()).toEqual(targets)
 })
-
-test.each([
-  [true, ['leader']],
-  [false, []]
-])(
-  'a former leader passes an early prepare on only if it has not logged it; definite: %s',
-  async (definite, targets) => {
-    const { calls, sent } = node(7, { group: {}, isMember: false }, { ...error('NOT_LEADER'), definite } as never)
-    const message = { kind: 'prepare', attempt: earlyAttempt('1/0.1.0.0', { seq: 5, epoch: 1 }), home: 1, steps: [] }
-    const call = { partition: 0, message, relay: { to: 'leader', waitMs: 1000 } }
-    calls.exchange.receive({ cluster: 1, items: [{ kind: 'call', number: 1, call }] } as never, 'other')
-    await settled()
-    expect(sent.map(({ to }) => to)).toEqual(targets)
-  }
-)
 
 test('a node outside the group refuses to relay over a broken path, although it reaches another replica', async () => {
   const { calls, sent, contacts } = node(2)

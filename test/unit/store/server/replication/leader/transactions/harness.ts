@@ -43,7 +43,6 @@ interface CommitOptions {
   readonly startedAt?: number
   /** Set for a function, which respects reservations. */
   readonly rank?: number
-  readonly needsNoVersions?: true
   /** @default the partition of the key `a` */
   readonly home?: ReplicaNet
 }
@@ -91,14 +90,14 @@ export class Partitions {
 
   /** Sends a transaction to its home. Returns the ticket. */
   commit(steps: readonly TransactionStep[], options: CommitOptions = {}): number {
-    const { home = this.home, id = this.newId(home), startedAt = 0, rank, needsNoVersions } = options
+    const { home = this.home, id = this.newId(home), startedAt = 0, rank } = options
     const parts = this.all.map(({ partition }) => {
       const indexes = [...steps.keys()].filter(index => steps[index]!.key[0] === bytes('abc')[partition])
       return { partition, indexes, steps: indexes.map(index => steps[index]!) }
     })
     const local = parts[home.partition]!
     const remote = parts.filter(part => part !== local && part.steps.length > 0)
-    return this.request(home, { kind: 'transaction', id, startedAt, rank, needsNoVersions, local, remote })
+    return this.request(home, { kind: 'transaction', id, startedAt, rank, local, remote })
   }
 
   deliver(call: Call, at?: string): void {
@@ -172,9 +171,7 @@ export class Partitions {
 
   /** The keys of the records that the latest leaders have on disk. */
   records(): string[] {
-    return this.all.flatMap(net =>
-      Object.keys(net.data(leaderOf(net))).filter(key => /transaction\/\d{1,3}$/.test(key))
-    )
+    return this.all.flatMap(net => Object.keys(net.data(leaderOf(net))).filter(key => /transaction\/\d/.test(key)))
   }
 }
 
