@@ -127,6 +127,14 @@ export class LeaderLane {
     return this.#latest === 'appended' || this.#latest === 'awaitsAppends'
   }
 
+  /**
+   * The last entry that an append may carry now. Later ones leave with this turn's block. A follower that got them
+   * sooner would be out of step for that block, so its ack would go to the replica, which would again send too soon.
+   */
+  get lastToAppend(): number {
+    return this.#latest === 'appended' && this.#fitsBlock ? this.#logged : this.#log!.last
+  }
+
   /** False if the latest entries went into a batch, which applies committed entries too. */
   get usesBlocks(): boolean {
     return this.#latest !== 'batched'
@@ -203,8 +211,6 @@ export class LeaderLane {
     const { batchEntriesMax, batchBytesMax } = this.#options
     const before = this.#logged
     if (before < this.#firstOwnIndex || before < this.#lastControl || log.last - before > batchEntriesMax) return false
-    // Followers can commit entries that an acknowledgement has sent to them before this flush.
-    if (this.#data!.commit > before) return false
     return log.bytesBetween(before, log.last) <= Math.min(batchBytesMax, BLOCK_BYTES)
   }
 

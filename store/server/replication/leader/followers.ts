@@ -194,8 +194,8 @@ export class Followers implements MemberProgress, LeaderModule {
   }
 
   #replicateTo(now: number, follower: FollowerProgress): void {
-    const { log } = this.#term.data
-    while (follower.flow.kind === 'replicating' && follower.next <= log.last && this.#lane.hasWindow(follower)) {
+    const lane = this.#lane
+    while (follower.flow.kind === 'replicating' && follower.next <= lane.lastToAppend && lane.hasWindow(follower)) {
       if (!this.#send(now, follower)) break
     }
   }
@@ -214,7 +214,7 @@ export class Followers implements MemberProgress, LeaderModule {
       this.#readLog(follower)
       return false
     }
-    this.#append(now, follower, data.log.slice(follower.next, batchEntriesMax, batchBytesMax))
+    this.#append(now, follower, data.log.slice(follower.next, batchEntriesMax, batchBytesMax, this.#lane.lastToAppend))
     return true
   }
 

@@ -468,8 +468,8 @@ export class Leader implements Term {
   /** Ends a turn: sends and logs the entries that no block has taken, and starts one confirmation round. */
   flush(now: number): void {
     if (this.lane.hasUnsent) {
-      this.members.replicate(now)
       this.lane.flush()
+      this.members.replicate(now)
     }
     if (this.serving) this.#check.flush(now)
   }
