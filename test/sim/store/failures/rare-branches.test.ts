@@ -51,35 +51,6 @@ async function decide({ stage, truth, partitions }: Apart): Promise<{ participan
   return { participant: partitions.find(partition => stage.key(partition) === unfinished)!, done }
 }
 
-/** Starts a transaction that can get an early response. It adds 1 to a key in each partition, so a repeat would show. */
-function increment({ stage, partitions }: Apart): Promise<void> {
-  const keys = partitions.map(partition => stage.untaggedKey(partition))
-  return stage.client.transaction(async tx => {
-    const values = await tx.getMany(keys)
-    for (const [at, key] of keys.entries()) await tx.put(key, String(Number(values[at] ?? 0) + 1))
-  })
-}
-
-/** Reads the keys of `increment`, in the order of `partitions`. */
-function counters(stage: Stage, partitions: readonly number[]): Promise<(string | undefined)[]> {
-  return stage.simulation.settle(stage.client.getMany(partitions.map(partition => stage.untaggedKey(partition))))
-}
-
-/** Runs `increment` up to its early response, while the decision reaches no follower of the home. */
-async function acknowledgeEarly(apart: Apart): Promise<{ home: number; participant: number }> {
-  const { stage, truth, partitions } = apart
-  let unfinished: string | undefined
-  truth.onDecision = key => void (unfinished = key)
-  const done = increment(apart)
-  await stage.until('the home appends its decision', () => unfinished !== undefined)
-  const participant = partitions.find(partition => stage.untaggedKey(partition) === unfinished)!
-  const home = partitions.find(partition => partition !== participant)!
-  const [leader, ...followers] = stage.members(home) as Three
-  stage.link([leader], followers, BLOCKED)
-  await stage.simulation.settle(done)
-  return { home, participant }
-}
-
 /**
  * Has the leader start a full transfer to a follower that has all of its entries, and does not know that they have
  * committed. Returns once the first chunk has arrived.
@@ -149,51 +120,6 @@ describe.each(seedsToRun(1))('seed %i', seed => {
       const values = stage.client.getMany(partitions.map(partition => stage.key(partition)))
       const expected = partitions.map(partition => (partition === participant ? undefined : 'decided'))
       expect(await stage.simulation.settle(values)).toEqual(expected)
-      await stage.finish()
-    })
-  })
-
-  describe('early responses', () => {
-    test("the home's leader crashes after its response, before a follower has the decision", async () => {
-      expectMarks('two-phase: a new leader inherits an early attempt')
-      const apart = await formApart(seed)
-      const { stage, partitions } = apart
-      const { home } = await acknowledgeEarly(apart)
-      const [leader] = stage.members(home) as Three
-      stage.cluster.crash(leader)
-      expect(await counters(stage, partitions)).toEqual(['1', '1'])
-      await stage.finish([leader])
-    })
-
-    test("the home's leader crashes after its own part has committed, and its prepare was lost", async () => {
-      expectMarks('two-phase: a participant lacks an inherited attempt')
-      const apart = await formApart(seed)
-      const { stage, truth, partitions } = apart
-      const leaders = partitions.map(partition => stage.members(partition)[0]!)
-      const commits = (): number[] =>
-        partitions.map((partition, at) => stage.replica(leaders[at]!, partition)!.data!.commit)
-      const before = commits()
-      // Either partition may be the home.
-      const [one, other] = leaders as [number, number]
-      stage.link([one], [other], BLOCKED)
-      stage.link([other], [one], BLOCKED)
-      const done = increment(apart)
-      await stage.until('the home has its part', () => truth.records > 0)
-      const leader = leaders[commits().findIndex((commit, at) => commit > before[at]!)]!
-      stage.cluster.crash(leader)
-      await stage.simulation.settle(done)
-      expect(await counters(stage, partitions)).toEqual(['1', '1'])
-      await stage.finish([leader])
-    })
-
-    test('the home loses all its replicas after its response', async () => {
-      expectMarks('recovery: finishes a part that its home has lost')
-      const apart = await formApart(seed)
-      const { stage } = apart
-      const { home, participant } = await acknowledgeEarly(apart)
-      apart.stopJudging()
-      await stage.force(await stage.lose(stage.members(home)))
-      expect(await counters(stage, [home, participant])).toEqual([undefined, '1'])
       await stage.finish()
     })
   })

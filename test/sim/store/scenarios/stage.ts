@@ -55,11 +55,6 @@ export class Stage {
     return `{${tag}}${name}`
   }
 
-  /** A key in the partition that has no tag. Only transactions of such keys get an early response. */
-  untaggedKey(partition: number): string {
-    return this.key(partition).slice(1, -1)
-  }
-
   /** The indexes of the running members of a partition's group. The preferred leader comes first. */
   members(partition: number): number[] {
     const nodes = [...this.cluster.nodes]
