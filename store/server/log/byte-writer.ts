@@ -31,13 +31,16 @@ export class ByteWriter {
   }
 }
 
-/** Up to this many bytes, a loop is faster than a view and a call. */
+/** It takes any `Uint8Array`, and needs no view of the range. */
+const { copy } = Buffer.prototype as { copy: (this: Uint8Array, ...args: Parameters<Buffer['copy']>) => number }
+
+/** Up to this many bytes, a loop is faster than a call. */
 const LOOP_BYTES_MAX = 32
 
 /** Copies `source[start..end)` to `target[at..)`, and returns the offset after the copy. */
 export function copyBytes(target: Uint8Array, at: number, source: Uint8Array, start = 0, end = source.length): number {
   if (end - start === source.length) target.set(source, at)
-  else if (end - start > LOOP_BYTES_MAX) target.set(source.subarray(start, end), at)
+  else if (end - start > LOOP_BYTES_MAX) copy.call(source, target, at, start, end)
   else for (let from = start; from < end; from++) target[at + from - start] = source[from]!
   return at + end - start
 }

@@ -257,9 +257,43 @@ export class EncodedWrite implements OrdinaryWrite {
   }
 }
 
+/** Walks over the changes of a valid encoded write. One cursor can serve many writes, so that they need no objects. */
+export class ChangeCursor {
+  keyStart = 0
+  keyEnd = 0
+  /** The value of a deletion is empty, and starts where the key ends. */
+  valueStart = 0
+  valueEnd = 0
+  expires: number | undefined
+  /** The offset after the current change. */
+  end = 0
+  #left = 0
+
+  /** Moves to just before the first change of the write at `bytes[start]`. */
+  open(bytes: Uint8Array, start: number): this {
+    this.end = changesStart(bytes, start)
+    this.#left = read32(bytes, this.end - 4)
+    return this
+  }
+
+  /** @param bytes as for `open` */
+  next(bytes: Uint8Array): boolean {
+    if (this.#left === 0) return false
+    this.#left--
+    const at = this.end
+    const kind = bytes[at]!
+    this.keyStart = at + CHANGE_BYTES
+    const keyEnd = (this.keyEnd = this.keyStart + read16(bytes, at + 1))
+    this.valueStart = kind === DELETION ? keyEnd : keyEnd + VALUE_BYTES
+    this.valueEnd = kind === DELETION ? keyEnd : this.valueStart + read32(bytes, keyEnd)
+    this.expires = kind === EXPIRING_PUT ? read64(bytes, this.valueEnd) : undefined
+    this.end = this.valueEnd + (kind & TIMED)
+    return true
+  }
+}
+
 /**
- * Calls `visit` with the offsets of each key and value in a valid encoded write, and with the value's expiry time. The
- * value of a deletion is empty, and starts where the key ends.
+ * Calls `visit` with the fields of a `ChangeCursor` at each change.
  * @returns the offset after the last change
  */
 export function forEachChange(
@@ -267,20 +301,9 @@ export function forEachChange(
   start: number,
   visit: (keyStart: number, keyEnd: number, valueStart: number, valueEnd: number, expires: number | undefined) => void
 ): number {
-  let position = changesStart(bytes, start)
-  for (let left = read32(bytes, position - 4); left > 0; left--) {
-    const keyStart = position + CHANGE_BYTES
-    const keyEnd = keyStart + read16(bytes, position + 1)
-    const kind = bytes[position]!
-    if (kind === DELETION) {
-      visit(keyStart, keyEnd, keyEnd, (position = keyEnd), undefined)
-      continue
-    }
-    const valueEnd = keyEnd + VALUE_BYTES + read32(bytes, keyEnd)
-    visit(keyStart, keyEnd, keyEnd + VALUE_BYTES, valueEnd, kind === PUT ? undefined : read64(bytes, valueEnd))
-    position = valueEnd + (kind & TIMED)
-  }
-  return position
+  const change = new ChangeCursor().open(bytes, start)
+  while (change.next(bytes)) visit(change.keyStart, change.keyEnd, change.valueStart, change.valueEnd, change.expires)
+  return change.end
 }
 
 export function encodedLength({ id, operations, outcome, time }: OrdinaryWrite): number {

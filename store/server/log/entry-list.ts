@@ -155,15 +155,16 @@ export class EntryList {
   }
 
   entry(seq: number): Entry | undefined {
-    if (!this.#has(seq)) return undefined
+    return this.#has(seq) ? { seq, ballot: this.ballotAt(seq)!, body: this.body(seq) } : undefined
+  }
+
+  /** The body of an entry, which must be in the list. */
+  body(seq: number): EntryBody {
     const row = this.#row(seq)
     const slots = this.#slots
-    const source = slots[row + SOURCE] as Block | EntryBody
-    const body =
-      source instanceof Block
-        ? new EncodedWrite(source, slots[row + START] as number, slots[row + END] as number)
-        : source
-    return { seq, ballot: slots[row + BALLOT] as Ballot, body }
+    const end = slots[row + END] as number
+    const source = slots[row + SOURCE]
+    return end === 0 ? (source as EntryBody) : new EncodedWrite(source as Block, slots[row + START] as number, end)
   }
 
   /** Undefined for a write that is kept as bytes, and for an entry that is not in the list. */

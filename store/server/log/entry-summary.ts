@@ -25,9 +25,9 @@ import { ArchivedLog } from './archived-log.ts'
 import { read16, read32, read64, write16, write32, write64 } from './big-endian.ts'
 import { ByteWriter, copyBytes } from './byte-writer.ts'
 import {
+  ChangeCursor,
   checkTime,
   entryChecks,
-  forEachChange,
   isOrdinaryKind,
   outcomeStart,
   TIMED,
@@ -138,11 +138,12 @@ export class SummaryWriter {
     let count = 0
     let keysBytes = 0
     let valuesBytes = 0
-    forEachChange(write, start, (keyStart, keyEnd, valueStart, valueEnd) => {
+    for (const change = new ChangeCursor().open(write, start); change.next(write);) {
+      const { keyStart, keyEnd, valueStart, valueEnd } = change
       keysBytes += keyEnd - keyStart
       valuesBytes += valueEnd - valueStart
       if (keepsKeys(++count, keysBytes)) this.#addField(write, keyStart, keyEnd)
-    })
+    }
     const hasKeys = keepsKeys(count, keysBytes)
     const keysStart = write32(out.bytes, write32(out.bytes, totalsAt, keysBytes + valuesBytes), hasKeys ? count : 0)
     if (!hasKeys) out.length = keysStart

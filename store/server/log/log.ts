@@ -134,6 +134,11 @@ export class PartitionLog {
     return this.#entries.entry(seq)
   }
 
+  /** Returns the body of an entry, which must be in memory. */
+  body(seq: number): EntryBody {
+    return this.#entries.body(seq)
+  }
+
   /** Returns the body of an entry in memory, or undefined if it is an ordinary write that is kept as bytes. */
   decodedBody(seq: number): EntryBody | undefined {
     return this.#entries.decodedBody(seq)

@@ -206,8 +206,8 @@ export class ReplicaData {
   takeUnappliedWrites(): StoreWrite[] {
     if (!this.hasUnapplied) return []
     const first = this.#applying + 1
-    const bodies: EntryBody[] = []
-    for (let seq = first; seq <= this.#commit; seq++) bodies.push(this.log.entry(seq)!.body)
+    const bodies = new Array<EntryBody>(this.#commit - this.#applying)
+    for (let index = 0; index < bodies.length; index++) bodies[index] = this.log.body(first + index)
     this.#applying = this.#commit
     return [{ kind: 'apply', dataId: this.id, first, bodies }]
   }

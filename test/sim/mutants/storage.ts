@@ -131,7 +131,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     test: 'test/bad-input/wrong-cluster.test.ts'
   },
   {
-    name: 'storage: reads and checkpoints miss the frames that wait to be indexed',
+    name: 'storage: reads of the log and checkpoints miss the frames that wait to be indexed',
     rule: 'S10',
     file: 'store/server/storage/database/frame-backlog.ts',
     find: 'if (frames.length === 0) return',

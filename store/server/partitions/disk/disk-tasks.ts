@@ -1,8 +1,8 @@
 /**
  * Runs the disk effects of a node's replicas other than writes: reads, and trimming the expiry index.
  *
- * Small key reads run synchronously on the event loop while they are fast (read-cost.ts), for a limited time per turn.
- * A turn's other reads start together on the thread pool, where small reads share database requests (key-reader.ts). A
+ * Small key reads are served from memory if possible. Otherwise they run synchronously on the event loop while they are
+ * fast (read-cost.ts), for a limited time per turn. A turn's other reads start together on the thread pool, where small reads share database requests (key-reader.ts). A
  * disk error stops the node, as a failed write does. The exception is a damaged item in a full transfer, which no
  * client needs.
  *
@@ -85,12 +85,22 @@ export class DiskTasks {
   /** Starts the key reads queued in this turn. Synchronous reads are delivered before this returns. */
   flush(): void {
     if (this.#keyReads.length === 0) return
-    const wanted = this.#keyReads
+    const queued = this.#keyReads
     this.#keyReads = []
+    const wanted = queued.filter(fetch => !this.#readFromMemory(fetch))
+    if (wanted.length === 0) return
     const reads = this.#reader.readsSynchronously ? this.#readSync(wanted) : wanted
     for (const request of requestsOf(reads.filter(fetch => !isLongRead(fetch))))
       this.run(() => this.#readOnThread(request))
     for (const fetch of reads) if (isLongRead(fetch)) this.run(() => this.#readLarge(fetch))
+  }
+
+  /** Returns false if the read needs the disk. It is not timed, because it says nothing about the disk. */
+  #readFromMemory(fetch: KeyRead): boolean {
+    if (fetch.keys.length > KEYS_PER_REQUEST_MAX) return false
+    const values = this.#reader.fetchFromMemory(fetch)
+    if (values !== undefined) this.#deliver(fetch, values)
+    return values !== undefined
   }
 
   /** Runs small reads on the event loop while they are fast. Returns the reads that are left for the thread pool. */

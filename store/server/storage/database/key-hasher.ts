@@ -22,10 +22,11 @@ const FINAL_ROUNDS = 3
 
 const rotate = (word: number, bits: number): number => (word << bits) | (word >>> (32 - bits))
 
-/** The keys that it returns share one buffer, so each is valid only until the next call. */
+/** The keys that it returns share one object and one buffer, so each is valid only until the next call. */
 export class KeyHasher {
   readonly #secret: Int32Array
   readonly #key = new ByteWriter(256)
+  readonly #result = { bytes: this.#key.bytes, keyStart: 0, keyEnd: 0, hash: 0 }
 
   /** @param secret at least 16 random hexadecimal digits, as from `Random.id` */
   constructor(secret: string) {
@@ -77,6 +78,10 @@ export class KeyHasher {
       v2 = rotate(v2, 16)
       v0 ^= word
     }
-    return { bytes, keyStart: 0, keyEnd: length, hash: (v1 ^ v3) >>> 1 }
+    const result = this.#result
+    result.bytes = bytes
+    result.keyEnd = length
+    result.hash = (v1 ^ v3) >>> 1
+    return result
   }
 }

@@ -86,6 +86,18 @@ export class KeyReader {
     return (this.#database.supports as { getSync?: boolean }).getSync === true && this.#segments.readsSynchronously
   }
 
+  /** Returns the values of a short list, unless one of them needs the disk. */
+  readFromMemory(list: KeyReadRequest): StoredValues | undefined {
+    const { keys } = list
+    const values = new Array<StoredValues[number]>(keys.length)
+    for (let index = 0; index < keys.length; index++) {
+      const record = this.#fromMemory(list, keys[index]!)
+      if (record === undefined || (record !== null && isPointer(record.value))) return undefined
+      values[index] = record as StoredValues[number]
+    }
+    return values
+  }
+
   /** Reads the values of a list synchronously, until they reach `bytesMax`. Requires `readsSynchronously`. */
   readSync(list: KeyReadRequest): StoredValues {
     const { keys, bytesMax = Infinity } = list
