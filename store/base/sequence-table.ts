@@ -8,15 +8,15 @@
  * Pure.
  */
 
-/** It must be a power of two. */
-const SLOTS = 4096
+/** Both must be powers of two. */
+const SLOTS = Object.freeze({ min: 16, max: 4096 })
 
 const FREE = -1
 
 export class SequenceTable<Item> {
-  /** An item is stored at its number modulo `SLOTS`, or in `#others` if that slot is taken. */
-  readonly #items = new Array<Item | undefined>(SLOTS).fill(undefined)
-  readonly #numbers = new Array<number>(SLOTS).fill(FREE)
+  /** An item is stored at its number modulo the number of slots, or in `#others` if that slot is taken. */
+  #items = new Array<Item | undefined>(SLOTS.min).fill(undefined)
+  #numbers = new Array<number>(SLOTS.min).fill(FREE)
   readonly #others = new Map<number, Item>()
   #inSlots = 0
 
@@ -24,9 +24,26 @@ export class SequenceTable<Item> {
     return this.#inSlots + this.#others.size
   }
 
+  #slotOf(number: number): number {
+    return number & (this.#numbers.length - 1)
+  }
+
+  /** Doubles the slots, which causes no collision. */
+  #grow(): void {
+    const [items, numbers] = [this.#items, this.#numbers]
+    this.#items = new Array<Item | undefined>(2 * items.length).fill(undefined)
+    this.#numbers = new Array<number>(2 * items.length).fill(FREE)
+    numbers.forEach((number, slot) => {
+      if (number === FREE) return
+      this.#numbers[this.#slotOf(number)] = number
+      this.#items[this.#slotOf(number)] = items[slot]
+    })
+  }
+
   /** @param number a natural number that is not in the table */
   add(number: number, item: Item): void {
-    const slot = number & (SLOTS - 1)
+    while (this.#numbers.length < SLOTS.max && this.#numbers[this.#slotOf(number)] !== FREE) this.#grow()
+    const slot = this.#slotOf(number)
     if (this.#numbers[slot] === FREE) {
       this.#numbers[slot] = number
       this.#items[slot] = item
@@ -35,14 +52,14 @@ export class SequenceTable<Item> {
   }
 
   get(number: number): Item | undefined {
-    const slot = number & (SLOTS - 1)
+    const slot = this.#slotOf(number)
     if (this.#numbers[slot] === number) return this.#items[slot]
     return this.#others.size === 0 ? undefined : this.#others.get(number)
   }
 
   /** Returns false if there was no such item. */
   delete(number: number): boolean {
-    const slot = number & (SLOTS - 1)
+    const slot = this.#slotOf(number)
     if (this.#numbers[slot] !== number || number === FREE) return this.#others.size > 0 && this.#others.delete(number)
     this.#numbers[slot] = FREE
     this.#items[slot] = undefined

@@ -10,7 +10,6 @@
  *
  * Pure.
  */
-import { asBuffer } from '../../membership/base/index.ts'
 import { type TransactionStep, WIRE_LIMITS } from './client-messages.ts'
 import { SESSION_MAX } from './records/ephemeral-records.ts'
 
@@ -139,6 +138,7 @@ export class StepReader {
   readonly #offset: number
   readonly #length: number
   readonly #fail: (problem: string) => never
+  #texts: Buffer | undefined
 
   constructor({ buffer, byteOffset, length }: Uint8Array, fail: (problem: string) => never) {
     this.#view = new DataView(buffer, byteOffset, length)
@@ -199,8 +199,7 @@ export class StepReader {
   /** Eight bytes may yield more than `Number.MAX_SAFE_INTEGER`. */
   integer(size: 1 | 2 | 4 | 8): number {
     const view = this.#view
-    const at = this.position
-    if ((this.position = at + size) > this.#length) this.#fail('it is truncated')
+    const at = this.#skip(size)
     if (size === 8) {
       const high = view.getUint32(at)
       // Without the multiplication, V8 stores a small result in an object without allocating.
@@ -212,12 +211,22 @@ export class StepReader {
 
   bytes(lengthSize: 2 | 4): Uint8Array {
     const length = this.integer(lengthSize)
+    return new Uint8Array(this.#buffer, this.#offset + this.#skip(length), length)
+  }
+
+  /** Moves past some bytes, and returns their offset. */
+  #skip(length: number): number {
     const at = this.position
     if ((this.position = at + length) > this.#length) this.#fail('it is truncated')
-    return new Uint8Array(this.#buffer, this.#offset + at, length)
+    return at
   }
 
   text(): string {
-    return asBuffer(this.bytes(2)).toString()
+    const start = this.#skip(this.integer(2))
+    return (this.#texts ??= Buffer.from(this.#buffer, this.#offset, this.#length)).toString(
+      'utf8',
+      start,
+      this.position
+    )
   }
 }

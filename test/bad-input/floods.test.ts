@@ -50,6 +50,7 @@ test.each<[string, keyof typeof CHANNELS, unknown, number?]>([
   ['bundles of level 6', 'client', [5]],
   ['writes in bundles of level 6', 'client', [5, 1, 'c', numbers, NO_BYTES], 1000],
   ['blocks of calls', 'client', { kind: 'calls' }],
+  ['packed blocks of calls', 'client', Buffer.alloc(7)],
   [
     'calls in blocks',
     'client',

@@ -76,6 +76,9 @@ export const DECLARED_INDEX_LEVEL = 7
 /** The level from which a client packs all its frequent requests into bundles (../packed-requests.ts). */
 export const PACKED_REQUEST_LEVEL = 7
 
+/** The level from which a block of two-phase calls is one byte array (../../server/node/calls/call-block.ts). */
+export const PACKED_CALL_LEVEL = 7
+
 /**
  * The levels that this release runs. It raises a stopped cluster of a lower level
  * (../../server/node/setup/level-floor.ts).

@@ -5,6 +5,7 @@
  * Blocks are never resent. Retransmission and commits belong to each partition's leader, so a lost block or a stalled
  * partition holds back nothing else.
  */
+import { ShortMap } from '../../base/short-map.ts'
 import type { StoreId } from '../../../membership/model/index.ts'
 import { BLOCK_BYTES, BlockWriter } from '../log/entry-block.ts'
 import type { PartitionLog } from '../log/log.ts'
@@ -54,9 +55,9 @@ export class BlockSender implements OpenBlock {
   readonly #writer: BlockWriter
   /** The runs and shares of the open block. */
   #runs: PendingRun[] = []
-  readonly #shares = new Map<StoreId, Share>()
+  #shares = new Map<StoreId, Share>()
   /** The shares that have no ack yet, by their number minus the nonce. */
-  readonly #unacknowledged = new Map<number, Share>()
+  readonly #unacknowledged = new ShortMap<number, Share>()
   #sent = 0
 
   constructor(components: BlockSenderComponents) {
@@ -100,7 +101,7 @@ export class BlockSender implements OpenBlock {
       this.needsTick = true
       send(to, { kind: 'block', number: nonce + this.#sent, incarnation, block })
     }
-    this.#shares.clear()
+    this.#shares = new Map()
     this.#runs = []
     writer.reset()
     this.count.handed++

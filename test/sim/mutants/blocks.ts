@@ -143,17 +143,17 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a leader counts a run of its earlier term',
     rule: 'S17',
     file: 'store/server/plane/leader-lane.ts',
-    find: 'open(data: ReplicaData): void {',
+    find: 'this.#firstOwnIndex = data.log.last + 1',
     replace:
-      "open(data: ReplicaData): void { const earlier = Reflect.get(data, 'lane'); Reflect.set(data, 'lane', this); if (earlier) earlier.logged = (seq: number) => this.logged(seq);",
+      "this.#firstOwnIndex = data.log.last + 1; this.logged(Reflect.get(data, 'lane')?.durable ?? 0); Reflect.set(data, 'lane', this)",
     test: RUNS
   },
   {
-    name: 'entries that are already committed are put into a block',
+    name: 'an ack makes a leader send the entries of the next block as an append',
     rule: 'S17',
     file: 'store/server/plane/leader-lane.ts',
-    find: 'if (this.#data!.commit > before) return false',
-    replace: '',
+    find: "this.#latest === 'appended' && this.#fitsBlock ? this.#logged : this.#log!.last",
+    replace: 'this.#log!.last',
     test: RUNS
   },
   {

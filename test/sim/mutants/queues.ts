@@ -440,7 +440,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     'renewals share the limits of the node',
     'store/server/node/handlers/data-handler.ts',
     '(request, account, bytes)',
-    '(request, kind, bytes)',
+    '(request, this.#accounts[kind], bytes)',
     RENEWALS
   ),
   ephemeral(

@@ -446,8 +446,8 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: 'a decision that is not due at the first tick is never erased',
     rule: 'X7',
     file: DECISIONS,
-    find: 'this.#alarm.keep(Math.min(next, this.#spareSlots[0]?.eraseAt ?? Infinity))',
-    replace: 'this.#alarm.keep(next)'
+    find: 'let earliest = this.#spareSlots[0]?.eraseAt ?? Infinity',
+    replace: 'let earliest = Infinity'
   },
   {
     name: 'call blocks: a restarted home takes a vote that was meant for its earlier process',

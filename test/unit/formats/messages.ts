@@ -93,13 +93,13 @@ const call = (message: TwoPhaseMessage): CallBlockItem => ({
   call: { partition: 13, message, ...(message.kind === 'abort' && { relay: { to: ballot.store, waitMs: 14 } }) }
 })
 
-function callBlock(items: readonly CallBlockItem[]): unknown {
+function callBlock(items: readonly CallBlockItem[], level = 6): unknown {
   const writer = new CallBlockWriter()
   for (const item of items) {
     if (item.kind === 'call') writer.addCall(item.number, item.call)
     else if (item.kind === 'response') writer.addResponse(item.number, item.response)
   }
-  return writer.build(header.cluster)
+  return writer.build(header.cluster, level)
 }
 
 /** A frame with a whole message, and a delta from it. */
@@ -287,6 +287,11 @@ export const MESSAGES: Readonly<Record<string, Sample>> = {
       { kind: 'response', number: 11, response: { kind: 'resolved', seq: 20, aborted: true } }
     ],
     callBlock,
+    received => decodeCallBlock(received).items
+  ),
+  'packed call block': message<readonly CallBlockItem[]>(
+    [{ kind: 'response', number: 11, response: { kind: 'done', seq: 20 } }],
+    items => callBlock(items, 7),
     received => decodeCallBlock(received).items
   ),
   'call block with sessions': message<readonly CallBlockItem[]>(

@@ -2,7 +2,8 @@
  * Encodes and decodes call blocks: the two-phase calls and responses that a node has for one peer in one turn, as a
  * single message on the client channel.
  *
- *     { kind: 'calls', cluster, items }      `items` is a sequence of <tag:1> <call number:8> <body>
+ *     block      <cluster:8> { item }. At level 6 it is `{ kind: 'calls', cluster, items }`.
+ *     item       <tag:1> <call number:8> <body>
  *
  *     prepare    <call> <home:2> <age:8> <steps>
  *     finish     <call> <seq:8> [<operation>]
@@ -23,11 +24,12 @@ import type { StoreId } from '../../../../membership/model/index.ts'
 import { decodeMessage, encodeMessage } from '../../../../membership/transport/index.ts'
 import { checks } from '../../../base/validation.ts'
 import { StoreError } from '../../../base/errors.ts'
-import { write16, write32, write64 } from '../../log/big-endian.ts'
+import { read64, write16, write32, write64 } from '../../log/big-endian.ts'
 import { ByteWriter, copyBytes } from '../../log/byte-writer.ts'
 import { decodeResponse, encodeResponse } from '../../../protocol/client-codec.ts'
 import { TwoPhaseMessage, WIRE_LIMITS } from '../../../protocol/client-messages.ts'
 import { NO_CLUSTER } from '../../../protocol/cluster/cluster-number.ts'
+import { PACKED_CALL_LEVEL } from '../../../protocol/cluster/levels.ts'
 import { bit, packedStepsLength, packSteps, StepReader } from '../../../protocol/packed-steps.ts'
 import type { ReplicaResponse } from '../../replication/protocol/effects.ts'
 
@@ -44,6 +46,9 @@ export type CallBlockItem =
   | { readonly kind: 'invalid'; readonly number: number; readonly problem: string }
   | { readonly kind: 'response'; readonly number: number; readonly response: ReplicaResponse }
 
+/** A block as it travels. */
+export type RawCallBlock = Uint8Array | Record<string, unknown>
+
 export interface CallBlock {
   /** The number of the sender's cluster. */
   readonly cluster: number
@@ -53,6 +58,7 @@ export interface CallBlock {
 /** Every item starts below this offset. A block of small items thus stays below the size at which messages are split. */
 export const CALL_BLOCK_BYTES = 48 * 1024
 
+const CLUSTER_BYTES = 8
 const KIND_BITS = 7
 const ITEM = Object.freeze({ prepare: 0, finish: 1, abort: 2, resolve: 3, done: 4, packed: 5 })
 const RELAY = 8
@@ -69,9 +75,13 @@ const validateMessage = wire.codec(TwoPhaseMessage, invalid).decode
 export class CallBlockWriter {
   readonly #out = new ByteWriter(512)
 
+  constructor() {
+    this.#out.reserve(CLUSTER_BYTES)
+  }
+
   /** True if the block takes no further item. */
   get isFull(): boolean {
-    return this.#out.length >= CALL_BLOCK_BYTES
+    return this.#out.length - CLUSTER_BYTES >= CALL_BLOCK_BYTES
   }
 
   addCall(number: number, { partition, message, relay }: PartitionCall): void {
@@ -107,8 +117,11 @@ export class CallBlockWriter {
     else this.#bytes(encodeMessage(encodeResponse({ request: 0, cluster: NO_CLUSTER, ...response })))
   }
 
-  build(cluster: number): unknown {
-    return { kind: 'calls', cluster, items: this.#out.written }
+  build(cluster: number, level: number): RawCallBlock {
+    const { written } = this.#out
+    if (level < PACKED_CALL_LEVEL) return { kind: 'calls', cluster, items: written.subarray(CLUSTER_BYTES) }
+    write64(written, 0, cluster)
+    return written
   }
 
   #tag(tag: number): void {
@@ -136,19 +149,25 @@ export class CallBlockWriter {
 }
 
 /** The message does not have to be valid. */
-export const isCallBlock = (message: unknown): message is Record<string, unknown> =>
-  (message as { readonly kind?: unknown } | null | undefined)?.kind === 'calls'
+export const isCallBlock = (message: unknown): message is RawCallBlock =>
+  message instanceof Uint8Array || (message as { readonly kind?: unknown } | null | undefined)?.kind === 'calls'
 
 /**
  * Validates and decodes a block. The keys and values of its steps are views of the message's bytes.
  * @throws {StoreError} STORE_INVALID_MESSAGE
  */
-export function decodeCallBlock({ cluster, items: bytes }: Record<string, unknown>): CallBlock {
-  if (!(bytes instanceof Uint8Array)) return fail('it has no items')
+export function decodeCallBlock(raw: RawCallBlock): CallBlock {
+  if (raw instanceof Uint8Array)
+    return raw.length < CLUSTER_BYTES ? fail('it is truncated') : readItems(read64(raw, 0), raw, CLUSTER_BYTES)
+  const { cluster, items } = raw
+  return items instanceof Uint8Array ? readItems(cluster, items, 0) : fail('it has no items')
+}
+
+function readItems(cluster: unknown, bytes: Uint8Array, start: number): CallBlock {
   const reader = new ItemReader(bytes, fail)
   const items: CallBlockItem[] = []
-  while (reader.position < bytes.length) {
-    if (reader.position >= CALL_BLOCK_BYTES) fail('it has too many items')
+  for (reader.position = start; reader.position < bytes.length;) {
+    if (reader.position - start >= CALL_BLOCK_BYTES) fail('it has too many items')
     items.push(reader.item())
   }
   return { cluster: natural(cluster, 'its cluster'), items }

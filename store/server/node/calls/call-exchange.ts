@@ -15,6 +15,8 @@
  *
  * Owns the open calls to other nodes, and one timer for all of them.
  */
+import { ShortMap } from '../../../base/short-map.ts'
+import { SequenceTable } from '../../../base/sequence-table.ts'
 import {
   type Address,
   CHANNELS,
@@ -28,6 +30,7 @@ import {
 import type { PrepareProgress } from '../../partitions/prepare-progress.ts'
 import { stepsBytes } from '../../../protocol/client-messages.ts'
 import { NO_CLUSTER } from '../../../protocol/cluster/cluster-number.ts'
+import { LEVELS } from '../../../protocol/cluster/levels.ts'
 import type { ReplicaResponse } from '../../replication/protocol/effects.ts'
 import { CALL_BLOCK_BYTES, type CallBlock, CallBlockWriter, type PartitionCall } from './call-block.ts'
 import type { Responder } from './responder.ts'
@@ -55,6 +58,7 @@ export interface CallExchangeComponents {
 }
 
 interface OpenCall {
+  readonly number: number
   readonly to: Address
   readonly partition: number
   /** The attempt, if the call is a prepare. */
@@ -73,16 +77,19 @@ interface OpenCall {
   readonly then: (response: ReplicaResponse, hasResponded: boolean) => void
 }
 
+const newTable = (): SequenceTable<string> => new SequenceTable()
+
 export class CallExchange {
   readonly #components: CallExchangeComponents
   /** By call number. */
-  readonly #open = new Map<number, OpenCall>()
+  #open = new SequenceTable<OpenCall>()
   /** The blocks of this turn. Invariant: a flush is scheduled while there is one. */
-  readonly #blocks = new Map<Address, CallBlockWriter>()
+  readonly #blocks = new ShortMap<Address, CallBlockWriter>()
   readonly #flushTask: TurnEndTask
   /** By caller and number, the attempts of the calls that this node is serving. */
-  readonly #serving = new Map<Address, Map<number, string>>()
+  readonly #serving = new Map<Address, SequenceTable<string>>()
   #members: ReadonlySet<Address> = new Set()
+  #level = LEVELS.min
   #lastNumber: number | undefined
   /** Invariant: no open call is due before it fires. */
   readonly #timer: IoTimer
@@ -94,12 +101,13 @@ export class CallExchange {
     this.#flushTask = new TurnEndTask(components.environment.clock, 'messages', () => this.#flush())
     this.#timer = new IoTimer(components.environment.clock, now => this.#review(now))
     components.prepares.addSource(report => {
-      for (const call of this.#open.values()) if (call.prepares !== undefined) report(call.prepares, this.#idleMs(call))
+      for (const call of this.#open.all()) if (call.prepares !== undefined) report(call.prepares, this.#idleMs(call))
     })
   }
 
-  changeView(members: ReadonlySet<Address>): void {
+  changeView(members: ReadonlySet<Address>, level: number): void {
     this.#members = members
+    this.#level = level
     for (const address of this.#serving.keys()) if (!members.has(address)) this.#serving.delete(address)
     this.#giveUp(({ to }) => !members.has(to), 'the leader has left the cluster')
   }
@@ -119,6 +127,7 @@ export class CallExchange {
     const now = clock.now()
     const dueAt = now + Math.min(timeoutMs, REVIEW_MS)
     const open: OpenCall = {
+      number,
       to,
       partition,
       prepares: message.kind === 'prepare' ? message.attempt : undefined,
@@ -131,7 +140,7 @@ export class CallExchange {
       dueAt,
       then
     }
-    this.#open.set(number, open)
+    this.#open.add(number, open)
     this.#timer.fireBy(dueAt)
     // Connect explicitly. While the transport backs off after a failed connection attempt, it drops messages.
     transport.connect(to)
@@ -178,15 +187,14 @@ export class CallExchange {
   }
 
   #serve(number: number, from: Address, call: PartitionCall, respond: (response: ReplicaResponse) => void): void {
-    let serving = this.#serving.get(from)
-    if (serving === undefined) this.#serving.set(from, (serving = new Map<number, string>()))
+    const serving = this.#serving.getOrInsertComputed(from, newTable)
     const { kind, attempt } = call.message
     if (kind === PROBE.kind && attempt === PROBE.attempt) {
       const served = serving.get(number - 1)
       if (served === undefined) return respond(NOT_SERVING)
       return respond({ ...SERVING, seq: Math.floor(this.#components.prepares.idleMs(served)) })
     }
-    serving.set(number, attempt)
+    serving.add(number, attempt)
     const end = (response: ReplicaResponse): void => {
       serving.delete(number)
       respond(response)
@@ -222,7 +230,7 @@ export class CallExchange {
     this.#isStopped = true
     this.#unlisten?.()
     this.#timer.cancel()
-    this.#open.clear()
+    this.#open = new SequenceTable()
   }
 
   #blockFor(to: Address): CallBlockWriter {
@@ -244,14 +252,14 @@ export class CallExchange {
 
   #send(to: Address, block: CallBlockWriter, stream = 0): void {
     const { environment, responder } = this.#components
-    environment.transport.send(to, CHANNELS.client, block.build(responder.cluster), stream)
+    environment.transport.send(to, CHANNELS.client, block.build(responder.cluster, this.#level), stream)
   }
 
   #review(now: number): void {
     const behindData = new Map<Address, number>()
-    for (const [number, call] of this.#open) {
+    for (const call of this.#open.all()) {
       if (call.dueAt > now + REVIEW_SLACK_MS) continue
-      this.#probeIfDue(now, number, call)
+      this.#probeIfDue(now, call)
       if (call.stream !== 0) behindData.set(call.to, call.partition)
       call.dueAt = Math.min(now + REVIEW_MS, call.aliveAt + call.timeoutMs + this.#timer.pausedMs(call.aliveAt))
     }
@@ -260,12 +268,12 @@ export class CallExchange {
       for (const [to, partition] of behindData) this.#sendCall(to, 0, { partition, message: PROBE }, RENEWAL_STREAM)
     this.#giveUp(({ dueAt }) => dueAt <= now, 'the leader does not respond')
     let next = Infinity
-    for (const { dueAt } of this.#open.values()) next = Math.min(next, dueAt)
+    for (const { dueAt } of this.#open.all()) next = Math.min(next, dueAt)
     this.#timer.fireBy(next)
   }
 
-  #probeIfDue(now: number, number: number, call: OpenCall): void {
-    const { to, partition, sentAt, probedAt } = call
+  #probeIfDue(now: number, call: OpenCall): void {
+    const { number, to, partition, sentAt, probedAt } = call
     call.aliveAt = Math.max(call.aliveAt, this.#components.links.aliveAt(now, to))
     const silentMs = this.#timer.elapsedMs(call.aliveAt)
     if (silentMs >= 2 * (REVIEW_MS - REVIEW_SLACK_MS)) this.#components.onQuiet?.(to)
@@ -280,8 +288,7 @@ export class CallExchange {
   }
 
   #giveUp(isAffected: (call: OpenCall) => boolean, message: string): void {
-    for (const [number, call] of [...this.#open])
-      if (isAffected(call) && this.#open.delete(number))
-        call.then(this.#components.responder.error('NOT_LEADER', message), false)
+    for (const call of this.#open.filter(isAffected))
+      if (this.#open.delete(call.number)) call.then(this.#components.responder.error('NOT_LEADER', message), false)
   }
 }

@@ -6,6 +6,7 @@
  *
  * Owns the requests, and one timer for all of them.
  */
+import { SequenceTable } from '../../../base/sequence-table.ts'
 import { type Clock, IoTimer } from '../../../../membership/environment/index.ts'
 import type { PrepareProgress } from '../../partitions/prepare-progress.ts'
 import type { LeaderVerifier } from '../../partitions/reads/leader-verifier.ts'
@@ -30,6 +31,7 @@ export interface LocalCallsComponents {
 }
 
 interface LocalCall {
+  readonly ticket: Ticket
   readonly then: Callback
   /** Undefined for a request that never times out. */
   readonly partition: number | undefined
@@ -45,7 +47,7 @@ interface LocalCall {
 export class LocalCalls {
   readonly #components: LocalCallsComponents
   readonly #timeoutMs: number
-  readonly #calls = new Map<Ticket, LocalCall>()
+  readonly #calls = new SequenceTable<LocalCall>()
   readonly #timer: IoTimer
   #isStopped = false
 
@@ -54,8 +56,7 @@ export class LocalCalls {
     this.#timeoutMs = timeoutMs
     this.#timer = new IoTimer(components.clock, now => this.#review(now))
     components.prepares.addSource(report => {
-      for (const call of this.#calls.values())
-        if (call.prepares !== undefined) report(call.prepares, this.#idleMs(call))
+      for (const call of this.#calls.all()) if (call.prepares !== undefined) report(call.prepares, this.#idleMs(call))
     })
   }
 
@@ -69,7 +70,7 @@ export class LocalCalls {
   }
 
   get tickets(): Ticket[] {
-    return [...this.#calls.keys()]
+    return this.#calls.all().map(({ ticket }) => ticket)
   }
 
   /**
@@ -79,7 +80,7 @@ export class LocalCalls {
   add(ticket: Ticket, then: Callback, partition?: number, prepares?: string): void {
     const now = this.#components.clock.now()
     const commit = prepares === undefined ? undefined : this.#components.commitOf(partition!)
-    this.#calls.set(ticket, { then, partition, aliveAt: now, prepares, commit, progressAt: now })
+    this.#calls.add(ticket, { ticket, then, partition, aliveAt: now, prepares, commit, progressAt: now })
     if (partition !== undefined) this.#scheduleReview(now)
   }
 
@@ -102,8 +103,8 @@ export class LocalCalls {
   #review(now: number): void {
     const { clock, verifier, isReplicating, onStalled } = this.#components
     const unverified = new Map<number, LocalCall[]>()
-    for (const [ticket, call] of this.#calls) {
-      const { partition, aliveAt } = call
+    for (const call of this.#calls.all()) {
+      const { ticket, partition, aliveAt } = call
       if (partition === undefined) continue
       this.#scheduleReview(now)
       const silentMs = this.#timer.elapsedMs(aliveAt)

@@ -106,7 +106,7 @@ export class PartitionCalls {
     this.#view = view
     this.#addresses = new Map(view.configuration.members.map(({ storeId, address }) => [storeId, address]))
     this.detours.changeView(this.#addresses)
-    this.exchange.changeView(new Set(this.#addresses.values()))
+    this.exchange.changeView(new Set(this.#addresses.values()), view.state.controls.level)
   }
 
   /** Calls `then` once, and never before the caller's replica has returned from its current input. */

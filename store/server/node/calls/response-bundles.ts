@@ -8,6 +8,7 @@
  *
  * Owns the responses until the end of the turn.
  */
+import { ShortMap } from '../../../base/short-map.ts'
 import { type Clock, type Remote, TurnEndTask } from '../../../../membership/environment/index.ts'
 
 /** Maximum size of a bundle. The response budget does not see that much per connection. */
@@ -33,7 +34,7 @@ export class ResponseBundles {
   readonly #send: (remote: Remote, responses: readonly unknown[]) => void
   readonly #task: TurnEndTask
   /** By connection ID. */
-  readonly #open = new Map<number, OpenBundle>()
+  readonly #open = new ShortMap<number, OpenBundle>()
   /** The loads whose successes are being held. */
   readonly #loads = new Set<Load>()
   #isStopped = false
@@ -98,7 +99,7 @@ export class ResponseBundles {
   }
 
   #sendAll(): void {
-    for (const connectionId of this.#open.keys()) this.flush(connectionId)
+    for (const [connectionId] of this.#open) this.flush(connectionId)
   }
 
   /** Sends all responses now, and later ones at once, because the transport may close before the end of the turn. */

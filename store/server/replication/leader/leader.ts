@@ -407,9 +407,9 @@ export class Leader implements Term {
   request(now: number, request: Request): void {
     const { options } = this.#state
     if (this.#dropIfCancelled(request)) return
-    const pending = this.#waiting.length + this.#inProgress(request)
     // A serving leader takes every two-phase message, because it may free the locks that other requests wait for.
-    if (pending >= options.waitingMax && !(request.kind === 'twoPhase' && this.serving) && !isRenewal(request)) {
+    const isLimited = !(request.kind === 'twoPhase' && this.serving)
+    if (isLimited && this.#waiting.length + this.#inProgress(request) >= options.waitingMax && !isRenewal(request)) {
       const message =
         `${plainCount(options.waitingMax, 'request is', 'requests are')} ` + 'already in progress at this partition'
       this.#out.respond(request.ticket, definiteError(this, 'STORE_OVERLOADED', message))

@@ -12,6 +12,7 @@
  *
  * Pure.
  */
+import { ShortMap } from '../../../base/short-map.ts'
 import type { ReplicaData } from '../../log/replica-data.ts'
 import type { EffectQueue, ReplicaErrorResponse, ReplicaResponse } from '../protocol/effects.ts'
 import type { StoredValues } from '../../log/item-block.ts'
@@ -158,7 +159,7 @@ export class Reads implements LeaderModule {
   readonly #ttlOf = (expires: number): number => this.#expiry.remainingMs(expires)
   /** Reads waiting for a leadership check, a lock or the removal of overdue values. */
   readonly #unconfirmed = new Set<ReadRequest>()
-  readonly #keyReads = new Map<number, PendingRead>()
+  readonly #keyReads = new ShortMap<number, PendingRead>()
   /** For each read of several keys that has gone to the disk, the function that releases the retained changes. */
   readonly #retained = new Map<ReadRequest, () => void>()
   /** Number of reads served under a lease. */

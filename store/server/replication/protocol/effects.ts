@@ -7,6 +7,7 @@
  *
  * Pure.
  */
+import { ShortMap } from '../../../base/short-map.ts'
 import type { Skip } from '../../../protocol/records/clock-record.ts'
 import type { StoreId } from '../../../../membership/model/index.ts'
 import type { UnappliedChange } from '../../log/unapplied-changes.ts'
@@ -145,8 +146,11 @@ export type Effect =
   | { readonly kind: 'trimExpiryIndex'; readonly dataId: number; readonly time: number }
   /** Deletes a log and its items, in the background. */
   | { readonly kind: 'deleteData'; readonly dataId: number }
-  /** Requests an extra `tick` after this many milliseconds. */
-  | { readonly kind: 'wake'; readonly inMs: number }
+  /**
+   * Requests an extra `tick` after this many milliseconds. `snooze` may be asked first how much longer the tick can
+   * wait, and is then asked again at that time. Infinity means that the tick is no longer needed.
+   */
+  | { readonly kind: 'wake'; readonly inMs: number; readonly snooze?: (now: number) => number }
   /** Reports a violation of the protocol, which the node logs. */
   | { readonly kind: 'fault'; readonly message: string }
   /** Logs a warning for the operator. */
@@ -234,7 +238,7 @@ export class EffectQueue {
   /** The callbacks of the log reads in flight, by token. */
   readonly #logReads = new Map<number, (entries: readonly Entry[]) => void>()
   /** Callbacks of the `call` effects in flight, by token. Created on first use. */
-  #calls: Map<number, (response: ReplicaResponse) => void> | undefined
+  #calls: ShortMap<number, (response: ReplicaResponse) => void> | undefined
 
   /** Returns the effects collected since the last call. */
   take(): readonly Effect[] {
@@ -308,7 +312,7 @@ export class EffectQueue {
   /** Sends a message to the leader of another partition, and calls `then` with its response or with an error. */
   call(partition: number, message: TwoPhaseMessage, then: (response: ReplicaResponse) => void): void {
     const token = this.#nextToken++
-    this.#calls ??= new Map()
+    this.#calls ??= new ShortMap()
     this.#calls.set(token, then)
     this.push({ kind: 'call', token, partition, message })
   }

@@ -12,6 +12,7 @@
  *
  * Owns: one timer, which runs only while the log is being written.
  */
+import { ShortSet } from '../../../base/short-map.ts'
 import type { Clock } from '../../../../membership/environment/index.ts'
 import { asError, type Completion } from './completions.ts'
 
@@ -51,7 +52,7 @@ interface Write {
 export class PoolMonitor {
   readonly #components: PoolComponents
   /** The writes that are in flight, or whose probe is. */
-  readonly #writes = new Set<Write>()
+  readonly #writes = new ShortSet<Write>()
   #ticks = 0
   #isTicking = false
 
@@ -119,7 +120,7 @@ export class PoolMonitor {
 
   /** Counts an own request. If it takes the last room, this is the last chance to probe. */
   #reserve(): void {
-    if (this.#room === 0) for (const write of this.#writes) this.#probe(write)
+    if (this.#room === 0) for (const write of this.#writes.values()) this.#probe(write)
     Atomics.add(this.#components.ownRequests, 0, 1)
   }
 
@@ -151,7 +152,7 @@ export class PoolMonitor {
     this.#components.clock.setTimer(TICK_MS, () => {
       this.#isTicking = false
       this.#ticks++
-      for (const write of this.#writes) if (this.#ticks - write.startedAt >= SLOW_TICKS) this.#probe(write)
+      for (const write of this.#writes.values()) if (this.#ticks - write.startedAt >= SLOW_TICKS) this.#probe(write)
       this.#keepTicking()
     })
   }

@@ -19,12 +19,12 @@ afterEach(() => {
   vi.restoreAllMocks()
 })
 
-/** Calls `heard` with each message that a node's current process sends. */
+/** Calls `heard` with each message that a node's current process sends on the client channel. */
 function overhear(cluster: StoreCluster, index: number, heard: (message: unknown) => void): void {
   const { transport } = cluster.simulation.host(cluster.addressOf(index)).environment
   const send = transport.send.bind(transport)
   transport.send = (to, channel, message, stream) => {
-    heard(message)
+    if (channel === CHANNELS.client) heard(message)
     send(to, channel, message, stream)
   }
 }
@@ -72,7 +72,7 @@ async function underTransfers(cluster: StoreCluster, during: () => Promise<unkno
   expect(committed).toBeGreaterThan(10)
   await simulation.runFor(3000)
   const replicas = [...cluster.nodes.values()].flatMap(node => [...node.replicas.values()])
-  expect(replicas.filter(({ leader }) => (leader?.locks.held.size ?? 0) > 0)).toEqual([])
+  expect(replicas.filter(({ leader }) => (leader?.locks.held.length ?? 0) > 0)).toEqual([])
 }
 
 test('calls travel only in blocks', async () => {
@@ -121,7 +121,7 @@ test('a prepare in a block is checked like a request, and only a member may send
     const message: TwoPhaseMessage = { kind: 'prepare', attempt: 'a', home, age: 0, steps }
     const block = new CallBlockWriter()
     block.addCall(1, { partition, message })
-    const built = block.build(clusterNumber(leader.membership.configuration.clusterId))
+    const built = block.build(clusterNumber(leader.membership.configuration.clusterId), 7)
     simulation.host(host).environment.transport.send(leader.address, CHANNELS.client, built)
     await simulation.run({ untilMs: simulation.nowMs + 2000, until: () => responses.length > 0 })
     return responses.splice(0)
@@ -136,6 +136,6 @@ test('a prepare in a block is checked like a request, and only a member may send
   expect(await send(member, own!, PARTITIONS)).toEqual(['STORE_INVALID_MESSAGE'])
   expect(await send(member, own!, undefined, WIRE_LIMITS.transactionBytesMax / 2)).toEqual(['STORE_INVALID_MESSAGE'])
   expect(await send(member, key)).toEqual(['STORE_INVALID_KEY'])
-  expect(locks.held.size).toBe(0)
-  expect([await send(member, own!), locks.held.size]).toEqual([['done'], 1])
+  expect(locks.held.length).toBe(0)
+  expect([await send(member, own!), locks.held.length]).toEqual([['done'], 1])
 })

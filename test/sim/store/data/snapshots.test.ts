@@ -3,7 +3,7 @@
  * rarely reaches. The rules are in store/docs/internals/transactions.md.
  */
 import { describe, expect, test } from 'vitest'
-import type { Transport } from '../../../../membership/environment/index.ts'
+import { CHANNELS, type Transport } from '../../../../membership/environment/index.ts'
 import { partitionOf } from '../../../../ring/index.ts'
 import { Exporter } from '../../../../store/bulk/exporter.ts'
 import { Client } from '../../../../store/client/client.ts'
@@ -38,12 +38,12 @@ const hasCall = (message: Message, kind: TwoPhaseMessage['kind']): boolean =>
   isCallBlock(message) &&
   decodeCallBlock(message).items.some(item => item.kind === 'call' && item.call.message.kind === kind)
 
-/** Keeps back the matching messages of a transport. The result sends them, and stops matching. */
+/** Keeps back the matching messages of a transport's client channel. The result sends them, and stops matching. */
 function keepBack(transport: Transport, matches: (to: string, message: Message) => boolean): () => void {
   const send = transport.send.bind(transport)
   const kept: Parameters<Transport['send']>[] = []
   transport.send = (...message) => {
-    if (matches(message[0], message[2] as Message)) kept.push(message)
+    if (message[1] === CHANNELS.client && matches(message[0], message[2] as Message)) kept.push(message)
     else send(...message)
   }
   return () => {

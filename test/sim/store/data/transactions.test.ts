@@ -3,6 +3,8 @@
  * scenario leaves out. `npm run soak -- --scenario transactions` runs more seeds.
  */
 import { expect, test } from 'vitest'
+import { CHANNELS } from '../../../../membership/environment/index.ts'
+import { isCallBlock } from '../../../../store/server/node/calls/call-block.ts'
 import { partitionOf } from '../../../../ring/index.ts'
 import { planForce } from '../../../../store/server/admin/force.ts'
 import type { Client } from '../../../../store/client/client.ts'
@@ -42,7 +44,7 @@ const leaderOf = ({ nodes }: StoreCluster, partition: number): number =>
 const lockCount = ({ nodes }: StoreCluster): number =>
   [...nodes.values()]
     .flatMap(({ replicas }) => [...replicas.values()])
-    .reduce((sum, { leader }) => sum + (leader?.locks.held.size ?? 0), 0)
+    .reduce((sum, { leader }) => sum + (leader?.locks.held.length ?? 0), 0)
 
 test.each(seedsToRun(ifExtended(6, 1), 3))(
   'every result fits the true state, under all faults: seed %i',
@@ -65,7 +67,7 @@ test('a transaction commits although its leaders cannot reach each other', async
   const [send, target] = [transport.send.bind(transport), cluster.addressOf(leaderOf(cluster, other))]
   let dropped = 0
   transport.send = (to, channel, message, stream) => {
-    if (to === target && (message as { kind?: unknown }).kind === 'calls') dropped++
+    if (to === target && channel === CHANNELS.client && isCallBlock(message)) dropped++
     else send(to, channel, message, stream)
   }
   await cluster.simulation.settle(writeAll(client, 'new', [KEYS[0]!, KEYS[other]!]))

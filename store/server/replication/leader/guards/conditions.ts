@@ -14,6 +14,7 @@
  *
  * Pure.
  */
+import { ShortMap } from '../../../../base/short-map.ts'
 import type { FailedCondition } from '../../../../base/errors.ts'
 import type { UnappliedChange } from '../../../log/unapplied-changes.ts'
 import { compareKeys, isWithin, type KeyRange, keyText } from '../../../../protocol/records/key-range.ts'
@@ -68,8 +69,8 @@ export class Conditions implements LeaderModule {
   /** By key, the latest uncommitted change up to `#indexed`, in log order. Updated lazily, when it is read. */
   readonly #uncommitted = new Map<string, { readonly seq: number; readonly change: EntryChange }>()
   #indexed = 0
-  readonly #reading = new Map<string, Reading>()
-  readonly #keyReads = new Map<
+  readonly #reading = new ShortMap<string, Reading>()
+  readonly #keyReads = new ShortMap<
     number,
     { readonly keys: readonly Uint8Array[]; readonly then: (found: StoredValues) => void }
   >()
@@ -141,8 +142,10 @@ export class Conditions implements LeaderModule {
     const latest = this.latest(key)
     if (latest !== undefined) return { version: latest?.seq ?? 0, expires: latest?.expires }
     const text = keyText(key)
-    const { version, expires } = this.#reading.get(text) ?? {}
-    return version === undefined ? this.#cached.get(text) : { version, expires }
+    const reading = this.#reading.get(text)
+    return reading?.version === undefined
+      ? this.#cached.get(text)
+      : { version: reading.version, expires: reading.expires }
   }
 
   /** True if `unknown` would return no key. */

@@ -13,6 +13,7 @@
  *
  * Pure.
  */
+import { ShortSet } from '../../../../base/short-map.ts'
 import type { KeyVisitor } from '../../../log/entry-list.ts'
 import type { ReplicaData } from '../../../log/replica-data.ts'
 import type { TransactionStep } from '../../../../protocol/client-messages.ts'
@@ -93,7 +94,7 @@ interface ScanCordon {
 
 export class LockTable implements LeaderModule {
   readonly #state: ReplicaState
-  readonly #held = new Set<TransactionLock>()
+  readonly #held = new ShortSet<TransactionLock>()
   readonly #readLocks = new Set<ReadLock>()
   readonly #waiters = new Set<LockWaiter>()
   readonly #cordons = new Set<ScanCordon>()
@@ -121,8 +122,8 @@ export class LockTable implements LeaderModule {
     return this.#readLocks.size > 0
   }
 
-  get held(): ReadonlySet<TransactionLock> {
-    return this.#held
+  get held(): TransactionLock[] {
+    return [...this.#held.values()]
   }
 
   markLoaded(): void {
@@ -187,8 +188,7 @@ export class LockTable implements LeaderModule {
   }
 
   #isHeld(access: Access): boolean {
-    for (const lock of this.#held) if (lock.access.conflictsWith(access)) return true
-    return false
+    return this.#held.some(lock => lock.access.conflictsWith(access))
   }
 
   #isRead(claim: LockClaim): boolean {
@@ -202,9 +202,7 @@ export class LockTable implements LeaderModule {
   }
 
   #holdersOf(access: Access): TransactionLock[] {
-    const holders: TransactionLock[] = []
-    for (const lock of this.#held) if (lock.access.conflictsWith(access)) holders.push(lock)
-    return holders
+    return this.held.filter(lock => lock.access.conflictsWith(access))
   }
 
   /**

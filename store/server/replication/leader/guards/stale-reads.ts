@@ -14,7 +14,12 @@ import { commonPrefix, isWithin, keyText } from '../../../../protocol/records/ke
 
 /** Finds a step whose key or range an entry has touched since it was read, or for which the log cannot tell. */
 export function changedSinceRead(log: PartitionLog, steps: readonly TransactionStep[]): FailedCondition | undefined {
-  if (!steps.some(step => 'since' in step)) return undefined
+  return steps.some(hasSince) ? firstStale(log, steps) : undefined
+}
+
+const hasSince = (step: TransactionStep): boolean => 'since' in step
+
+function firstStale(log: PartitionLog, steps: readonly TransactionStep[]): FailedCondition | undefined {
   const reads = steps.flatMap((step, operation) =>
     'since' in step && step.since !== log.last ? [{ step, operation, since: step.since! }] : []
   )

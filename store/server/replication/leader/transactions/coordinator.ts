@@ -12,6 +12,7 @@
  *
  * Pure.
  */
+import { ShortMap } from '../../../../base/short-map.ts'
 import { backoff } from '../../../../../membership/base/index.ts'
 import type { FailedCondition, StoreErrorCode } from '../../../../base/errors.ts'
 import { operationName } from '../../../log/entries.ts'
@@ -103,14 +104,16 @@ export class Coordinator implements LeaderModule {
   readonly #decisions: Decisions
   readonly #respondOnCommit: RespondOnCommit
   /** By the name of the client's operation. */
-  readonly #open = new Map<string, OpenTransaction>()
+  readonly #open = new ShortMap<string, OpenTransaction>()
   readonly #alarm: Alarm
   #attempts = 0
   #termName: string | undefined
 
   constructor(context: TransactionContext, decisions: Decisions, respondOnCommit: RespondOnCommit) {
     this.#context = context
-    this.#alarm = new Alarm(context.state, context.out)
+    this.#alarm = new Alarm(context.state, context.out, () =>
+      this.#open.values().reduce((earliest, { dueAt }) => Math.min(earliest, dueAt), Infinity)
+    )
     this.#decisions = decisions
     this.#respondOnCommit = respondOnCommit
   }
@@ -120,7 +123,7 @@ export class Coordinator implements LeaderModule {
   }
 
   isOpen(attempt: string): boolean {
-    return [...this.#open.values()].some(transaction => transaction.attempt?.id === attempt)
+    return this.#open.some(transaction => transaction.attempt?.id === attempt)
   }
 
   /** Starts a transaction whose outcome is not in the log. */
@@ -304,7 +307,10 @@ export class Coordinator implements LeaderModule {
   }
 
   tick(now: number): void {
-    if (!this.#alarm.rings()) return
+    this.#alarm.tick(() => this.#handleDue(now))
+  }
+
+  #handleDue(now: number): void {
     for (const transaction of this.#open.values()) {
       if (now < transaction.dueAt) continue
       if (transaction.attempt === undefined) this.#startAttempt(transaction)
@@ -314,7 +320,6 @@ export class Coordinator implements LeaderModule {
         this.#retryLater(transaction)
       }
     }
-    this.#alarm.keep(this.#open.values().reduce((first, { dueAt }) => Math.min(first, dueAt), Infinity))
   }
 
   /** An overdue attempt keeps other partitions locked, so each of its open prepares must be making progress. */

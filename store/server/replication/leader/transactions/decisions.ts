@@ -8,6 +8,7 @@
  *
  * Pure.
  */
+import { ShortMap } from '../../../../base/short-map.ts'
 import { operationName } from '../../../log/entries.ts'
 import {
   isWrite,
@@ -56,21 +57,19 @@ interface UnfinishedDecision {
 export class Decisions implements LeaderModule {
   readonly #context: TransactionContext
   /** Decisions in the log that have unfinished participants, by the name of the client's operation. */
-  readonly #unfinished = new Map<string, UnfinishedDecision>()
+  readonly #unfinished = new ShortMap<string, UnfinishedDecision>()
   /** The slots of finished decisions and when to erase each, earliest first. */
   readonly #spareSlots: { readonly slot: number; readonly eraseAt: number }[] = []
   readonly #alarm: Alarm
 
   constructor(context: TransactionContext) {
     this.#context = context
-    this.#alarm = new Alarm(context.state, context.out)
+    this.#alarm = new Alarm(context.state, context.out, () => this.#earliestDeadline())
   }
 
   /** True if a decision in the log commits the prepared record that a participant has at `seq`. */
   commits(attempt: string, participant: number, seq: number): boolean {
-    return [...this.#unfinished.values()].some(
-      ({ record }) => record.attempt === attempt && record.votes.get(participant) === seq
-    )
+    return this.#unfinished.some(({ record }) => record.attempt === attempt && record.votes.get(participant) === seq)
   }
 
   /** The parts of the committed decisions that are not known to be finished. */
@@ -184,21 +183,29 @@ export class Decisions implements LeaderModule {
   }
 
   tick(now: number): void {
-    if (!this.#alarm.rings()) return
+    this.#alarm.tick(() => this.#handleDue(now))
+  }
+
+  #handleDue(now: number): void {
     const { term, records } = this.#context
-    if (!term.serving) return this.#alarm.keep(now)
-    let next = Infinity
+    if (!term.serving) return
     for (const decision of this.#unfinished.values()) {
       this.#start(decision)
-      for (const [request, since] of decision.requests) {
+      for (const [request, since] of decision.requests)
         if (this.#hasWaitedEnough(decision, request, since + FINISH_WAIT_MS_MAX)) this.#timeOut(decision, request)
-        else next = Math.min(next, since + FINISH_WAIT_MS_MAX)
-      }
     }
     // If one record is due, the others go with it, so that a burst of transactions costs one entry.
     if (term.phase === 'serving' && now >= (this.#spareSlots[0]?.eraseAt ?? Infinity))
       records.append({ erase: this.#spareSlots.splice(0).map(({ slot }) => slot) })
-    this.#alarm.keep(Math.min(next, this.#spareSlots[0]?.eraseAt ?? Infinity))
+  }
+
+  #earliestDeadline(): number {
+    let earliest = this.#spareSlots[0]?.eraseAt ?? Infinity
+    for (const { isStarted, requests } of this.#unfinished.values()) {
+      if (!isStarted) return -Infinity
+      for (const since of requests.values()) earliest = Math.min(earliest, since + FINISH_WAIT_MS_MAX)
+    }
+    return earliest
   }
 
   #hasWaitedEnough({ failedAt }: UnfinishedDecision, request: TransactionRequest, dueAt: number): boolean {

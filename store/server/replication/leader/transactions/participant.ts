@@ -12,6 +12,7 @@
  *
  * Pure.
  */
+import { ShortMap, ShortSet } from '../../../../base/short-map.ts'
 import { eraOf, operationName } from '../../../log/entries.ts'
 import { isWrite, type OperationId, type TwoPhaseMessage } from '../../../../protocol/client-messages.ts'
 import type { PreparedRecord } from '../../../../protocol/transaction-records.ts'
@@ -61,16 +62,16 @@ export class Participant implements LeaderModule {
   readonly #slots: Pick<Decisions, 'takeSlot'>
   readonly #alarm: Alarm
   /** By attempt. */
-  readonly #prepared = new Map<string, Prepared>()
+  readonly #prepared = new ShortMap<string, Prepared>()
   /** Prepares that wait at the gate, by attempt. */
-  readonly #entering = new Map<string, { readonly request: TwoPhaseRequest; cancel?: () => void }>()
+  readonly #entering = new ShortMap<string, { readonly request: TwoPhaseRequest; cancel?: () => void }>()
   /** Requests without a response. All are idempotent, so any of them can be handed to the next leader. */
-  readonly #requests = new Set<TwoPhaseRequest>()
+  readonly #requests = new ShortSet<TwoPhaseRequest>()
 
   constructor(context: TransactionContext, slots: Pick<Decisions, 'takeSlot'>) {
     this.#context = context
     this.#slots = slots
-    this.#alarm = new Alarm(context.state, context.out)
+    this.#alarm = new Alarm(context.state, context.out, () => this.#earliestResolve())
   }
 
   /** Takes the lock of a record that is in the log. */
@@ -262,14 +263,18 @@ export class Participant implements LeaderModule {
   }
 
   tick(now: number): void {
-    if (!this.#alarm.rings()) return
-    let next = Infinity
-    for (const prepared of this.#prepared.values()) {
-      if (prepared.isFinishing) continue
-      if (now >= prepared.resolveAt && this.#context.term.phase === 'serving') this.#resolve(prepared)
-      next = Math.min(next, prepared.resolveAt)
-    }
-    this.#alarm.keep(next)
+    this.#alarm.tick(() => {
+      for (const prepared of this.#prepared.values())
+        if (!prepared.isFinishing && now >= prepared.resolveAt && this.#context.term.phase === 'serving')
+          this.#resolve(prepared)
+    })
+  }
+
+  #earliestResolve(): number {
+    let earliest = Infinity
+    for (const { isFinishing, resolveAt } of this.#prepared.values())
+      if (!isFinishing) earliest = Math.min(earliest, resolveAt)
+    return earliest
   }
 
   #resolve(prepared: Prepared): void {
@@ -294,7 +299,7 @@ export class Participant implements LeaderModule {
   }
 
   takeRetryable(): TwoPhaseRequest[] {
-    const requests = [...this.#requests]
+    const requests = [...this.#requests.values()]
     this.#requests.clear()
     this.#entering.clear()
     return requests

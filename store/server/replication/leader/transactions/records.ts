@@ -54,7 +54,8 @@ export class TransactionRecords {
   readonly #expiry: Expiry
   /** The number of slots, as of the end of the log. It never shrinks. */
   #count = 0
-  readonly #used = new Set<number>()
+  /** By slot, true if it has a record. */
+  readonly #used: boolean[] = []
 
   constructor(term: Term, conditions: Conditions, expiry: Expiry) {
     this.#term = term
@@ -73,7 +74,7 @@ export class TransactionRecords {
           const records = items.flatMap((item, slot) =>
             item === null || !isRecord(item.value) ? [] : [{ slot, seq: item.seq, record: decodeRecord(item.value) }]
           )
-          for (const { slot } of records) this.#used.add(slot)
+          for (const { slot } of records) this.#used[slot] = true
           then(records)
         }
       )
@@ -92,7 +93,7 @@ export class TransactionRecords {
   /** Returns the lowest free slot, or undefined if there is none. The caller must `append` a record to it at once. */
   freeSlot(): number | undefined {
     let slot = 0
-    while (this.#used.has(slot)) slot++
+    while (this.#used[slot] === true) slot++
     return slot < SLOTS_MAX ? slot : undefined
   }
 
@@ -102,7 +103,7 @@ export class TransactionRecords {
     const changes: EntryChange[] = [...written.operations]
     let { time } = written
     for (const slot of erase) {
-      this.#used.delete(slot)
+      this.#used[slot] = false
       changes.push({ kind: 'del', key: slotKey(slot) })
     }
     if (store !== undefined) {
@@ -112,7 +113,7 @@ export class TransactionRecords {
         this.#expiry.beforeTtl(step.key)
         time ??= this.#expiry.takeTime()
       }
-      this.#used.add(store.slot)
+      this.#used[store.slot] = true
       changes.push({ kind: 'put', key: slotKey(store.slot), value: encodeRecord(store.record) })
       if (store.slot >= this.#count) {
         this.#count = Math.max(2, 2 * this.#count)

@@ -311,21 +311,18 @@ describe('a leader', () => {
     ])
   })
 
-  test('uses no run for entries that the followers have committed before its flush', () => {
+  test('leaves new entries to the block of their turn, also if acks reach the replica before that', () => {
     const net = started()
     net.write('A', 'x', '1')
     flushed(net)
     net.deliver(net.take(of('append')))
     const ticket = net.write('A', 'y', '2')
-    // The acks of the first write make the leader send the second, if it gets them as messages.
-    for (let round = 0; round < 2; round++) {
-      for (const name of 'BC') net.sync(name)
-      for (const { from, message } of net.take(of('appended'))) net.receive(from, 'A', { ...message })
-      net.deliver(net.take(of('append')))
-    }
-    expect(net.answer(ticket)).toBe('written 3')
+    for (const name of 'BC') net.sync(name)
+    for (const { from, message } of net.take(of('appended'))) net.receive(from, 'A', { ...message })
+    expect(net.take(of('append'))).toEqual([])
     net.settle()
-    expect([net.logged, net.storedLog('A').length]).toEqual([['A 2..2', 'B 2..2', 'C 2..2'], 3])
+    expect(net.answer(ticket)).toBe('written 3')
+    expect(net.logged.toSorted()).toEqual(['A 2..2', 'A 3..3', 'B 2..2', 'B 3..3', 'C 2..2', 'C 3..3'])
   })
 
   test('repairs a lost block with appends, and sends runs again afterwards', () => {

@@ -63,14 +63,22 @@ const ITEMS: readonly CallBlockItem[] = [
   })
 ]
 
-function received(items: readonly CallBlockItem[]): { cluster: number; items: Uint8Array } {
+function built(items: readonly CallBlockItem[], level: number): unknown {
   const writer = new CallBlockWriter()
   for (const item of items) {
     if (item.kind === 'call') writer.addCall(item.number, item.call)
     else if (item.kind === 'response') writer.addResponse(item.number, item.response)
   }
-  return decodeMessage(encodeMessage(writer.build(7))) as { cluster: number; items: Uint8Array }
+  return decodeMessage(encodeMessage(writer.build(7, level)))
 }
+
+const received = (items: readonly CallBlockItem[]) => built(items, 6) as { cluster: number; items: Uint8Array }
+
+test('at level 7 a block is one byte array with the same items', () => {
+  const bytes = built(ITEMS, 7) as Uint8Array
+  expect(decodeCallBlock(bytes)).toStrictEqual({ cluster: 7, items: ITEMS })
+  for (const length of [0, 7, 9]) expect(() => decodeCallBlock(bytes.subarray(0, length))).toThrow(INVALID)
+})
 
 test('every kind of call, step and response arrives unchanged', () => {
   expect(decodeCallBlock(received(ITEMS))).toStrictEqual({ cluster: 7, items: ITEMS })

@@ -53,7 +53,7 @@ class Peer {
         if (call.message.kind === 'finish') respond({ kind: 'done', seq: call.message.seq })
       }
     })
-    this.exchange.changeView(MEMBERS)
+    this.exchange.changeView(MEMBERS, 7)
   }
 
   call(to: string, message: TwoPhaseMessage, timeoutMs = 1000): void {
@@ -126,7 +126,7 @@ test('each call times out at its own deadline, on one timer', async () => {
 test.each<[string, (peer: Peer) => void]>([
   ['the connection closes', peer => peer.onLink({ kind: 'closed', address: 'b:1' })],
   ['the connection is refused', peer => peer.onLink({ kind: 'refused', address: 'b:1' })],
-  ['it leaves the cluster', peer => peer.exchange.changeView(new Set(['a:1', 'c:1']))]
+  ['it leaves the cluster', peer => peer.exchange.changeView(new Set(['a:1', 'c:1']), 7)]
 ])('only the calls to a peer end when %s, and late responses are ignored', async (_, fault) => {
   const a = new Peer(1)
   a.call('b:1', finish(1))

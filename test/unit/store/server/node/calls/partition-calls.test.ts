@@ -51,7 +51,10 @@ function node(level: number, replica?: object, response?: ReplicaResponse) {
   vi.spyOn(calls.exchange, 'call').mockImplementation(send)
   calls.changeView({
     configuration: { members: STORES.map(storeId => ({ storeId, address: storeId })) },
-    state: { placement: { partitions: 1, seats: () => ['other', 'leader'], formerHolders: () => [] } }
+    state: {
+      controls: { level: 7 },
+      placement: { partitions: 1, seats: () => ['other', 'leader'], formerHolders: () => [] }
+    }
   } as never)
   return { calls, sent, contacts }
 }
