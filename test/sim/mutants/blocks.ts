@@ -403,7 +403,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     file: 'store/server/replication/replica.ts',
     find: '&& this.#leader.expiry.quiescent',
     replace: '',
-    test: STEADY
+    test: RUNS
   },
   {
     name: "a block's ack counts for any peer",
@@ -468,7 +468,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     file: 'store/server/plane/leader-lane.ts',
     find: '|| before < this.#lastControl',
     replace: '',
-    test: SIM
+    test: RUNS
   },
   {
     name: 'a lost block does not wake its leaders',

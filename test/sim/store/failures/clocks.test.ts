@@ -2,7 +2,8 @@
  * A few seeds of the scenario with wrong wall clocks, and cases that it rarely reaches.
  * `npm run soak -- --scenario clocks` runs more seeds.
  */
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { PartitionCalls } from '../../../../store/server/node/calls/partition-calls.ts'
 import { HAS_USUAL_SEEDS, seedsToRun } from '../../../effort.ts'
 import { ifExtended } from '../../../extended.ts'
 import { StoreCluster } from '../harness/cluster.ts'
@@ -59,7 +60,7 @@ test('the first requests after a suspend count it', async () => {
   expect(await simulation.settle(db.get('key'))).toBe('new')
 })
 
-test("a transaction's TTLs run while its finish is delayed", async () => {
+test.each(['runs', 'is paused'])("a transaction's TTLs run while its finish is delayed and its node %s", async how => {
   const cluster = new StoreCluster({ seed: 1, size: 1, replicas: 1, partitions: 4 })
   const { simulation } = cluster
   const truth = new TrueState(cluster)
@@ -67,11 +68,19 @@ test("a transaction's TTLs run while its finish is delayed", async () => {
   await cluster.form()
   const db = await cluster.connect()
   const keys = Array.from({ length: 12 }, (_, number) => `key ${number}`)
+  const { call } = PartitionCalls.prototype
+  const calls = vi.spyOn(PartitionCalls.prototype, 'call')
+  onTestFinished(() => calls.mockRestore())
+  calls.mockImplementation(function (this: PartitionCalls, partition, message, then) {
+    // No partition has this number, so the home sends the finish again.
+    call.call(this, message.kind === 'finish' ? 4 : partition, message, then)
+  })
   const batch = db.batch(keys.map(key => ({ type: 'put', key, value: '', ttlMs: 10_000 })))
   await simulation.run({ until: () => truth.decisions > 0, everyMs: 0 })
-  cluster.host(0).pause()
+  if (how === 'is paused') cluster.host(0).pause()
   await simulation.runFor(5000)
-  cluster.host(0).resume()
+  calls.mockRestore()
+  if (how === 'is paused') cluster.host(0).resume()
   await simulation.settle(batch)
   await simulation.runFor(6000)
   expect(await simulation.settle(db.getMany(keys))).toEqual(keys.map(() => undefined))

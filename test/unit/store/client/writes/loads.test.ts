@@ -37,6 +37,8 @@ const load = ({ client }: Fixture, signal?: AbortSignal): unknown =>
 test('neither a later write nor a cancellation can overtake a load, and batches do not share one', async () => {
   const { fixture, messages } = await open(KEYS)
   const controller = new AbortController()
+  // Requests whose order does not matter avoid a busy stream.
+  fixture.transport.isBusy = () => true
   load(fixture, controller.signal)
   load(fixture)
   watch(fixture.client.put('a', 'later'))
