@@ -84,7 +84,7 @@ export class ShortMap<Key, Value extends NonNullable<unknown>> {
     return entries
   }
 
-  /** Leaves out the items that are added during the iteration. */
+  /** Leaves out the items that are added or replaced during the iteration. */
   *[Symbol.iterator](): Generator<[Key, Value]> {
     for (const entry of this.#entries()) if (this.get(entry[0]) === entry[1]) yield entry
   }

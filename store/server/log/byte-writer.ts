@@ -40,7 +40,8 @@ const LOOP_BYTES_MAX = 32
 /** Copies `source[start..end)` to `target[at..)`, and returns the offset after the copy. */
 export function copyBytes(target: Uint8Array, at: number, source: Uint8Array, start = 0, end = source.length): number {
   if (end - start === source.length) target.set(source, at)
-  else if (end - start > LOOP_BYTES_MAX) copy.call(source, target, at, start, end)
-  else for (let from = start; from < end; from++) target[at + from - start] = source[from]!
+  else if (end - start <= LOOP_BYTES_MAX)
+    for (let from = start; from < end; from++) target[at + from - start] = source[from]!
+  else if (copy.call(source, target, at, start, end) < end - start) throw new RangeError('invariant: a copy is cut off')
   return at + end - start
 }

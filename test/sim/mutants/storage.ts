@@ -139,6 +139,14 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/server/storage/engine-crashes.test.ts'
   },
   {
+    name: 'storage: reads copy any amount of large values from memory',
+    rule: 'overload',
+    file: 'store/server/storage/reads/key-reader.ts',
+    find: ', CACHE_LIMITS.recordBytes)',
+    replace: ')',
+    test: 'test/unit/store/server/replication/synchronous-reads.test.ts'
+  },
+  {
     name: 'storage: a checkpoint does not sync the log',
     rule: 'S8',
     file: 'store/server/storage/database/store-index.ts',

@@ -674,6 +674,14 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     test: EXPIRED_CONDITIONS
   },
   {
+    name: 'an alarm that is snoozed never rings',
+    rule: 'X5',
+    file: 'store/server/partitions/host.ts',
+    find: 'else if (waitMs < Infinity) this.#wake(partition, waitMs, snooze)',
+    replace: '',
+    test: 'test/sim/store/liveness/steady-leaders.test.ts'
+  },
+  {
     name: 'expiry: a commit judges reads again',
     rule: 'X16',
     file: GATE,

@@ -54,8 +54,8 @@ export class ResponseBundles {
       return
     }
     this.#open.set(remote.connectionId, { remote, responses: [response], bytes: ownBytes })
-    if (bundle === undefined) this.#task.schedule()
-    else this.#send(remote, bundle.responses)
+    this.#task.schedule()
+    if (bundle !== undefined) this.#send(remote, bundle.responses)
   }
 
   /** @param writes at least 1 */

@@ -2,9 +2,9 @@
  * Runs the disk effects of a node's replicas other than writes: reads, and trimming the expiry index.
  *
  * Small key reads are served from memory if possible. Otherwise they run synchronously on the event loop while they are
- * fast (read-cost.ts), for a limited time per turn. A turn's other reads start together on the thread pool, where small reads share database requests (key-reader.ts). A
- * disk error stops the node, as a failed write does. The exception is a damaged item in a full transfer, which no
- * client needs.
+ * fast (read-cost.ts), for a limited time per turn. A turn's other reads start together on the thread pool, where small
+ * reads share database requests (key-reader.ts). A disk error stops the node, as a failed write does. The exception is
+ * a damaged item in a full transfer, which no client needs.
  *
  * Owns the tasks in flight.
  */

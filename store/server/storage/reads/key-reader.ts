@@ -10,6 +10,7 @@ import type { Database } from '../../../../membership/environment/index.ts'
 import type { StoredValues } from '../../log/item-block.ts'
 import { BINARY, copyOfValue, dataKey, type DataRecord, decodeValue, isPointer, withValue } from '../base/layout.ts'
 import type { SegmentReader } from './segment-reader.ts'
+import { CACHE_LIMITS } from '../database/record-cache.ts'
 import type { StoreIndex } from '../database/store-index.ts'
 
 /** Keys to read from one replica. With `bytesMax`, the read may stop once the values reach that size. */
@@ -86,12 +87,12 @@ export class KeyReader {
     return (this.#database.supports as { getSync?: boolean }).getSync === true && this.#segments.readsSynchronously
   }
 
-  /** Returns the values of a short list, unless one of them needs the disk. */
+  /** Returns the values of a short list, unless one of them is large or needs the disk. */
   readFromMemory(list: KeyReadRequest): StoredValues | undefined {
     const { keys } = list
     const values = new Array<StoredValues[number]>(keys.length)
     for (let index = 0; index < keys.length; index++) {
-      const record = this.#fromMemory(list, keys[index]!)
+      const record = this.#fromMemory(list, keys[index]!, CACHE_LIMITS.recordBytes)
       if (record === undefined || (record !== null && isPointer(record.value))) return undefined
       values[index] = record as StoredValues[number]
     }
@@ -157,10 +158,17 @@ export class KeyReader {
     return chosen.map(({ length }) => loaded.slice(from, (from += length)))
   }
 
-  /** Returns null if the key does not exist, and undefined if only the database can tell. */
-  #fromMemory({ partition, dataId, skipsValues }: KeyReadRequest, key: Uint8Array): DataRecord | null | undefined {
+  /**
+   * Returns null if the key does not exist. Returns undefined if only the database can tell, or if the record is larger
+   * than `bytesMax`.
+   */
+  #fromMemory(
+    { partition, dataId, skipsValues }: KeyReadRequest,
+    key: Uint8Array,
+    bytesMax = Infinity
+  ): DataRecord | null | undefined {
     const item = this.#index.findItem(partition, dataId, key)
-    if (item === undefined) return undefined
+    if (item === undefined || item.end - item.keyEnd > bytesMax) return undefined
     const { bytes, keyEnd: start, end } = item
     return start === end ? null : withValue(bytes, start, skipsValues ? NO_VALUE : copyOfValue(bytes, start, end))
   }

@@ -113,22 +113,24 @@ test.each([
 })
 
 describe('while other writes continue', () => {
+  const BOTH = [KEY, ['a', 'b', 'c', 'd'].find(key => partitionOf(key, PARTITIONS) !== PARTITION)!]
+  const writeBoth = (client: Client): Promise<void> =>
+    client.transaction(async tx => {
+      for (const key of BOTH) await tx.put(key, 'both')
+    })
+
   /** Runs a transaction whose participant never learns the outcome. Returns the key that it keeps locked. */
   async function lockOn(steady: Steady, onInput: (input: ReplicaInput) => void = () => {}): Promise<string> {
     const { simulation, client } = steady
-    const keys = [KEY, ['a', 'b', 'c', 'd'].find(key => partitionOf(key, PARTITIONS) !== PARTITION)!]
     let locked: string | undefined
     steady.pauseMs = 470
     const { apply } = PartitionHost.prototype
     vi.spyOn(PartitionHost.prototype, 'apply').mockImplementation(function (this: PartitionHost, partition, input) {
       onInput(input)
-      if (input.kind === 'twoPhase' && input.message.kind === 'finish') locked = keys[partition === PARTITION ? 0 : 1]
+      if (input.kind === 'twoPhase' && input.message.kind === 'finish') locked = BOTH[partition === PARTITION ? 0 : 1]
       else apply.call(this, partition, input)
     })
-    const transaction = client.transaction(async tx => {
-      for (const key of keys) await tx.put(key, 'both')
-    })
-    transaction.catch(() => {})
+    writeBoth(client).catch(() => {})
     await simulation.run({ untilMs: simulation.nowMs + 1000, until: () => locked !== undefined })
     return locked!
   }
@@ -147,6 +149,17 @@ describe('while other writes continue', () => {
       const waitedMs = await steady.writeUntil(10_000, () => questions === round, [besides(locked)])
       expect(waitedMs).toBeLessThan(1000 + TICK_MS + SLACK_MS)
     }
+  })
+
+  test('it asks on time although its alarm was set for an earlier transaction', async () => {
+    const steady = await Steady.start()
+    await steady.simulation.settle(writeBoth(steady.client))
+    await steady.writeUntil(500, undefined, BOTH)
+    let hasAsked = false
+    const locked = await lockOn(steady, input => {
+      hasAsked ||= input.kind === 'twoPhase' && input.message.kind === 'resolve'
+    })
+    expect(await steady.writeUntil(10_000, () => hasAsked, [besides(locked)])).toBeLessThan(1000 + SLACK_MS)
   })
 
   test('a request that waits for a lock times out on time', async () => {

@@ -2,6 +2,7 @@
 import { EventEmitter } from 'node:events'
 import { Readable } from 'node:stream'
 import { describe, expect, test } from 'vitest'
+import { CHANNELS } from '../../../../membership/environment/index.ts'
 import { partitionOf } from '../../../../ring/index.ts'
 import { createSessionStore } from '../../../../store/adapters/express-session.ts'
 import { CoterieRateLimitStore } from '../../../../store/adapters/express-rate-limit.ts'
@@ -36,8 +37,9 @@ async function setUp(replicas = 3) {
       const { transport } = world.environment(name)
       const [send, sent] = [transport.send.bind(transport), { count: 0 }]
       transport.send = (to, channel, message, stream) => {
-        const { items, message: inner } = message as { items?: Uint8Array; message?: { state?: Uint8Array } }
-        if (((items ?? inner?.state)?.length ?? 0) < 10_000 || sent.count++ > 0) send(to, channel, message, stream)
+        const isCalls = channel === CHANNELS.client && message instanceof Uint8Array
+        const payload = isCalls ? message : (message as { message?: { state?: Uint8Array } }).message?.state
+        if ((payload?.length ?? 0) < 10_000 || sent.count++ > 0) send(to, channel, message, stream)
       }
       return sent
     }

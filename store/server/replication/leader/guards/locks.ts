@@ -198,11 +198,7 @@ export class LockTable implements LeaderModule {
 
   isStuck(access: Access): boolean {
     const { now } = this.#state
-    return this.#holdersOf(access).some(({ since }) => now - since >= STUCK_MS)
-  }
-
-  #holdersOf(access: Access): TransactionLock[] {
-    return this.held.filter(lock => lock.access.conflictsWith(access))
+    return this.#held.some(lock => now - lock.since >= STUCK_MS && lock.access.conflictsWith(access))
   }
 
   /**
@@ -215,7 +211,8 @@ export class LockTable implements LeaderModule {
     // The reader may be waiting for one of the transaction's locks.
     if (this.#isRead(claim)) return holdsLocks ? 'backOff' : 'wait'
     if (this.#isHeld(access))
-      return holdsLocks && this.#holdersOf(access).some(lock => lock.age <= age && !lock.isFinishing)
+      return holdsLocks &&
+        this.#held.some(lock => lock.age <= age && !lock.isFinishing && lock.access.conflictsWith(access))
         ? 'backOff'
         : 'wait'
     if (locks && this.#isAwaited(access, age)) return holdsLocks ? 'backOff' : 'wait'
@@ -279,7 +276,7 @@ export class LockTable implements LeaderModule {
   }
 
   #timeout({ access }: LockClaim): ReplicaErrorResponse {
-    const home = this.#holdersOf(access)[0]?.home
+    const home = this.held.find(lock => lock.access.conflictsWith(access))?.home
     const message =
       home === undefined
         ? 'the request is waiting for the locks of transactions or reads'

@@ -20,10 +20,11 @@ import { segmentReaderOf } from '../storage/store-harness.ts'
 
 const bytes = (text: string): Uint8Array => Buffer.from(text)
 
-/** A disk whose synchronous reads take `tookMs`. Each value is its read's token. */
-function disk({ getSync = true, tookMs = () => 0 }: { getSync?: boolean; tookMs?: () => number } = {}) {
+/** A disk whose synchronous reads take `tookMs`. If there is a value `inMemory`, every key has that. */
+function disk({ getSync = true, tookMs = (): number => 0, inMemory = undefined as Uint8Array | undefined } = {}) {
   let nowMs = 1000
   const record = (key: Uint8Array): Uint8Array => encodeValue(key, 7, bytes('value'))
+  const item = inMemory && Buffer.from(encodeValue(bytes('key'), 7, inMemory))
   const read = { atOnce: 0, byThreads: 0 }
   const database = {
     supports: { getSync },
@@ -42,7 +43,11 @@ function disk({ getSync = true, tookMs = () => 0 }: { getSync?: boolean; tookMs?
   const clock = { now: () => nowMs, wallNow: () => 0, setTimer: () => () => {} }
   const reader = new StoreReader(
     database,
-    { findItem: () => undefined, keepItem: () => {}, version: 0 } as unknown as StoreIndex,
+    {
+      findItem: () => item && { bytes: item, keyEnd: 0, end: item.length },
+      keepItem: () => {},
+      version: 0
+    } as unknown as StoreIndex,
     segmentReaderOf(database),
     clock
   )
@@ -83,6 +88,19 @@ function disk({ getSync = true, tookMs = () => 0 }: { getSync?: boolean; tookMs?
     }
   }
 }
+
+describe('reads from memory', () => {
+  test('complete within the turn, even if the database has no synchronous reads', () => {
+    const { turn, read } = disk({ getSync: false, inMemory: bytes('value') })
+    expect([turn(20, 3), read]).toEqual([20, { atOnce: 0, byThreads: 0 }])
+  })
+
+  test('keep to the limit on bytes if the values are large', () => {
+    const { turn, found } = disk({ inMemory: new Uint8Array(100_000) })
+    turn(1, 16, 150_000)
+    expect(found).toMatchObject([{ values: 2 }])
+  })
+})
 
 describe('synchronous reads', () => {
   test('complete within the turn, in order', () => {
