@@ -37,14 +37,19 @@ export async function freePorts(count: number): Promise<number[]> {
   return ports
 }
 
+const children = new Set<ChildProcess>()
+
+function killChildren(): void {
+  for (const child of children) child.kill('SIGKILL')
+}
+
 /** Kills a child process that still runs when this process exits, before other exit handlers remove its files. */
 export function killOnExit(child: ChildProcess): void {
-  const kill = (): void => {
-    child.kill('SIGKILL')
-  }
-  process.prependListener('exit', kill)
+  if (children.size === 0) process.prependListener('exit', killChildren)
+  children.add(child)
   child.once('close', () => {
-    process.off('exit', kill)
+    children.delete(child)
+    if (children.size === 0) process.off('exit', killChildren)
   })
 }
 

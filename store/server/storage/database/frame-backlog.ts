@@ -9,6 +9,8 @@ import type { WalPosition } from '../wal/wal.ts'
 
 /** Indexing a backlog of this size delays requests by about a millisecond. */
 export const BACKLOG_BYTES_MAX = 256 * 1024
+/** A larger frame has enough entries of its own, or large values that are not worth a copy. */
+const COPIED_BYTES_MAX = 32 * 1024
 
 /** The frame is valid only during the call. */
 export type FrameIndexer = (frame: Buffer, position: WalPosition) => void
@@ -30,7 +32,7 @@ export class FrameBacklog {
 
   /** Frames are indexed in the order in which they were added. The arguments may change after the call. */
   add(frame: Buffer, position: WalPosition): void {
-    if (this.#copies.length + frame.length > BACKLOG_BYTES_MAX) {
+    if (frame.length > COPIED_BYTES_MAX || this.#copies.length + frame.length > BACKLOG_BYTES_MAX) {
       this.drain()
       this.#index(frame, position)
       return
