@@ -137,7 +137,7 @@ export const INDEX_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     'a result mixes codes',
-    at('I7', 'client/query', RANDOM),
+    at('I7', 'client/query', DEPLOYS),
     'if (versions.size <= 1) return mixed',
     'return mixed'
   ),

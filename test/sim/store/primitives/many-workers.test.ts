@@ -232,13 +232,12 @@ describe('the converse', () => {
   test('a round that runs just before a timer is due, and commits after it, does not cancel the wake', async () => {
     const fleet = await Fleet.of(1, { size: 1, partitions: 1 })
     const { cluster } = fleet
-    cluster.simulation.host(addressOf(0)).disk('data').slowness = 20
-    for (let runMs = 220; runMs < 300; runMs += 5) {
-      void fleet.add({ id: `{tenant}late${runMs}`, delayMs: 300 })
-      void fleet.add({ id: `{tenant}first${runMs}`, runMs })
-      expect((await fleet.started(2))[1]!.lateMs).toBeLessThan(1000)
-      await cluster.simulation.runFor(200)
-    }
+    void fleet.add({ id: '{tenant}late', delayMs: 300 })
+    void fleet.add({ id: '{tenant}first', runMs: 200 })
+    await cluster.simulation.runFor(100)
+    // The round that ends the first job waits for the disk.
+    cluster.simulation.host(addressOf(0)).disk('data').stall(400)
+    expect((await fleet.started(2))[1]!.lateMs).toBeLessThan(1000)
   })
 
   test('workers whose wakes end before they are sent still count as idle', async () => {
