@@ -151,10 +151,10 @@ describe('while other writes continue', () => {
     }
   })
 
-  test('it asks on time although its alarm was set for an earlier transaction', async () => {
+  test.each([200, 500, 800])('it asks on time although its alarm was set by a transaction %i ms before', async ms => {
     const steady = await Steady.start()
     await steady.simulation.settle(writeBoth(steady.client))
-    await steady.writeUntil(500, undefined, BOTH)
+    await steady.writeUntil(ms, undefined, BOTH)
     let hasAsked = false
     const locked = await lockOn(steady, input => {
       hasAsked ||= input.kind === 'twoPhase' && input.message.kind === 'resolve'
