@@ -227,6 +227,7 @@ export class OwnershipDriver implements Ownership {
   async start(deadlineMs: number): Promise<void> {
     const { membership, tag, states } = this.#components
     this.#checkOthers()
+    // This also waits until the client is open. A running service would make the cluster refuse its restore (rule B12).
     if (instancesOf(membership.configuration, tag).length === 0) await states?.checkPartitions(deadlineMs)
     if (this.#hasEnded) return
     this.#isRunning = true

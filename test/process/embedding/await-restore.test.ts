@@ -56,12 +56,14 @@ test('services wait too, and start with the restored state', async () => {
   const node = await start('a', AWAITING)
   const options = { partitions: 1, leaseMs: 500, acquire: (_: number, { state }: { state: unknown }) => ({ state }) }
   const client = keep(new CoterieLevel(node.address)) as unknown as Client
-  const services = Promise.all([
+  const starting = [
     createService(node, { ...options, name: 'counter', call: (_, { held }) => held.state }),
     createService(node, { ...options, name: 'other', client })
-  ])
+  ] as const
+  const first = await Promise.race([...starting, coterie(node, 'status')])
+  expect(first).toEqual(expect.stringContaining('waiting for a restore'))
   await restore(keep(await node.connect({ awaitRestore: false })), FIXTURE)
-  const [counter, other] = await services
+  const [counter, other] = await Promise.all(starting)
   expect(await counter.call('key', null, { deadlineMs: 60_000 })).toBe(41)
   await Promise.all([counter.close(), other.close()])
 })

@@ -253,9 +253,9 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
   {
     name: 'a service starts before its client has waited for the restore',
     rule: 'B12',
-    file: 'store/service/create-service.ts',
-    find: "if (client.status === 'opening')",
-    replace: 'if (false)',
+    file: 'store/service/ownership-driver.ts',
+    find: 'await states?.checkPartitions(deadlineMs)',
+    replace: 'states?.checkPartitions(deadlineMs).catch(() => {})',
     test: 'test/process/embedding/await-restore.test.ts'
   },
   {
