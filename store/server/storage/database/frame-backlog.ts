@@ -1,6 +1,6 @@
 /**
  * Holds written frames until enough of them have arrived to add their entries to the log index together. A frame under
- * load has a few dozen entries of as many logs, and indexing them at once would mostly wait for the CPU's caches.
+ * load has a few dozen entries of as many logs, and indexing frame by frame would mostly wait for memory.
  *
  * Pure.
  */
