@@ -37,6 +37,17 @@ async function untilRecovered(disaster: Disaster, survivors: readonly number[]):
   })
 }
 
+/** After a recovery, interim groups may ask for a few view changes. Returns the first configuration that lasts. */
+async function lastingConfiguration({ nodes, simulation }: Disaster, index: number): Promise<unknown> {
+  const current = () => nodes.get(index)!.status().configurationId
+  for (let changes = 0; changes < 10; changes++) {
+    const id = current()
+    if ((await simulation.run({ untilMs: simulation.nowMs + 1000, until: () => current() !== id })) !== 'condition')
+      return id
+  }
+  throw new Error('the configuration keeps changing')
+}
+
 async function expectAbandoned(disaster: Disaster, lost: readonly number[]): Promise<void> {
   await disaster.until('the lost nodes have stopped', () => lost.every(index => disaster.stopped.has(index)))
   for (const index of lost) {
@@ -117,6 +128,8 @@ describe('after a random loss of the quorum', () => {
       await untilRecovered(disaster, survivors)
 
       const emptied = new Set(plan.partitions.filter(({ empty }) => empty).map(({ partition }) => partition))
+      // The client's view may have only lost nodes. It tries each for a second, and then its seeds.
+      await simulation.settle(disaster.client.get(KEYS[0]!, { deadlineMs: 10_000 }))
       const rounds = await disaster.rounds()
       KEYS.forEach((key, index) => {
         expect(rounds[index]! === 0, key).toBe(emptied.has(partitionOf(Buffer.from(key), PARTITIONS)))
@@ -124,7 +137,7 @@ describe('after a random loss of the quorum', () => {
       await disaster.writeAll()
 
       const abandoned = lost.filter(() => plan.order.abandoned.length === lost.length)
-      const { configurationId } = cluster.nodes.get(survivors[0]!)!.status()
+      const configurationId = await lastingConfiguration(disaster, survivors[0]!)
       const isPartitioned = random.chance(0.5)
       if (isPartitioned) network.faults.partition(addressesOf(disaster, lost), addressesOf(disaster, survivors))
       for (const index of abandoned) disaster.startUnobserved(index)
