@@ -1,7 +1,7 @@
 /**
  * A map and a set that nearly always have a few items, which come and go all the time.
  *
- * A `Map` allocates a new hash table after every few deletions, and its old tables keep long gone items alive
+ * A `Map` allocates a new hash table after every few deletions, and its old tables keep deleted items alive
  * (sequence-table.ts). These keep their items in one array, which they search, and use a `Map` only while they are
  * large. The order is that of insertion, and an iteration skips the items that are deleted meanwhile.
  *
@@ -97,9 +97,5 @@ export class ShortMap<Key, Value extends NonNullable<unknown>> {
 export class ShortSet<Item extends NonNullable<unknown>> extends ShortMap<Item, Item> {
   add(item: Item): void {
     this.set(item, item)
-  }
-
-  has(item: Item): boolean {
-    return this.get(item) !== undefined
   }
 }

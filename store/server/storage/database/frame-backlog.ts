@@ -1,13 +1,13 @@
 /**
  * Holds written frames until enough of them have arrived to add their entries to the log index together. A frame under
- * load has a few dozen entries of as many logs, and indexing frame by frame would mostly wait for memory.
+ * load has a few dozen entries, each in another log, so indexing it alone would mostly cause cache misses.
  *
  * Pure.
  */
 import { ByteWriter } from '../../log/byte-writer.ts'
 import type { WalPosition } from '../wal/wal.ts'
 
-/** Indexing a backlog of this size delays requests by about a millisecond. */
+/** Requests wait while a backlog is indexed, so it is limited to about a thousand small entries. */
 export const BACKLOG_BYTES_MAX = 256 * 1024
 /** A larger frame has enough entries of its own, or large values that are not worth a copy. */
 const COPIED_BYTES_MAX = 32 * 1024

@@ -50,7 +50,7 @@ test('still runs the other tasks after one has thrown', () => {
   expect(events).toEqual(['messages', 'log'])
 })
 
-test('runs a task in the async context of its creation, whoever has scheduled the end of the turn', async () => {
+test('runs a task in the async context of its creation, not that of the first task of the turn', async () => {
   const storage = new AsyncLocalStorage<string>()
   onTestFinished(() => storage.disable())
   const seen: unknown[] = []
