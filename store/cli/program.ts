@@ -15,12 +15,19 @@ import { OutputStream } from './base/output.ts'
 import { catchSecondSignal, catchSignals } from './base/signals.ts'
 import { printableFields } from './base/text.ts'
 
-/**
- * V8 counts buffers towards the heap growth that triggers a full collection. A node has a small heap and handles many
- * buffers, so with large values it would spend 40% of its CPU time re-marking the same objects. This value is the
- * largest growth that V8 would choose by itself. An operator's own flag takes precedence.
- */
-const HEAP_GROWTH_PERCENT = 300
+/** V8's flags for a node, each with the pattern of an operator's own flag, which takes precedence. */
+const HEAP_FLAGS: readonly (readonly [flag: string, own: RegExp])[] = [
+  // V8 counts buffers towards the heap growth that triggers a full collection. A node has a small heap and handles many
+  // buffers, so with large values it would spend 40% of its CPU time re-marking the same objects. This value is the
+  // largest growth that V8 would choose by itself.
+  ['--heap-growing-percent=300', /heap.growing.percent/],
+  // The first requests of a burst are slow, and all outlive a collection. V8 would conclude that their objects are
+  // long-lived, and allocate those of all later requests in the old generation. That costs transactions a tenth more.
+  ['--no-allocation-site-pretenuring', /allocation.site.pretenuring/],
+  // A full collection may find no instance of a class whose objects are short-lived. V8 would discard its hidden class,
+  // and compile much of the write path again, every few seconds.
+  ['--retain-maps-for-n-gc=1000', /retain.maps.for.n.gc/]
+]
 
 /** `process.stdin` is silently empty if it is a directory or a block device. Reading the descriptor is not. */
 function standardInput(): Readable {
@@ -80,8 +87,7 @@ const terminal: Terminal = {
     process.umask(process.umask(0o077) | (0o777 & ~mode))
   },
   tuneHeap: () => {
-    if (!process.execArgv.some(flag => /^--heap[-_]growing[-_]percent/.test(flag)))
-      setFlagsFromString(`--heap-growing-percent=${HEAP_GROWTH_PERCENT}`)
+    for (const [flag, own] of HEAP_FLAGS) if (!process.execArgv.some(given => own.test(given))) setFlagsFromString(flag)
   },
   drained: () => stdout.drained(),
   flushed: () => stdout.flushed(),
