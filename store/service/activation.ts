@@ -456,8 +456,10 @@ export class Activation<Held> {
     }
     this.#running.add(call)
     try {
+      const { token, signal } = this.#context
       const answer = await user.call!(message, {
-        ...this.#context,
+        token,
+        signal,
         key: call.key,
         partition: this.#options.partition,
         held: this.#held!.value

@@ -9,6 +9,7 @@
 import type { StoreId } from '../../membership/model/index.ts'
 import type { Address } from '../../membership/environment/index.ts'
 import { backoff, jitter, whenAborted } from '../../membership/base/index.ts'
+import { SequenceTable } from '../base/sequence-table.ts'
 import { StoreError } from '../base/errors.ts'
 import type { ServicePort } from '../server/node/services/service-router.ts'
 import type { CallResponse, CallMessage, CallObstacle, CallResult } from '../protocol/service/service-messages.ts'
@@ -50,8 +51,8 @@ const BUSY: CallObstacle = { reason: 'its owner is still sending earlier answers
 export class CallDispatcher {
   readonly #components: CallDispatcherComponents
   readonly #remote: RemoteCalls
-  /** Ends each pending wait. */
-  readonly #onClose = new Set<() => void>()
+  /** Ends each pending wait, by its number. */
+  readonly #onClose = new SequenceTable<() => void>()
   #closed = false
 
   constructor(components: CallDispatcherComponents) {
@@ -129,14 +130,8 @@ export class CallDispatcher {
     const { port, service, ownership, callLocally, cancelLocally } = this.#components
     const remote = this.#remote
     const to = ownership.addressOf(owner)
-    const request = (call: number): CallMessage => ({
-      service,
-      kind: 'call',
-      call,
-      key,
-      waitMs: Math.ceil(leftMs),
-      message
-    })
+    const waitMs = Math.ceil(leftMs)
+    const request = (call: number): CallMessage => ({ service, kind: 'call', call, key, waitMs, message })
     const late = (mayHaveStarted: boolean): Error =>
       new StoreError(
         'STORE_DEADLINE_EXCEEDED',
@@ -156,8 +151,12 @@ export class CallDispatcher {
     if (to === undefined) return undefined
     const instance = port.routes === undefined ? undefined : ownership.instanceOn(owner)
     const repeatable = (call: number, instance: string): CallMessage => ({
-      ...request(call),
+      service,
       kind: 'repeatableCall',
+      call,
+      key,
+      waitMs,
+      message,
       caller: ownership.member,
       owner: instance,
       isRepeat: false
@@ -181,7 +180,7 @@ export class CallDispatcher {
       if (signal?.aborted === true) return reject(aborted(true))
       const call = port.nextCall()
       const settle = (outcome: CallResult | Error | undefined): void => {
-        if (!this.#onClose.delete(onClose)) return
+        if (!this.#onClose.delete(call)) return
         cancel()
         unlisten?.()
         this.#remote.end(call)
@@ -195,7 +194,7 @@ export class CallDispatcher {
       }
       const cancel = port.clock.setTimer(ms, () => settle(wait.late(wait.mayHaveStarted(call))))
       const unlisten = signal === undefined ? undefined : whenAborted(signal, onAbort)
-      this.#onClose.add(onClose)
+      this.#onClose.add(call, onClose)
       wait.begin(call, settle)
     })
   }
@@ -210,7 +209,7 @@ export class CallDispatcher {
 
   close(): void {
     this.#closed = true
-    for (const onClose of [...this.#onClose]) onClose()
+    for (const onClose of this.#onClose.all()) onClose()
     this.#remote.close()
   }
 }

@@ -110,7 +110,9 @@ export class IncomingCalls {
     const send = (receipt: number): void => {
       count(-1)
       try {
-        link.send({ service, call, ...result }, stream, receipt)
+        // Spread syntax would be slow for the usual result.
+        if (result.kind === 'done') link.send({ service, call, kind: 'done', answer: result.answer }, stream, receipt)
+        else link.send({ service, call, ...result }, stream, receipt)
       } catch (error) {
         if (!(error instanceof RangeError)) return this.#couldNotRespond(error)
         link.send({ service, call, ...failure(`the answer cannot be sent: ${error.message}`, false) }, stream, receipt)
@@ -148,7 +150,8 @@ export class IncomingCalls {
       )
     const entry = { from, isCancelled: false }
     const isCancelled = (): boolean => entry.isCancelled
-    this.#inFlight.set(callName(from, call), entry)
+    const name = callName(from, call)
+    this.#inFlight.set(name, entry)
     const untilMs = port.clock.now() + waitMs
     try {
       const hasTimedOut = await this.#awaitOwnership(partition, waitMs - replyMsOf(waitMs))
@@ -160,7 +163,7 @@ export class IncomingCalls {
       const owner = ownership.ownerOf(partition) ?? null
       return { kind: 'elsewhere', owner: owner === ownership.self ? null : owner }
     } finally {
-      this.#inFlight.delete(callName(from, call))
+      this.#inFlight.delete(name)
     }
   }
 

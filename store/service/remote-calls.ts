@@ -5,6 +5,7 @@
  * Owns the calls that await a response, and the timer that reviews their paths.
  */
 import type { Address, CancelTimer, LinkEvent } from '../../membership/environment/index.ts'
+import { SequenceTable } from '../base/sequence-table.ts'
 import { StoreError } from '../base/errors.ts'
 import type { ServiceLink } from '../server/node/services/service-link.ts'
 import type { ServicePort } from '../server/node/services/service-router.ts'
@@ -41,7 +42,7 @@ interface RemoteCall {
 
 export class RemoteCalls {
   readonly #port: ServicePort
-  readonly #calls = new Map<number, RemoteCall>()
+  readonly #calls = new SequenceTable<RemoteCall>()
   readonly #unlisten: () => void
   #cancelReview: CancelTimer | undefined
 
@@ -66,7 +67,7 @@ export class RemoteCalls {
       copies: 0,
       withdraw: () => {}
     }
-    this.#calls.set(request.call, call)
+    this.#calls.add(request.call, call)
     if (routes !== undefined) this.#scheduleReview()
     this.#send(call)
   }
@@ -98,7 +99,7 @@ export class RemoteCalls {
 
   /** Fails the calls to a member that has left. It may have run them, but is unlikely to respond. */
   memberLeft(address: Address): void {
-    for (const call of [...this.#calls.values()]) if (call.link.address === address) this.#lose(call, call.copies > 0)
+    for (const call of this.#calls.all()) if (call.link.address === address) this.#lose(call, call.copies > 0)
   }
 
   close(): void {
@@ -117,7 +118,8 @@ export class RemoteCalls {
       try {
         // Connect explicitly. While the transport backs off after a failed connection attempt, it drops messages.
         this.#port.connect(link.relay ?? link.address)
-        link.send({ ...request, waitMs, ...(call.copies > 0 && { isRepeat: true }) }, stream, receipt)
+        const copy = call.copies === 0 ? { ...request, waitMs } : { ...request, waitMs, isRepeat: true }
+        link.send(copy, stream, receipt)
         call.copies++
       } catch (error) {
         // The message could not be sent, so no part of it has left this process.
@@ -141,7 +143,7 @@ export class RemoteCalls {
     routes!.listeners.add(this.#reroute)
     this.#cancelReview = clock.setTimer(REVIEW_MS, () => {
       this.#cancelReview = undefined
-      for (const { link, startedAt } of this.#calls.values())
+      for (const { link, startedAt } of this.#calls.all())
         if (clock.now() - startedAt >= REVIEW_MS) routes!.doubt(link.address)
       this.#reroute()
       if (this.#calls.size > 0) this.#scheduleReview()
@@ -151,7 +153,7 @@ export class RemoteCalls {
   /** Moves each call whose owner is now reached on another path. */
   readonly #reroute = (): void => {
     const { routes } = this.#port
-    for (const call of this.#calls.values()) {
+    for (const call of this.#calls.all()) {
       const link = call.request.kind === 'repeatableCall' ? routes?.linkTo(call.link.address) : undefined
       if (link === undefined || (link.relay === call.link.relay && !call.isBroken)) continue
       call.withdraw()
@@ -164,7 +166,7 @@ export class RemoteCalls {
 
   #onLink({ kind, address }: LinkEvent): void {
     if (kind === 'opened') return
-    for (const call of [...this.#calls.values()]) {
+    for (const call of this.#calls.all()) {
       const { link, copies, hasMoved } = call
       if (link.relay === address) call.isBroken = true
       // A failed attempt to connect has delivered nothing.
