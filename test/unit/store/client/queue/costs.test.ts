@@ -21,13 +21,18 @@ describe('listing jobs', () => {
     await inWorld(async ({ db }) => {
       const queue = db.queue('jobs')
       await Promise.all(sizes.map((bytes, index) => queue.add('x'.repeat(bytes), { id: `{one}${index}` })))
-      const perform = vi.spyOn(db[INTERNALS]().runner, 'perform')
+      const { runner } = db[INTERNALS]()
+      const [perform, performEach] = [vi.spyOn(runner, 'perform'), vi.spyOn(runner, 'performEach')]
       const jobs = await list(queue, 'waiting')
       expect(jobs.map(({ id, value }) => `${id} ${(value as string).length}`).sort()).toEqual(
         sizes.map((bytes, index) => `{one}${index} ${bytes}`).sort()
       )
-      cost.requests = perform.mock.calls.length
-      for (const [payload] of perform.mock.calls) if (payload.kind === 'read') cost.keys += payload.keys.length
+      const payloads = [
+        ...perform.mock.calls.map(([payload]) => payload),
+        ...performEach.mock.calls.flatMap(([parts]) => parts.map(({ payload }) => payload))
+      ]
+      cost.requests = payloads.length
+      for (const payload of payloads) if (payload.kind === 'read') cost.keys += payload.keys.length
     })
     return cost
   }
