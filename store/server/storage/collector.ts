@@ -64,7 +64,7 @@ export interface CollectorComponents {
   /** Announces that the values of a replica's entries up to `entry` are about to be deleted. */
   readonly dropValues: (entry: LogEntryId) => void
   /** Deletes a segment once no read uses it. */
-  readonly remove: (segment: number) => Promise<void>
+  readonly remove: (segment: number, bytes: number) => Promise<void>
   /** Reports damage in a segment that has been collected nevertheless. */
   readonly salvaged: (what: string) => void
 }
@@ -131,7 +131,7 @@ export class Collector {
     if (isDamaged) index.forgetItems()
     if (!this.#condemned.delete(segment) && isDamaged)
       salvaged(`${segmentName(segment)} had an invalid frame, or values whose records were lost`)
-    await remove(segment)
+    await remove(segment, usage.size)
   }
 
   async #evacuate(

@@ -102,7 +102,7 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     'B3',
     'the collector deletes a pinned segment',
     'store/server/storage/engine.ts',
-    'if (this.pins.keeps(segment)) return',
+    'if (this.pins.keeps(segment, bytes)) return',
     ''
   ),
   mutant(

@@ -22,7 +22,7 @@ export interface PinsComponents extends PinComponents {
   readonly database: Database
   readonly compactor: UndoComponents['compactor']
   /** Deletes a segment that has been collected. */
-  readonly remove: (segment: number) => Promise<void>
+  readonly remove: (segment: number, bytes: number) => Promise<void>
   /** Tracks background work, whose failure stops the node. */
   readonly run: (work: Promise<void>) => void
 }
@@ -34,7 +34,8 @@ export class Pins {
   readonly #open = new Map<Pin, (reason: string) => void>()
   /** The open pins, and the closed pins that still have reads in progress. */
   readonly #inUse = new Map<Pin, UndoView>()
-  readonly #keptSegments = new Set<number>()
+  /** The collected segments that pins still need, with their sizes. */
+  readonly #keptSegments = new Map<number, number>()
   #isDiskFull = false
   #stopped = false
 
@@ -75,9 +76,9 @@ export class Pins {
     const view = this.#inUse.get(pin)!
     this.#inUse.delete(pin)
     this.#components.run(view.close())
-    for (const segment of [...this.#keptSegments]) {
+    for (const [segment, bytes] of [...this.#keptSegments]) {
       if (this.#stopped || this.#isNeeded(segment) || !this.#keptSegments.delete(segment)) continue
-      await this.#components.remove(segment)
+      await this.#components.remove(segment, bytes)
     }
   }
 
@@ -86,9 +87,9 @@ export class Pins {
   }
 
   /** Takes over the deletion of a collected segment if a pin needs it. Returns false if none does. */
-  keeps(segment: number): boolean {
+  keeps(segment: number, bytes: number): boolean {
     if (!this.#isNeeded(segment)) return false
-    this.#keptSegments.add(segment)
+    this.#keptSegments.set(segment, bytes)
     return true
   }
 
@@ -101,7 +102,7 @@ export class Pins {
     this.#isDiskFull = isFull
     if (!isFull) return
     for (const pin of [...this.#open.keys()])
-      if (revokesAll || [...this.#keptSegments].some(segment => pin.segments.has(segment)))
+      if (revokesAll || this.#keptSegments.keys().some(segment => pin.segments.has(segment)))
         this.#revoke(pin, 'the node needed the disk space of its old values')
   }
 

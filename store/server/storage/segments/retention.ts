@@ -37,13 +37,17 @@ const SHARE = Object.freeze({ quiet: 0.5, busy: 0.9, min: 0.05 })
 const PAUSE_FACTOR = Object.freeze({ quiet: 0.5, busy: 3 })
 
 const SEGMENT_BYTES_MAX = 32 * 1024 * 1024
+/** A segment may hold the writes of this many seconds, which is a fraction of what `RECENT_MS` retains anyway. */
+const SEGMENT_SECONDS = 8
 
 /**
  * Returns the size at which to start a new segment. Space is reclaimed a segment at a time, so a node with little data
- * uses small segments.
+ * uses small segments. Each costs a checkpoint, so under a heavy load they grow, up to the log's budget.
  */
-export const segmentBytesFor = (logDiskBytes: number, liveBytes: number): number =>
-  Math.min(SEGMENT_BYTES_MAX, Math.max(logDiskBytes / 2, liveBytes / 32))
+export function segmentBytesFor(logDiskBytes: number, liveBytes: number, bytesPerSecond = 0): number {
+  const forLoad = Math.min(logDiskBytes, SEGMENT_SECONDS * bytesPerSecond)
+  return Math.min(SEGMENT_BYTES_MAX, Math.max(logDiskBytes / 2, liveBytes / 32, forLoad))
+}
 
 export interface CollectionContext {
   readonly now: number

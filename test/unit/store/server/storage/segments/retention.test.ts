@@ -113,3 +113,8 @@ test('throttles the collector more on a busy node, and not at all if garbage exc
 test('sizes a segment at half the budget or 1/32 of the live data, and at most 32 MB', () => {
   expect([0, 512, 10_000].map(live => segmentBytesFor(16 * MB, live * MB) / MB)).toEqual([8, 16, 32])
 })
+
+test('grows segments with the rate of writes, but not beyond the budget', () => {
+  expect([0.5, 1.5, 100].map(perSecond => segmentBytesFor(16 * MB, 0, perSecond * MB) / MB)).toEqual([8, 12, 16])
+  expect(segmentBytesFor(MB, 0, 100 * MB)).toBe(MB)
+})
