@@ -2,51 +2,62 @@
  * A map and a set that nearly always have a few items, which come and go all the time.
  *
  * A `Map` allocates a new hash table after every few deletions, and its old tables keep deleted items alive
- * (sequence-table.ts). These keep their items in one array, which they search, and use a `Map` only while they are
- * large. The order is that of insertion, and an iteration skips the items that are deleted meanwhile.
+ * (sequence-table.ts). These keep their items in a linked list, which they search, and use a `Map` only while they are
+ * large. An empty one is a single object, which matters for the state of partitions that are rarely in the CPU's cache.
+ * The order is that of insertion, and an iteration skips the items that are deleted meanwhile.
  *
  * Pure.
  */
 
-const SEARCHED_MAX = 16
+const SEARCHED_MAX = 8
+
+class Link<Key, Value> {
+  readonly key: Key
+  value: Value
+  next: Link<Key, Value> | undefined
+
+  constructor(key: Key, value: Value) {
+    this.key = key
+    this.value = value
+  }
+}
 
 export class ShortMap<Key, Value extends NonNullable<unknown>> {
   #size = 0
-  /** Keys and values in turn. Invariant: the slots from `2 * #size` on are undefined. */
-  #pairs: (Key | Value | undefined)[] | undefined
-  /** Replaces `#pairs` from when that is full until it is empty. */
+  #first: Link<Key, Value> | undefined
+  /** Replaces the list from when that is full until it is empty. */
   #map: Map<Key, Value> | undefined
 
   get size(): number {
     return this.#size
   }
 
-  /** The offset of a key in `#pairs`, or -1. */
-  #find(key: Key): number {
-    for (let at = 2 * this.#size - 2; at >= 0; at -= 2) if (this.#pairs![at] === key) return at
-    return -1
+  get(key: Key): Value | undefined {
+    for (let link = this.#first; link !== undefined; link = link.next) if (link.key === key) return link.value
+    return this.#map?.get(key)
   }
 
-  get(key: Key): Value | undefined {
-    if (this.#map !== undefined) return this.#map.get(key)
-    const at = this.#find(key)
-    return at < 0 ? undefined : (this.#pairs![at + 1] as Value)
+  has(key: Key): boolean {
+    return this.get(key) !== undefined
   }
 
   set(key: Key, value: Value): void {
     if (this.#map === undefined && this.#size === SEARCHED_MAX) {
       this.#map = new Map(this.#entries())
-      this.#pairs = undefined
+      this.#first = undefined
     }
     if (this.#map !== undefined) {
       this.#size = this.#map.set(key, value).size
       return
     }
-    let at = this.#find(key)
-    if (at < 0) at = 2 * this.#size++
-    const pairs = (this.#pairs ??= [])
-    pairs[at] = key
-    pairs[at + 1] = value
+    let last: Link<Key, Value> | undefined
+    for (let link = this.#first; link !== undefined; link = link.next) {
+      if (link.key === key) return void (link.value = value)
+      last = link
+    }
+    this.#size++
+    if (last === undefined) this.#first = new Link(key, value)
+    else last.next = new Link(key, value)
   }
 
   /** Returns false if there was no such key. */
@@ -56,31 +67,34 @@ export class ShortMap<Key, Value extends NonNullable<unknown>> {
       if (--this.#size === 0) this.#map = undefined
       return true
     }
-    let at = this.#find(key)
-    if (at < 0) return false
-    const pairs = this.#pairs!
-    for (const end = 2 * --this.#size; at < end; at++) pairs[at] = pairs[at + 2]
-    pairs[at] = pairs[at + 1] = undefined
+    let before: Link<Key, Value> | undefined
+    let link = this.#first
+    for (; link !== undefined && link.key !== key; link = link.next) before = link
+    if (link === undefined) return false
+    if (before === undefined) this.#first = link.next
+    else before.next = link.next
+    // If the link has reached the old generation, it would keep its successors alive until the next full collection.
+    link.next = undefined
+    this.#size--
     return true
   }
 
   clear(): void {
     this.#size = 0
-    this.#pairs = this.#map = undefined
+    this.#first = this.#map = undefined
   }
 
   /** True if a value passes a test, which must not change the map. */
   some(test: (value: Value) => boolean): boolean {
-    if (this.#map !== undefined) return this.#map.values().some(value => test(value))
-    for (let at = 1; at < 2 * this.#size; at += 2) if (test(this.#pairs![at] as Value)) return true
+    for (let link = this.#first; link !== undefined; link = link.next) if (test(link.value)) return true
+    if (this.#map !== undefined) for (const value of this.#map.values()) if (test(value)) return true
     return false
   }
 
   #entries(): [Key, Value][] {
     if (this.#map !== undefined) return [...this.#map]
     const entries: [Key, Value][] = []
-    for (let at = 0; at < 2 * this.#size; at += 2)
-      entries.push([this.#pairs![at] as Key, this.#pairs![at + 1] as Value])
+    for (let link = this.#first; link !== undefined; link = link.next) entries.push([link.key, link.value])
     return entries
   }
 

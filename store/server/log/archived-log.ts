@@ -11,16 +11,8 @@
  */
 import type { OperationId } from '../../protocol/client-messages.ts'
 import type { Ballot } from '../../protocol/records/log-position.ts'
-import {
-  compareBallots,
-  type Entry,
-  entryBytes,
-  fingerprintOf,
-  isKeyless,
-  isKeysOnly,
-  timeOf,
-  writerOf
-} from './entries.ts'
+import { BallotRuns } from './ballot-runs.ts'
+import { type Entry, entryBytes, fingerprintOf, isKeyless, isKeysOnly, timeOf, writerOf } from './entries.ts'
 import { operationFingerprint } from './fingerprint.ts'
 
 /** 32-bit numbers per entry: its size, its fingerprint and its client hash. */
@@ -35,20 +27,13 @@ export const ARCHIVED_BYTES = 4 * (NUMBERS - 1)
 /** Initial capacity, in entries. */
 const ENTRIES_MIN = 32
 
-/** Consecutive entries with the same ballot. */
-interface BallotRun {
-  readonly ballot: Ballot
-  last: number
-}
-
 export class ArchivedLog {
   /** The numbers for entry `compactedIndex + 1 + i` start at `NUMBERS * (#start + i)`. */
   #numbers = new Uint32Array(0)
   #start = 0
   #compactedIndex: number
   #last: number
-  /** In log order. Invariant: the last run ends at `#last`, unless the archive is empty. */
-  #runs: BallotRun[] = []
+  readonly #ballots = new BallotRuns()
   /** The latest partition time in the entries up to `last`, or 0. */
   #time: number
   #keysOnlyUpTo: number
@@ -107,9 +92,7 @@ export class ArchivedLog {
     this.#numbers[at + 2] = writer
     this.#last = seq
     if (lostValues) this.#keysOnlyUpTo = seq
-    const run = this.#runs.at(-1)
-    if (run !== undefined && (run.ballot === ballot || compareBallots(run.ballot, ballot) === 0)) run.last = seq
-    else this.#runs.push({ ballot, last: seq })
+    this.#ballots.add(seq, ballot)
   }
 
   /** Returns the offset for the next entry's numbers. The array doubles when full, so appending is amortized O(1). */
@@ -131,9 +114,7 @@ export class ArchivedLog {
   drop(to: number): void {
     this.#start += to - this.#compactedIndex
     this.#compactedIndex = to
-    let dropped = 0
-    while (dropped < this.#runs.length && this.#runs[dropped]!.last <= to) dropped++
-    if (dropped > 0) this.#runs.splice(0, dropped)
+    this.#ballots.drop(to)
     if (to === this.#last) {
       this.#numbers = new Uint32Array(0)
       this.#start = 0
@@ -150,7 +131,7 @@ export class ArchivedLog {
 
   ballotAt(seq: number): Ballot | undefined {
     if (seq <= this.#compactedIndex || seq > this.#last) return undefined
-    return this.#runs.find(({ last }) => seq <= last)!.ballot
+    return this.#ballots.at(seq)
   }
 
   /** The client hash of an entry, which must be archived. */
@@ -195,7 +176,5 @@ export class ArchivedLog {
       )
     if (NUMBERS * (this.#start + this.#last - this.#compactedIndex) > this.#numbers.length)
       throw new Error("invariant: the archive's array is too short for its entries")
-    if (this.#last > this.#compactedIndex && this.#runs.at(-1)?.last !== this.#last)
-      throw new Error(`invariant: the archive's ballots do not end at ${this.#last}`)
   }
 }

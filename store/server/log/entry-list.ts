@@ -3,15 +3,16 @@
  * `Entry` on demand. Entries stay in memory for seconds, so the garbage collector would have to move an object for
  * each of them twice.
  *
- * Each entry is a row of consecutive slots in one array. A node has a thousand logs, whose ends are rarely in the CPU's
- * cache, and an append to several arrays would miss it several times.
+ * Each entry is a row of integers in one array. A node has a thousand logs, whose ends are rarely in the CPU's cache,
+ * and an append to several arrays would miss it several times.
  *
  * Pure.
  */
 import type { OperationId } from '../../protocol/client-messages.ts'
 import type { ArchivedLog } from './archived-log.ts'
+import { BallotRuns } from './ballot-runs.ts'
 import { Block } from './byte-pool.ts'
-import { EncodedWrite, forEachChange, TIMED, writeClientHash, writeNumber } from './encoded-write.ts'
+import { changeCount, EncodedWrite, forEachChange, TIMED, writeClientHash, writeNumber } from './encoded-write.ts'
 import type { Ballot } from '../../protocol/records/log-position.ts'
 import {
   changedKeysOf,
@@ -25,30 +26,36 @@ import {
   writeBytes,
   writerOf
 } from './entries.ts'
+import { type EntrySource, EntrySources } from './entry-sources.ts'
 import { fingerprintFrom, operationFingerprint } from './fingerprint.ts'
 
-/** The block that holds an ordinary write, or else the decoded body. */
+/** The number of the entry's source (entry-sources.ts). */
 const SOURCE = 0
-/** The write's offsets in its block. */
+/** The write's offsets in its block. Both are 0 for a decoded body. */
 const START = 1
 const END = 2
-const BALLOT = 3
 /** The fingerprint of the operation id. */
-const FINGERPRINT = 4
+const FINGERPRINT = 3
 /** The hash of the client id. */
-const WRITER = 5
-/** The total size of all entries that were ever added, including this one. */
-const TOTAL = 6
-const SLOTS = 7
+const WRITER = 4
+/** The number of puts and deletions. */
+const CHANGES = 5
+/** The total size of all entries that were ever added, including this one: `TOTAL_HIGH * TOTAL_BASE + TOTAL_LOW`. */
+const TOTAL_LOW = 6
+const TOTAL_HIGH = 7
+const COLUMNS = 8
 
+const TOTAL_BASE = 2 ** 30
 const ROWS_MIN = 4
+const NO_ROWS = new Int32Array(0)
 
 /** Receives the key in `bytes[start..end)`. */
 export type KeyVisitor = (bytes: Uint8Array, start: number, end: number) => void
 
 export class EntryList {
-  /** Rows before and after the entries are free. Invariant: their sources are 0. */
-  #slots: (Block | EntryBody | Ballot | number)[] = []
+  /** Rows before and after the entries are free. Invariant: each other row holds its source. */
+  #rows = NO_ROWS
+  #sources: EntrySources
   /** The offset of the first entry's row. */
   #start = 0
   #before: number
@@ -62,8 +69,13 @@ export class EntryList {
   timedBy: Ballot | undefined
   /** All later entries are kept as bytes, which `decodedBody` can tell without their rows. Invariant: `<= #last`. */
   #lastDecoded = 0
+  /** The ballot of the last entry, which lets most appends skip `#ballots`. Undefined after a truncation. */
+  #lastBallot: Ballot | undefined
+  readonly #ballots = new BallotRuns()
 
-  constructor(before: number) {
+  /** @param sources may be shared with other lists, and then keeps this list's entries until `detach` */
+  constructor(before: number, sources = new EntrySources()) {
+    this.#sources = sources
     // V8 may hold a whole number as a double. One such index would spread to all replicas, and deoptimize their code.
     this.#before = this.#last = Math.trunc(before)
   }
@@ -82,11 +94,15 @@ export class EntryList {
   }
 
   #row(seq: number): number {
-    return this.#start + SLOTS * (seq - this.#before - 1)
+    return this.#start + COLUMNS * (seq - this.#before - 1)
   }
 
-  #number(seq: number, slot: number): number {
-    return this.#slots[this.#row(seq) + slot] as number
+  #number(seq: number, column: number): number {
+    return this.#rows[this.#row(seq) + column]!
+  }
+
+  #source(seq: number): EntrySource {
+    return this.#sources.get(this.#number(seq, SOURCE))
   }
 
   /** Appends the next entry, and returns its size. */
@@ -98,7 +114,8 @@ export class EntryList {
     this.#lastDecoded = this.#last + 1
     const writer = writerOf(body)
     const fingerprint = body.kind === 'write' ? fingerprintFrom(writer, body.id.number) : 0
-    return this.#addRow(body, 0, 0, ballot, fingerprint, writer, bytes)
+    const changes = body.kind === 'write' ? (body.operations?.length ?? 0) : 0
+    return this.#addRow(body, 0, 0, ballot, fingerprint, writer, changes, bytes)
   }
 
   /** Like `add`, for the ordinary write in `block[start..end)`. */
@@ -107,7 +124,8 @@ export class EntryList {
     if ((bytes[start]! & TIMED) !== 0) this.#addTime(ballot)
     const writer = writeClientHash(bytes, start)
     const fingerprint = fingerprintFrom(writer, writeNumber(bytes, start))
-    return this.#addRow(block, start, end, ballot, fingerprint, writer, writeBytes(bytes, start))
+    const changes = changeCount(bytes, start)
+    return this.#addRow(block, start, end, ballot, fingerprint, writer, changes, writeBytes(bytes, start))
   }
 
   #addTime(ballot: Ballot): void {
@@ -116,42 +134,58 @@ export class EntryList {
   }
 
   #addRow(
-    source: Block | EntryBody,
+    source: EntrySource,
     start: number,
     end: number,
     ballot: Ballot,
     fingerprint: number,
     writer: number,
+    changes: number,
     bytes: number
   ): number {
-    if (this.#row(this.#last + 1) === this.#slots.length) this.#makeRoom()
-    const slots = this.#slots
+    if (this.#row(this.#last + 1) === this.#rows.length) this.#makeRoom()
+    const rows = this.#rows
     const row = this.#row(++this.#last)
-    slots[row + SOURCE] = source
-    slots[row + START] = start
-    slots[row + END] = end
-    slots[row + BALLOT] = ballot
-    slots[row + FINGERPRINT] = fingerprint
-    slots[row + WRITER] = writer
-    slots[row + TOTAL] = this.#total += bytes
+    const total = (this.#total += bytes)
+    const high = Math.floor(total / TOTAL_BASE)
+    rows[row + SOURCE] = this.#sources.hold(source)
+    rows[row + START] = start
+    rows[row + END] = end
+    rows[row + FINGERPRINT] = fingerprint
+    rows[row + WRITER] = writer
+    rows[row + CHANGES] = changes
+    rows[row + TOTAL_LOW] = total - high * TOTAL_BASE
+    rows[row + TOTAL_HIGH] = high
+    if (ballot !== this.#lastBallot) this.#ballots.add(this.#last, (this.#lastBallot = ballot))
     return bytes
   }
 
   /** Moves the entries to the start of an array with about as many free rows. In a steady state it is the same array. */
   #makeRoom(): void {
-    const old = this.#slots
-    const used = SLOTS * (this.#last - this.#before)
-    const fits = 3 * used < 2 * old.length && old.length <= 4 * used
-    const slots = fits ? old : new Array<number>(2 * used + ROWS_MIN * SLOTS).fill(0)
-    for (let at = 0; at < used; at++) slots[at] = old[this.#start + at]!
-    if (fits) slots.fill(0, used)
-    this.#slots = slots
+    const old = this.#rows
+    const used = COLUMNS * (this.#last - this.#before)
+    if (3 * used < 2 * old.length && old.length <= 4 * used) old.copyWithin(0, this.#start, this.#start + used)
+    else {
+      this.#rows = new Int32Array(2 * used + ROWS_MIN * COLUMNS)
+      this.#rows.set(old.subarray(this.#start, this.#start + used))
+    }
     this.#start = 0
   }
 
   /** Releases the entries in `(from, to]` for garbage collection. */
   #free(from: number, to: number): void {
-    for (let seq = from + 1; seq <= to; seq++) this.#slots[this.#row(seq) + SOURCE] = 0
+    for (let seq = from + 1; seq <= to; seq++) this.#sources.release(this.#number(seq, SOURCE))
+  }
+
+  /** Stops sharing the sources, so that the entries are collected with the list. It remains usable. */
+  detach(): void {
+    const own = new EntrySources()
+    for (let seq = this.#before + 1; seq <= this.#last; seq++) {
+      const number = own.hold(this.#source(seq))
+      this.#free(seq - 1, seq)
+      this.#rows[this.#row(seq) + SOURCE] = number
+    }
+    this.#sources = own
   }
 
   entry(seq: number): Entry | undefined {
@@ -160,24 +194,21 @@ export class EntryList {
 
   /** The body of an entry, which must be in the list. */
   body(seq: number): EntryBody {
-    const row = this.#row(seq)
-    const slots = this.#slots
-    const end = slots[row + END] as number
-    const source = slots[row + SOURCE]
-    return end === 0 ? (source as EntryBody) : new EncodedWrite(source as Block, slots[row + START] as number, end)
+    const source = this.#source(seq)
+    const end = this.#number(seq, END)
+    return end === 0 ? (source as EntryBody) : new EncodedWrite(source as Block, this.#number(seq, START), end)
   }
 
   /** Undefined for a write that is kept as bytes, and for an entry that is not in the list. */
   decodedBody(seq: number): EntryBody | undefined {
     if (seq <= this.#before || seq > this.#lastDecoded) return undefined
-    const row = this.#row(seq)
-    return this.#slots[row + END] === 0 ? (this.#slots[row + SOURCE] as EntryBody) : undefined
+    return this.#number(seq, END) === 0 ? (this.#source(seq) as EntryBody) : undefined
   }
 
   /** Visits the keys that an entry changes, without decoding it. Returns false if the list does not have them. */
   forEachKey(seq: number, visit: KeyVisitor): boolean {
     if (!this.#has(seq)) return false
-    const source = this.#slots[this.#row(seq) + SOURCE]
+    const source = this.#source(seq)
     if (source instanceof Block) {
       forEachChange(source.bytes, this.#number(seq, START), (start, end) => visit(source.bytes, start, end))
       return true
@@ -188,7 +219,7 @@ export class EntryList {
   }
 
   ballotAt(seq: number): Ballot | undefined {
-    return this.#has(seq) ? (this.#slots[this.#row(seq) + BALLOT] as Ballot) : undefined
+    return this.#has(seq) ? this.#ballots.at(seq) : undefined
   }
 
   /** The client hash of an entry, which must be in the list. */
@@ -207,12 +238,20 @@ export class EntryList {
 
   #totalAt(seq: number): number {
     if (seq >= this.#last) return this.#total
-    return seq <= this.#before ? this.#totalBefore : this.#number(seq, TOTAL)
+    if (seq <= this.#before) return this.#totalBefore
+    return this.#number(seq, TOTAL_HIGH) * TOTAL_BASE + this.#number(seq, TOTAL_LOW)
   }
 
   /** The total size of the list's entries in `(from, to]`, in bytes. */
   bytesBetween(from: number, to: number): number {
     return from === to ? 0 : this.#totalAt(to) - this.#totalAt(from)
+  }
+
+  /** The number of puts and deletions in the entries `(from, to]`, all of which must be in the list. */
+  changesBetween(from: number, to: number): number {
+    let count = 0
+    for (let seq = from + 1; seq <= to; seq++) count += this.#number(seq, CHANGES)
+    return count
   }
 
   /** The approximate heap size of the entries in `(from, to]`, all of which must be in the list. */
@@ -235,11 +274,11 @@ export class EntryList {
   find(id: OperationId): number | undefined {
     if (id.base >= this.#last) return undefined
     const fingerprint = operationFingerprint(id)
-    const slots = this.#slots
+    const rows = this.#rows
     const first = Math.max(id.base, this.#before) + 1
     const last = this.#last
-    for (let seq = first, at = this.#row(first) + FINGERPRINT; seq <= last; seq++, at += SLOTS) {
-      if (slots[at] !== fingerprint) continue
+    for (let seq = first, at = this.#row(first) + FINGERPRINT; seq <= last; seq++, at += COLUMNS) {
+      if (rows[at] !== fingerprint) continue
       const { body } = this.entry(seq)!
       if (body.kind === 'write' && operationName(body.id) === operationName(id)) return seq
     }
@@ -269,7 +308,8 @@ export class EntryList {
     this.#free(this.#before, to)
     this.#start = this.#row(to + 1)
     this.#before = to
-    if (SLOTS * (this.#last - to + 2 * ROWS_MIN) < this.#slots.length / 4) this.#makeRoom()
+    this.#ballots.drop(to)
+    if (COLUMNS * (this.#last - to + 2 * ROWS_MIN) < this.#rows.length / 4) this.#makeRoom()
   }
 
   /** Removes the entries from `from` on. */
@@ -277,6 +317,8 @@ export class EntryList {
     if (from > this.#last) return
     this.#total = this.#totalAt(from - 1)
     this.#free(from - 1, this.#last)
+    this.#ballots.truncate(from)
+    this.#lastBallot = undefined
     this.#last = from - 1
     this.#lastDecoded = Math.min(this.#lastDecoded, this.#last)
   }

@@ -14,6 +14,7 @@
  * Pure.
  */
 import { BytePool } from './byte-pool.ts'
+import { EntrySources } from './entry-sources.ts'
 
 export interface EvictableLog {
   /**
@@ -54,6 +55,9 @@ export class LogAccount {
   }
   get pool(): BytePool {
     return this.#memory.pool
+  }
+  get sources(): EntrySources {
+    return this.#memory.sources
   }
   get closed(): boolean {
     return this.#closed
@@ -101,6 +105,7 @@ export class LogMemory {
   readonly bytesMax: number
   /** Holds the bytes of the entries. */
   readonly pool = new BytePool()
+  readonly sources = new EntrySources()
   /** The part of `bytes` that indexes evicted entries. `LogAccount` maintains it. */
   indexBytes = 0
   #bytes = 0
@@ -141,7 +146,7 @@ export class LogMemory {
     this.#bytes += bytes
   }
 
-  /** For shares. */
+  /** Called by `LogAccount`. */
   grow(account: LogAccount, seq: number, bytes: number): void {
     this.#bytes += bytes
     this.#ageBytes += bytes

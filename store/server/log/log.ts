@@ -78,7 +78,7 @@ export class PartitionLog {
     this.#options = options
     this.#account = account
     this.#archive = archive
-    this.#entries = new EntryList(archive.last)
+    this.#entries = new EntryList(archive.last, account.sources)
     this.#writers = PastWriters.after(archive.compactedIndex)
     this.#valuesCompactedIndex = archive.keysOnlyUpTo
     this.#compactedTime = compactedTime
@@ -174,6 +174,11 @@ export class PartitionLog {
     const bytes = this.#entries.bytesBetween(from, to)
     if (from >= archivedIndex) return bytes
     return bytes + this.#archive.bytesBetween(Math.max(from, this.compactedIndex), Math.min(to, archivedIndex))
+  }
+
+  /** The number of puts and deletions in the entries `(from, to]`, which must be in memory. */
+  changesBetween(from: number, to: number): number {
+    return this.#entries.changesBetween(from, to)
   }
 
   /** The approximate size of what `slice` would return, in bytes. Works for evicted entries too. */
@@ -356,6 +361,12 @@ export class PartitionLog {
       this.#forget(to)
       this.#archive.skip(to, this.#compactedTime)
     }
+  }
+
+  /** Returns the log's memory to the node. Readers that are still in progress may continue. */
+  close(): void {
+    this.#entries.detach()
+    this.#account.close()
   }
 
   /** Throws if an invariant is broken. */

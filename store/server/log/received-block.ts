@@ -6,6 +6,7 @@
 import { read32 } from './big-endian.ts'
 import type { Block, BytePool } from './byte-pool.ts'
 import { checkWrite, EncodedWrite, entryChecks, isOrdinaryKind } from './encoded-write.ts'
+import type { StoreId } from '../../../membership/model/index.ts'
 import type { Ballot } from '../../protocol/records/log-position.ts'
 import { type Entry, type EntryBody, NUMBER_MAX, writeBytes, entryBytes } from './entries.ts'
 import { BlockCursor, BlockTotals, bodyChecksum } from './entry-block.ts'
@@ -37,12 +38,12 @@ export class ReceivedBlock {
    * @param partitions the number of partitions
    * @throws {StoreError} STORE_INVALID_MESSAGE
    */
-  constructor(bytes: Uint8Array, pool: BytePool, partitions: number) {
+  constructor(bytes: Uint8Array, pool: BytePool, partitions: number, sender?: StoreId) {
     const { block, start } = pool.keep(bytes)
     this.#memory = block
     this.#start = start
     this.#end = start + bytes.length
-    const cursor = (this.cursor = new BlockCursor(block.bytes, start, this.#end))
+    const cursor = (this.cursor = new BlockCursor(block.bytes, start, this.#end, sender))
     validateStoreId(cursor.leader)
     while (cursor.nextRun()) {
       const { partition, generation, ballot, settled, first, last } = cursor

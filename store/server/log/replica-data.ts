@@ -17,7 +17,7 @@ import type { Ballot } from '../../protocol/records/log-position.ts'
 import { ArchivedLog } from './archived-log.ts'
 import { compareBallots, type Entry, type EntryBody, isKeysOnly } from './entries.ts'
 import { PartitionLog, type LogOptions } from './log.ts'
-import { type LogAccount, LogMemory } from './log-memory.ts'
+import { LogMemory } from './log-memory.ts'
 import type { StoreWrite } from './store-writes.ts'
 import { type UnappliedChange, UnappliedChanges } from './unapplied-changes.ts'
 
@@ -35,7 +35,6 @@ export class ReplicaData {
   /** Identifies this log and its items in the storage engine, within the partition. Ids are never reused. */
   readonly id: number
   readonly log: PartitionLog
-  readonly #account: LogAccount
   readonly #unapplied: UnappliedChanges
   /** Invariant: never decreases, and `#commit <= log.last`. Changes only in `#setCommit`. */
   #commit: number
@@ -67,9 +66,9 @@ export class ReplicaData {
     archive = new ArchivedLog(compactedIndex, compactedTime)
   ) {
     this.id = id
-    this.#account = (options.logMemory ?? new LogMemory(Infinity)).open(this)
-    const log = (this.log = new PartitionLog(archive, compactedTime, this.#account, options))
-    this.#unapplied = new UnappliedChanges(log, this.#account)
+    const account = (options.logMemory ?? new LogMemory(Infinity)).open(this)
+    const log = (this.log = new PartitionLog(archive, compactedTime, account, options))
+    this.#unapplied = new UnappliedChanges(log, account)
     this.#stored = archive.last
     this.#swept = archive.swept
     this.#commit = this.#applied = this.#applying = applied
@@ -208,8 +207,9 @@ export class ReplicaData {
     const first = this.#applying + 1
     const bodies = new Array<EntryBody>(this.#commit - this.#applying)
     for (let index = 0; index < bodies.length; index++) bodies[index] = this.log.body(first + index)
+    const changes = this.log.changesBetween(this.#applying, this.#commit)
     this.#applying = this.#commit
-    return [{ kind: 'apply', dataId: this.id, first, bodies }]
+    return [{ kind: 'apply', dataId: this.id, first, bodies, changes }]
   }
 
   /** Marks the committed entries as applied without a batch. They must be on disk, and change no key. */
@@ -308,7 +308,7 @@ export class ReplicaData {
 
   /** Returns this object's memory to the node's budget. */
   close(): void {
-    this.#account.close()
+    this.log.close()
   }
 
   /** Throws if an invariant is broken. Tests and the simulator call this after every step. */

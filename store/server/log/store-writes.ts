@@ -55,7 +55,14 @@ export type StoreWrite =
    * Writes the changes of the committed entries from `first` on to the items. The entries must already have been handed
    * to the disk, because recovery may read them from the log.
    */
-  | { readonly kind: 'apply'; readonly dataId: number; readonly first: number; readonly bodies: readonly EntryBody[] }
+  | {
+      readonly kind: 'apply'
+      readonly dataId: number
+      readonly first: number
+      readonly bodies: readonly EntryBody[]
+      /** The number of their puts and deletions. */
+      readonly changes: number
+    }
   /** Removes the oldest entries, up to and including `to`. */
   | { readonly kind: 'dropEntries'; readonly dataId: number; readonly to: number }
   /** Removes the newest entries, starting at `from`. */

@@ -97,7 +97,8 @@ export const linkIn = (bytes: Uint8Array): number => (bytes.length < FIXED_BYTES
 export function decodeBlockMessage(
   bytes: Uint8Array,
   pool: BytePool,
-  partitions: number
+  partitions: number,
+  sender?: StoreId
 ): SenderMarks & { readonly message: BlockMessage | BlockAck } {
   const numbers = new VarintReader(bytes, FIXED_BYTES, bytes.length, fail)
   const run = numbers.next('a run')
@@ -106,7 +107,7 @@ export function decodeBlockMessage(
   const number = numbers.next('the number of a block')
   const incarnation = numbers.next('an incarnation', NUMBER_MAX)
   if (bytes[0] === BLOCK) {
-    const block = new ReceivedBlock(bytes.subarray(numbers.position), pool, partitions)
+    const block = new ReceivedBlock(bytes.subarray(numbers.position), pool, partitions, sender)
     return { run, start, mark, message: { kind: 'block', number, incarnation, block } }
   }
   if (bytes[0] !== ACK) fail('its kind')

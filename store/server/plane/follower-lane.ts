@@ -9,7 +9,7 @@
  * Pure.
  */
 import type { Ballot } from '../../protocol/records/log-position.ts'
-import { compareBallots, type Entry, NO_BALLOT } from '../log/entries.ts'
+import { type Entry, NO_BALLOT } from '../log/entries.ts'
 import type { RunHeader } from '../log/entry-block.ts'
 import type { ReceivedBlock } from '../log/received-block.ts'
 import type { ReplicaData } from '../log/replica-data.ts'
@@ -22,18 +22,26 @@ export class FollowerLane {
   readonly #options: { readonly batchEntriesMax: number }
   /** The data behind the gate, or undefined while the gate is closed. */
   #data: ReplicaData | undefined
-  #generation = -1
   #ballot = NO_BALLOT
+  /** The term of the gate. It is copied from `#ballot`, which would be rarely in the CPU's cache. */
+  #generation = -1
+  #epoch = 0
+  #attempt = 0
+  #leader = NO_BALLOT.store
 
   constructor(disk: RunLog, options: { readonly batchEntriesMax: number }) {
     this.#disk = disk
     this.#options = options
   }
 
-  open(data: ReplicaData, generation: number, ballot: Ballot): void {
+  /** @param promised equals the run's ballot */
+  open(data: ReplicaData, { generation, ballot }: RunHeader, promised: Ballot): void {
     this.#data = data
+    this.#ballot = promised
     this.#generation = generation
-    this.#ballot = ballot
+    this.#epoch = ballot.epoch
+    this.#attempt = ballot.attempt
+    this.#leader = ballot.store
   }
 
   close(): void {
@@ -43,7 +51,13 @@ export class FollowerLane {
   /** True if the gate is open for the run's term, and the run continues the log. */
   takes(run: RunHeader): boolean {
     if (this.#data?.log.last !== run.first - 1) return false
-    return run.generation === this.#generation && compareBallots(run.ballot, this.#ballot) === 0
+    const { epoch, attempt, store } = run.ballot
+    return (
+      run.generation === this.#generation &&
+      epoch === this.#epoch &&
+      attempt === this.#attempt &&
+      store === this.#leader
+    )
   }
 
   /**
@@ -70,7 +84,7 @@ export class FollowerLane {
   /** Advances the commit index. Returns false if that is no news. */
   commit(now: number, data: ReplicaData, commit: number): boolean {
     if (commit <= data.commit) return false
-    if (!data.hasUnapplied) this.unappliedSince = now
+    if (!data.hasUnapplied) this.unappliedSince = Math.floor(now)
     data.advanceCommit(commit)
     return true
   }

@@ -1,13 +1,14 @@
 /**
  * A leader's record of one follower, like `Progress` in etcd/raft: how much of the log it has, and what is in flight to
- * it. Its lane and ../replication/leader/followers.ts send the messages. The record has three states, which change independently:
+ * it. Its lane and ../replication/leader/followers.ts send the messages. The record has three states, which change
+ * independently:
  *
  *     state   from                  to           when
  *     flow    probing               replicating  an ack reaches `next - 1`, or the leader starts a generation
  *             replicating           probing      the follower reports a mismatch, has dropped appends, or was rebuilt
  *             probing, replicating  lagging      the follower lacks the base, or the log no longer reaches back to it
  *             lagging               probing      a transfer has brought the follower within reach of the log
- *             lagging               `resumes`    an ack shows that the follower is within reach after all
+ *             lagging               `mode`       an ack shows that the follower is within reach after all
  *     supply  ready                 held         the node's window is full, and no write depends on the next entries
  *             held                  ready        the window has room, or the entries are now urgent or unnecessary
  *             ready, held           reading      the next entries may be sent, but are only on disk
@@ -15,6 +16,9 @@
  *     timer   unset                 running      the leader starts a generation, appends, or gets an ack of new entries
  *             unset, running        overdue      an ack is late
  *             overdue               running      an `appended` message arrives
+ *
+ * Every run and every ack touches this record. It therefore has no objects within it, and its times are whole
+ * milliseconds, because V8 would give each fraction an object of its own.
  *
  * Pure.
  */
@@ -27,19 +31,20 @@ import type { RetryTimer } from './retry-timer.ts'
  * point is unknown or a message was lost. Otherwise every append behind a lost one would trigger a resend of them all.
  */
 type Mode = 'probing' | 'replicating'
-/** A `lagging` follower needs a delta or a full transfer, and gets no appends. Its late responses update `resumes`. */
-type Flow = { kind: Mode } | { readonly kind: 'lagging'; resumes: Mode }
-/** `since` is the time of the last ack of new entries, timeout, or append that had nothing in flight before it. */
-type Timer = { readonly kind: 'unset' } | { kind: 'running' | 'overdue'; since: number }
 
 export class FollowerProgress {
   readonly store: StoreId
   /** True while the store is in the leader's view. */
   isLive = true
-  flow: Flow = { kind: 'probing' }
+  /** A lagging follower needs a delta or a full transfer, and gets no appends. */
+  isLagging = false
+  /** The mode that the follower is in, or that it resumes if it is lagging. Late responses still update it. */
+  mode: Mode = 'probing'
   /** The next entries are at hand, wait for room in the node's window to the follower, or are being read from disk. */
   supply: 'ready' | 'held' | 'reading' = 'ready'
-  timer: Timer = { kind: 'unset' }
+  timer: 'unset' | 'running' | 'overdue' = 'unset'
+  /** The time of the last ack of new entries, timeout, or append that had nothing in flight before it. */
+  timerSince = 0
   /** Acks from earlier incarnations do not count, because the disk may have lost entries across the restart. */
   incarnation: number
   /** Invariant: never decreases, and never passes the end of the leader's log. Changes only in `#raiseMatch`. */
@@ -54,8 +59,11 @@ export class FollowerProgress {
   settled = 0
   /** The lease that the follower named in its latest `appended`. */
   lease: number | undefined
-  /** The time of the last append, and the inclusive range of the entries sent. Undefined before the first append. */
-  sent: { at: number; from: number; to: number } | undefined
+  /** The time of the last append, or undefined before the first. */
+  sentAt: number | undefined
+  /** The inclusive range of the entries sent, which is empty before the first. */
+  sentFrom = 1
+  sentTo = 0
   /** Increases whenever the entries in flight turn out to be lost. */
   losses = 0
   /** Number of timeouts since the follower last acknowledged new entries. */
@@ -77,14 +85,18 @@ export class FollowerProgress {
     return this.#match
   }
 
+  get flow(): Mode | 'lagging' {
+    return this.isLagging ? 'lagging' : this.mode
+  }
+
   /** The index up to which the follower counts towards a majority, or -1. */
   get counted(): number {
-    return this.flow.kind === 'lagging' ? -1 : (this.#match ?? -1)
+    return this.flow === 'lagging' ? -1 : (this.#match ?? -1)
   }
 
   /** True if the follower is waiting for exactly the entries from `first` on, and may have them pipelined. */
   isReadyFor(first: number): boolean {
-    return this.next === first && this.flow.kind === 'replicating' && this.supply !== 'reading'
+    return this.next === first && this.flow === 'replicating' && this.supply !== 'reading'
   }
 
   /** The leader's log ends at `last`. */
@@ -92,21 +104,6 @@ export class FollowerProgress {
     if (seq > last)
       throw new Error(`invariant: a follower matches up to ${seq}, beyond the leader's last entry ${last}`)
     this.#match = Math.max(this.#match ?? 0, seq)
-  }
-
-  /** The mode that the follower is in, or that it resumes if it is lagging. */
-  get mode(): Mode {
-    return this.flow.kind === 'lagging' ? this.flow.resumes : this.flow.kind
-  }
-  set mode(mode: Mode) {
-    if (this.flow.kind === 'lagging') this.flow.resumes = mode
-    else this.flow.kind = mode
-  }
-
-  /** Enters or leaves the state `lagging`. */
-  setLagging(lags: boolean): void {
-    if (lags) this.flow = { kind: 'lagging', resumes: this.mode }
-    else if (this.flow.kind === 'lagging') this.flow = { kind: this.mode }
   }
 
   /** True if the follower is known to have the entries up to `seq`. */
@@ -122,30 +119,29 @@ export class FollowerProgress {
   }
 
   restartTimer(now: number): void {
-    if (this.timer.kind === 'unset') this.timer = { kind: 'running', since: now }
-    else this.timer.since = now
+    if (this.timer === 'unset') this.timer = 'running'
+    this.timerSince = Math.floor(now)
   }
 
   /** Records an append of the next `count` entries. Returns how many of them were sent before. */
   recordSent(now: number, count: number): number {
     const { next, mode } = this
     if (mode === 'probing' || this.has(next - 1)) this.restartTimer(now)
-    const sent = (this.sent ??= { at: now, from: next, to: next - 1 })
-    sent.at = now
+    this.sentAt = Math.floor(now)
     if (count === 0) return 0
-    if (next < sent.from || sent.to < sent.from) {
-      sent.from = next
-      sent.to = next - 1
+    if (next < this.sentFrom || this.sentTo < this.sentFrom) {
+      this.sentFrom = next
+      this.sentTo = next - 1
     }
-    const repeated = Math.max(0, Math.min(count, sent.to - next + 1))
-    sent.to = Math.max(sent.to, next + count - 1)
+    const repeated = Math.max(0, Math.min(count, this.sentTo - next + 1))
+    this.sentTo = Math.max(this.sentTo, next + count - 1)
     if (mode === 'replicating') this.next += count
     return repeated
   }
 
   /** True if an ack tells the leader nothing but that the follower has more entries. */
   expects({ incarnation, lease }: RunAck): boolean {
-    return incarnation === this.incarnation && lease === this.lease && this.flow.kind === 'replicating'
+    return incarnation === this.incarnation && lease === this.lease && this.flow === 'replicating'
   }
 
   /**
@@ -156,7 +152,7 @@ export class FollowerProgress {
     this.knownCommit = Math.max(this.knownCommit, commit)
     this.settled = Math.max(this.settled, settled)
     if (!this.has(seq)) {
-      if (this.timer.kind !== 'unset') this.retryTimer.answered(now - this.timer.since)
+      if (this.timer !== 'unset') this.retryTimer.answered(Math.floor(now) - this.timerSince)
       this.#raiseMatch(seq, last)
       this.misses = 0
       this.restartTimer(now)
@@ -173,7 +169,7 @@ export class FollowerProgress {
   /** Records that a transfer has synced the follower's log up to `seq`. The leader's log ends at `last`. */
   caughtUp(seq: number, last: number): void {
     this.#raiseMatch(seq, last)
-    this.setLagging(false)
+    this.isLagging = false
     this.misses = 0
     this.synced = Math.max(this.synced, seq)
     this.rewind(this.#match! + 1)
@@ -181,13 +177,13 @@ export class FollowerProgress {
 
   /** Throws if an invariant is broken. The leader's log ends at `last`, and its generation began at `base`. */
   invariants(base: number, last: number): void {
-    const { synced, match, next, sent } = this
+    const { synced, match, next, sentAt, sentFrom, sentTo } = this
     if (synced > (match ?? 0) || this.has(next) || next > last + 1)
       throw new Error(`invariant: synced ${synced} <= match ${match} < next ${next} <= last ${last} + 1`)
-    if (sent !== undefined && sent.to > last) throw new Error('invariant: a follower is sent only entries of the log')
-    if (sent !== undefined && this.timer.kind === 'unset') throw new Error('invariant: an append sets the timer')
+    if (sentTo > last) throw new Error('invariant: a follower is sent only entries of the log')
+    if (sentAt !== undefined && this.timer === 'unset') throw new Error('invariant: an append sets the timer')
     const first = (match ?? base) + 1
-    if (this.mode === 'replicating' && first < next && (sent === undefined || sent.from > first || sent.to < next - 1))
+    if (this.mode === 'replicating' && first < next && (sentFrom > first || sentTo < next - 1))
       throw new Error('invariant: pipelined appends skip no entry')
   }
 }

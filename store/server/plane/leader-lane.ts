@@ -8,10 +8,10 @@
  * no block can encode, and those that a follower has missed. Both kinds of acks are recorded in the same
  * `FollowerProgress`.
  *
- * A lane is *steady* while its latest entries went to all live followers as a run, and nothing but the commit index
- * depends on their acks. The replica then hears only of the ack that completes a majority, and needs no ticks to
- * retransmit, because the plane reports a run that stalls. Each term has its own lane, so a late ack cannot count in a
- * later term (rule S17).
+ * A lane is *steady* while the latest entries that it has flushed went to all live followers as a run, and nothing but
+ * the commit index depends on their acks. The replica then hears only of the ack that completes a majority, and needs
+ * no ticks to retransmit, because the plane reports a run that stalls. Each term has its own lane, so a late ack cannot
+ * count in a later term (rule S17).
  *
  * Pure.
  */
@@ -72,21 +72,22 @@ export class LeaderLane {
   #log: PartitionLog | undefined
   /** The first entry of this ballot. Adopted entries commit only together with it (rule S3). */
   #firstOwnIndex = Infinity
-  /** The entries up to this index have been handed to the disk. */
-  #logged = 0
   /** The leader's own log is durable up to this index. */
   #durable = 0
   /** The latest entry that is no write. */
   #lastControl = 0
+  /** The latest entry of this term. Invariant: `#appended >= #logged`. */
+  #appended = 0
+  /** The entries up to this index have been handed to the disk. */
+  #logged = 0
   /**
-   * Where the latest entries are:
-   * - `appended`: only in memory.
+   * Where the latest of those entries are:
    * - `batched`: in a batch of the replica, which also sends them.
    * - `awaitsAppends`: in a block that some live follower does not get, and the replica has yet to send them.
    * - `inBlock`: in a block, and the replica is watching the followers.
    * - `inBlockToAll`: in a block that all live followers get.
    */
-  #latest: 'appended' | 'batched' | 'awaitsAppends' | 'inBlock' | 'inBlockToAll' = 'batched'
+  #latest: 'batched' | 'awaitsAppends' | 'inBlock' | 'inBlockToAll' = 'batched'
   /** A list in the order of `seq`, and then of arrival. Invariant: no waiter is due, except during `notify`. */
   #firstWaiter: CommitWaiter | undefined
   #lastWaiter: CommitWaiter | undefined
@@ -106,7 +107,7 @@ export class LeaderLane {
   open(data: ReplicaData): void {
     this.#data = data
     this.#log = data.log
-    this.#logged = this.#durable = data.log.last
+    this.#appended = this.#logged = this.#durable = data.log.last
     this.#firstOwnIndex = data.log.last + 1
   }
 
@@ -122,9 +123,14 @@ export class LeaderLane {
     return this.#latest === 'inBlockToAll' && this.ignoresAcks
   }
 
+  /** True if some entries are only in memory. */
+  #hasNew(): boolean {
+    return this.#appended > this.#logged
+  }
+
   /** True if entries have yet to go to the disk, or to a follower. */
   get hasUnsent(): boolean {
-    return this.#latest === 'appended' || this.#latest === 'awaitsAppends'
+    return this.#hasNew() || this.#latest === 'awaitsAppends'
   }
 
   /**
@@ -132,12 +138,12 @@ export class LeaderLane {
    * sooner would be out of step for that block, so its ack would go to the replica, which would again send too soon.
    */
   get lastToAppend(): number {
-    return this.#latest === 'appended' && this.#fitsBlock ? this.#logged : this.#log!.last
+    return this.#hasNew() && this.#fitsBlock() ? this.#logged : this.#log!.last
   }
 
   /** False if the latest entries went into a batch, which applies committed entries too. */
   get usesBlocks(): boolean {
-    return this.#latest !== 'batched'
+    return this.#hasNew() || this.#latest !== 'batched'
   }
 
   /** Makes the replica hear of every ack, until another run goes to all followers. */
@@ -181,13 +187,12 @@ export class LeaderLane {
     const seq = this.#log!.propose(this.ballot, body)
     this.#data!.noteTime(now, this.ballot)
     if (body.kind !== 'write') this.#lastControl = seq
-    this.#latest = 'appended'
-    return seq
+    return (this.#appended = seq)
   }
 
   /** Adds the new entries to the open block if it can encode them, for the disk and for the followers that are in step. */
   flushInto(now: number, block: OpenBlock): void {
-    if (this.#latest !== 'appended' || !this.#fitsBlock) return
+    if (!this.#hasNew() || !this.#fitsBlock()) return
     const data = this.#data!
     const run = new LeaderRun(this, data, this.#logged + 1)
     block.addRun(run, data.id, data.log)
@@ -206,7 +211,7 @@ export class LeaderLane {
    * True if the new entries can be a run (rule S17): they are writes, they follow an entry of this ballot, and they are
    * small enough to share a message with other partitions.
    */
-  get #fitsBlock(): boolean {
+  #fitsBlock(): boolean {
     const log = this.#log!
     const { batchEntriesMax, batchBytesMax } = this.#options
     const before = this.#logged
@@ -220,7 +225,7 @@ export class LeaderLane {
    */
   flush(): void {
     if (this.#latest === 'awaitsAppends') this.#latest = 'inBlock'
-    if (this.#latest !== 'appended') return
+    if (!this.#hasNew()) return
     this.#latest = 'batched'
     const { id, log } = this.#data!
     const { last } = log
@@ -324,21 +329,21 @@ export class LeaderRun implements PendingRun<FollowerProgress> {
 
   logged(): boolean {
     this.#lane.logged(this.last)
-    return !this.#lane.isSteady || this.#mayCommit
+    return !this.#lane.isSteady || this.#mayCommit()
   }
 
   acknowledged(now: number, follower: FollowerProgress, ack: RunAck): 'nothing' | 'advance' | 'message' {
     if (!this.#lane.isSteady || !follower.expects(ack)) return 'message'
     // The log reached `last` in this run's term. A later term may have truncated it since.
     follower.acknowledged(now, this.last, this.commit, this.settled, !ack.unsynced, this.last)
-    return this.#mayCommit ? 'advance' : 'nothing'
+    return this.#mayCommit() ? 'advance' : 'nothing'
   }
 
   stalled(): void {
     this.#lane.unsettle()
   }
 
-  get #mayCommit(): boolean {
+  #mayCommit(): boolean {
     const { commit } = this.#data
     return this.last > commit && this.#lane.isOnMajority(commit + 1)
   }

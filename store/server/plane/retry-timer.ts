@@ -38,7 +38,7 @@ export class RetryTimer {
   /** Records a response that arrived `tookMs` after the latest request. */
   answered(tookMs: number): void {
     if (!this.#ambiguous)
-      this.#delayMs = Math.min(Math.max(this.#delayMsMin, this.#delayMs / 2, 2 * tookMs), this.#delayMsMax)
+      this.#delayMs = Math.min(Math.max(this.#delayMsMin, Math.ceil(this.#delayMs / 2), 2 * tookMs), this.#delayMsMax)
     this.#ambiguous = false
   }
 

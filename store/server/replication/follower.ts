@@ -209,7 +209,7 @@ export class Follower {
     state.beginInput(now)
     this.#callbacks.heardFromLeader()
     this.mayBeBehind = false
-    this.lane.open(data, run.generation, state.promised)
+    this.lane.open(data, run, state.promised)
     return true
   }
 

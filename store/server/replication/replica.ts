@@ -260,7 +260,7 @@ export class Replica implements ReplicaCallbacks {
         out.logRead(input.token, input.entries)
         break
       case 'called':
-        out.called(input.token, input.response)
+        input.call.settle(input.response)
         return out.take()
       case 'pageRead':
         this.#leader?.commandReads.pageRead(input.token, input.page)

@@ -88,7 +88,7 @@ for (let seq = last + 1; ; seq++) {
       { kind: 'state', state },
       { kind: 'entry', dataId: COPY, entry: { seq, ballot: NO_BALLOT, body } },
       level >= BLOCK_LEVEL
-        ? { kind: 'apply', dataId: COPY, first: seq, bodies: [body] }
+        ? { kind: 'apply', dataId: COPY, first: seq, bodies: [body], changes: 1 }
         : { kind: 'item', dataId: COPY, key: keyOf(seq), value, seq },
       { kind: 'dropEntries', dataId: COPY, to: floor }
     ],

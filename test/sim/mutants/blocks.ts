@@ -127,7 +127,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'committed runs wait for a tick, however many they are',
     rule: 'S17',
     file: 'store/server/replication/state/disk.ts',
-    find: '&& !this.#mayApplyLater) this.applyCommitted()',
+    find: '&& !this.#mayApplyLater()) this.applyCommitted()',
     replace: '&& this.#callbacks.isSending) this.applyCommitted()',
     test: RUNS
   },
@@ -152,7 +152,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'an ack makes a leader send the entries of the next block as an append',
     rule: 'S17',
     file: 'store/server/plane/leader-lane.ts',
-    find: "this.#latest === 'appended' && this.#fitsBlock ? this.#logged : this.#log!.last",
+    find: 'this.#hasNew() && this.#fitsBlock() ? this.#logged : this.#log!.last',
     replace: 'this.#log!.last',
     test: RUNS
   },
@@ -168,8 +168,8 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: 'a follower that is being probed is sent runs',
     rule: 'S17',
     file: 'store/server/plane/follower-progress.ts',
-    find: "this.next === first && this.flow.kind === 'replicating' &&",
-    replace: "this.next === first && this.flow.kind !== 'lagging' &&",
+    find: "this.next === first && this.flow === 'replicating' &&",
+    replace: 'this.next === first && !this.isLagging &&',
     test: RUNS
   },
   {
@@ -313,7 +313,7 @@ export const BLOCK_MUTANTS: readonly Mutant[] = [
     name: "a follower's checks of a run cover other ballots",
     rule: 'S17',
     file: 'store/server/plane/follower-lane.ts',
-    find: '&& compareBallots(run.ballot, this.#ballot) === 0',
+    find: '&& epoch === this.#epoch && attempt === this.#attempt && store === this.#leader',
     replace: '',
     test: RUNS
   },

@@ -384,7 +384,7 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     rule: 'S3',
     file: 'store/server/replication/leader/followers.ts',
     find: 'this.#readLog(follower)',
-    replace: 'follower.setLagging(true)',
+    replace: 'follower.isLagging = true',
     test: 'test/unit/store/server/log/log-memory.test.ts'
   },
   {

@@ -72,7 +72,7 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: '2: a checked key is not locked',
     rule: 'X2',
     file: `${LEADER}/guards/access.ts`,
-    find: "else if (step.kind === 'check') access.read([step.key])",
+    find: "else if (step.kind === 'check') access.#read(step.key)",
     replace: "else if (step.kind === 'check') continue"
   },
   {
@@ -121,7 +121,7 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: '4: an aborted attempt is committed when the disk responds',
     rule: 'X4',
     file: COORDINATOR,
-    find: 'attempt.leaveGate?.()',
+    find: 'attempt.entry?.leave()',
     replace: ''
   },
   {
@@ -191,8 +191,8 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: '8: the home forgets its decision after the first finish',
     rule: 'X7',
     file: DECISIONS,
-    find: 'decision.finished.size === votes.size',
-    replace: 'decision.finished.size === 1'
+    find: 'return decision.finished.size < decision.record.votes.size',
+    replace: 'return decision.finished.size > 1'
   },
   {
     name: '9: an absent key is validated only by its version',
@@ -391,8 +391,8 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: 'new locks overtake a waiting scan',
     rule: 'X10',
     file: LOCKS,
-    find: 'if (cordon.access.conflictsWith(access)) return true',
-    replace: ';',
+    find: 'this.#cordons.some(cordon => cordon.access.conflictsWith(access)) ||',
+    replace: '',
     test: SCANS
   },
   {
@@ -501,8 +501,8 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: 'call blocks: the fields of a call are not validated',
     rule: 'X1',
     file: 'store/server/node/calls/call-block.ts',
-    find: 'const message = validateMessage(fields)',
-    replace: 'const message = fields as ReturnType<typeof validateMessage>',
+    find: "if (problem !== undefined) return { kind: 'invalid'",
+    replace: "if (problem === '') return { kind: 'invalid'",
     test: 'test/unit/store/server/node/calls/call-block.test.ts'
   },
   {
@@ -680,6 +680,51 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     find: 'else if (waitMs < Infinity) this.#wake(partition, waitMs, snooze)',
     replace: '',
     test: 'test/sim/store/liveness/steady-leaders.test.ts'
+  },
+  {
+    name: 'the home commits before the last vote',
+    rule: 'X4',
+    file: COORDINATOR,
+    find: 'return votes.size < this.transaction.requests[0].remote.length',
+    replace: 'return votes.size > 1'
+  },
+  {
+    name: 'a vote for an aborted attempt is only recorded',
+    rule: 'X5',
+    file: COORDINATOR,
+    find: "response.kind !== 'done' || !this.isWanted",
+    replace: "response.kind !== 'done'"
+  },
+  {
+    name: 'a conditional write passes the gate untested',
+    rule: 'X2',
+    file: GATE,
+    find: 'isWrite(step) && !needsState(step) &&',
+    replace: 'isWrite(step) &&'
+  },
+  {
+    name: 'the mask of a range lacks the bits of its keys',
+    rule: 'X2',
+    file: `${LEADER}/guards/access.ts`,
+    find: 'this.#readMask = ALL_BITS',
+    replace: 'this.#readMask |= bitOf(range.from)',
+    test: 'test/unit/store/server/replication/leader/guards/access.test.ts'
+  },
+  {
+    name: 'call blocks: a finish gets the operation of the call before it',
+    rule: 'X6',
+    file: 'store/server/node/calls/call-block.ts',
+    find: ' && operation === this.#operation',
+    replace: '',
+    test: 'test/unit/store/server/node/calls/call-block.test.ts'
+  },
+  {
+    name: 'call blocks: names are omitted at level 6',
+    rule: 'U2',
+    file: 'store/server/node/calls/call-block.ts',
+    find: 'if (this.#level >= PACKED_CALL_LEVEL) this.#attempt',
+    replace: 'this.#attempt',
+    test: 'test/unit/store/server/node/calls/call-block.test.ts'
   },
   {
     name: 'expiry: a commit judges reads again',

@@ -94,12 +94,12 @@ const call = (message: TwoPhaseMessage): CallBlockItem => ({
 })
 
 function callBlock(items: readonly CallBlockItem[], level = 6): unknown {
-  const writer = new CallBlockWriter()
+  const writer = new CallBlockWriter(level)
   for (const item of items) {
     if (item.kind === 'call') writer.addCall(item.number, item.call)
     else if (item.kind === 'response') writer.addResponse(item.number, item.response)
   }
-  return writer.build(header.cluster, level)
+  return writer.build(header.cluster)
 }
 
 /** A frame with a whole message, and a delta from it. */
@@ -291,6 +291,14 @@ export const MESSAGES: Readonly<Record<string, Sample>> = {
   ),
   'packed call block': message<readonly CallBlockItem[]>(
     [{ kind: 'response', number: 11, response: { kind: 'done', seq: 20 } }],
+    items => callBlock(items, 7),
+    received => decodeCallBlock(received).items
+  ),
+  'packed calls of one attempt': message<readonly CallBlockItem[]>(
+    [
+      call({ kind: 'finish', attempt: 'a', seq: 20, operation: 'o' }),
+      call({ kind: 'finish', attempt: 'a', seq: 21, operation: 'o' })
+    ],
     items => callBlock(items, 7),
     received => decodeCallBlock(received).items
   ),

@@ -12,14 +12,13 @@
  *     done       <seq:8>
  *     packed     <length:4> <any other response, as MessagePack>
  *
- *     call       <partition:2> [<store to relay to> <wait ms:4>] <attempt>
+ *     call       <partition:2> [<store to relay to> <wait ms:4>] [<attempt>]
  *
  * The low bits of a tag are the kind, and its other bits are flags or mark the optional fields. Strings start with their
  * length in two bytes. Integers are big-endian. ../../../protocol/packed-steps.ts has the layout of the steps.
  *
  * Pure.
  */
-import { wire } from '../../../../membership/base/index.ts'
 import type { StoreId } from '../../../../membership/model/index.ts'
 import { decodeMessage, encodeMessage } from '../../../../membership/transport/index.ts'
 import { checks } from '../../../base/validation.ts'
@@ -27,7 +26,13 @@ import { StoreError } from '../../../base/errors.ts'
 import { read64, write16, write32, write64 } from '../../log/big-endian.ts'
 import { ByteWriter, copyBytes } from '../../log/byte-writer.ts'
 import { decodeResponse, encodeResponse } from '../../../protocol/client-codec.ts'
-import { TwoPhaseMessage, WIRE_LIMITS } from '../../../protocol/client-messages.ts'
+import {
+  ATTEMPT_LENGTH_MAX,
+  type OpenPrepare,
+  stepsBytes,
+  type TwoPhaseMessage,
+  WIRE_LIMITS
+} from '../../../protocol/client-messages.ts'
 import { NO_CLUSTER } from '../../../protocol/cluster/cluster-number.ts'
 import { PACKED_CALL_LEVEL } from '../../../protocol/cluster/levels.ts'
 import { bit, packedStepsLength, packSteps, StepReader } from '../../../protocol/packed-steps.ts'
@@ -66,16 +71,22 @@ const ALONE = 16
 const YIELDS = 32
 const OPERATION = 64
 const INEXACT = 128
+/** From level 7, a call omits its attempt and operation if they are those of the block's previous call. */
+const SAME_NAMES = 128
 
 const invalid = (problem: string, cause?: unknown): StoreError =>
   new StoreError('STORE_INVALID_MESSAGE', `invalid block of calls: ${problem}`, { cause })
 const { fail, natural } = checks(invalid)
-const validateMessage = wire.codec(TwoPhaseMessage, invalid).decode
 
 export class CallBlockWriter {
-  readonly #out = new ByteWriter(512)
+  readonly #out = new ByteWriter(1024)
+  readonly #level: number
+  /** The names in the latest call, if the next call may omit them. */
+  #attempt: string | undefined
+  #operation: string | undefined
 
-  constructor() {
+  constructor(level: number) {
+    this.#level = level
     this.#out.reserve(CLUSTER_BYTES)
   }
 
@@ -85,9 +96,12 @@ export class CallBlockWriter {
   }
 
   addCall(number: number, { partition, message, relay }: PartitionCall): void {
-    let tag: number = ITEM[message.kind] | bit(RELAY, relay)
+    const operation = message.kind === 'finish' ? message.operation : undefined
+    const hasSameNames = message.attempt === this.#attempt && operation === this.#operation
+    if (this.#level >= PACKED_CALL_LEVEL) this.#attempt = message.attempt
+    this.#operation = operation
+    let tag = ITEM[message.kind] | bit(RELAY, relay) | bit(OPERATION, operation) | (hasSameNames ? SAME_NAMES : 0)
     if (message.kind === 'prepare') tag |= bit(ALONE, message.alone) | bit(YIELDS, message.yields)
-    else if (message.kind === 'finish') tag |= bit(OPERATION, message.operation)
     this.#tag(tag)
     this.#integer(8, number)
     this.#integer(2, partition)
@@ -95,7 +109,7 @@ export class CallBlockWriter {
       this.#text(relay.to)
       this.#integer(4, relay.waitMs)
     }
-    this.#text(message.attempt)
+    if (!hasSameNames) this.#text(message.attempt)
     if (message.kind === 'prepare') {
       this.#integer(2, message.home)
       this.#integer(8, message.age)
@@ -103,7 +117,7 @@ export class CallBlockWriter {
       packSteps(this.#out.bytes, at, message.steps)
     } else if (message.kind === 'finish') {
       this.#integer(8, message.seq)
-      if (message.operation !== undefined) this.#text(message.operation)
+      if (operation !== undefined && !hasSameNames) this.#text(operation)
     } else if (message.kind === 'resolve') {
       this.#integer(2, message.participant)
       this.#integer(8, message.seq)
@@ -117,9 +131,9 @@ export class CallBlockWriter {
     else this.#bytes(encodeMessage(encodeResponse({ request: 0, cluster: NO_CLUSTER, ...response })))
   }
 
-  build(cluster: number, level: number): RawCallBlock {
+  build(cluster: number): RawCallBlock {
     const { written } = this.#out
-    if (level < PACKED_CALL_LEVEL) return { kind: 'calls', cluster, items: written.subarray(CLUSTER_BYTES) }
+    if (this.#level < PACKED_CALL_LEVEL) return { kind: 'calls', cluster, items: written.subarray(CLUSTER_BYTES) }
     write64(written, 0, cluster)
     return written
   }
@@ -173,7 +187,12 @@ function readItems(cluster: unknown, bytes: Uint8Array, start: number): CallBloc
   return { cluster: natural(cluster, 'its cluster'), items }
 }
 
+/** Accepts what the schema `TwoPhaseMessage` accepts. It does not use that schema, which is slow. */
 class ItemReader extends StepReader {
+  /** The names in the latest call. */
+  #attempt: string | undefined
+  #operation: string | undefined
+
   item(): CallBlockItem {
     const tag = this.integer(1)
     const number = natural(this.integer(8), 'the number of a call')
@@ -187,41 +206,36 @@ class ItemReader extends StepReader {
     }
     const partition = this.integer(2)
     const relay = tag & RELAY ? this.#relay() : undefined
-    const fields = this.#message(tag)
-    try {
-      const message = validateMessage(fields)
-      return {
-        kind: 'call',
-        number,
-        call: relay === undefined ? { partition, message } : { partition, message, relay }
-      }
-    } catch (error) {
-      if (!(error instanceof StoreError)) throw error
-      return { kind: 'invalid', number, problem: error.message }
-    }
+    this.invalidSteps = 0
+    const message = this.#message(tag)
+    const problem = this.invalidSteps > 0 ? 'a step has an invalid field' : problemOf(message)
+    if (problem !== undefined) return { kind: 'invalid', number, problem: `invalid call: ${problem}` }
+    return { kind: 'call', number, call: relay === undefined ? { partition, message } : { partition, message, relay } }
   }
 
   #relay(): NonNullable<PartitionCall['relay']> {
     return { to: this.text() as StoreId, waitMs: natural(this.integer(4), 'a timeout', WIRE_LIMITS.relayWaitMsMax) }
   }
 
-  #message(tag: number): object {
-    const attempt = this.text()
+  #message(tag: number): TwoPhaseMessage {
+    const hasSameNames = (tag & SAME_NAMES) !== 0
+    if (!hasSameNames) this.#attempt = this.text()
+    const attempt = this.#attempt ?? fail('its first call has no attempt')
     switch (tag & KIND_BITS) {
       case ITEM.prepare: {
         const home = this.integer(2)
         const age = this.integer(8)
         const steps = this.steps()
-        const prepare: Record<string, unknown> = { kind: 'prepare', attempt, home, age, steps }
-        if (tag & ALONE) prepare['alone'] = true
-        if (tag & YIELDS) prepare['yields'] = true
+        const prepare: OpenPrepare = { kind: 'prepare', attempt, home, age, steps }
+        if (tag & ALONE) prepare.alone = true
+        if (tag & YIELDS) prepare.yields = true
         return prepare
       }
       case ITEM.finish: {
         const seq = this.integer(8)
-        return tag & OPERATION
-          ? { kind: 'finish', attempt, seq, operation: this.text() }
-          : { kind: 'finish', attempt, seq }
+        if ((tag & OPERATION) === 0) return { kind: 'finish', attempt, seq }
+        if (!hasSameNames) this.#operation = this.text()
+        return { kind: 'finish', attempt, seq, operation: this.#operation ?? fail('a call lacks its operation') }
       }
       case ITEM.abort:
         return { kind: 'abort', attempt }
@@ -231,6 +245,18 @@ class ItemReader extends StepReader {
         return fail('an item is of an unknown kind')
     }
   }
+}
+
+/** Checks the fields whose bytes can hold more than their limits. */
+function problemOf(message: TwoPhaseMessage): string | undefined {
+  if (message.attempt.length > ATTEMPT_LENGTH_MAX) return 'its attempt is too long'
+  if (message.kind === 'abort') return undefined
+  if (!Number.isSafeInteger(message.kind === 'prepare' ? message.age : message.seq)) return 'a number is too large'
+  if (message.kind === 'prepare' && stepsBytes(message.steps) > WIRE_LIMITS.transactionBytesMax)
+    return 'it is too large'
+  if (message.kind === 'finish' && (message.operation?.length ?? 0) > WIRE_LIMITS.textMax)
+    return 'its operation is too long'
+  return undefined
 }
 
 function unpackResponse(bytes: Uint8Array): ReplicaResponse {

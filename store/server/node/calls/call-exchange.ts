@@ -155,7 +155,7 @@ export class CallExchange {
 
   #sendCall(to: Address, number: number, call: PartitionCall, stream: number): void {
     if (stream === 0) return this.#blockFor(to).addCall(number, call)
-    const block = new CallBlockWriter()
+    const block = new CallBlockWriter(this.#level)
     block.addCall(number, call)
     this.#send(to, block, stream)
   }
@@ -237,7 +237,7 @@ export class CallExchange {
     const open = this.#blocks.get(to)
     if (open?.isFull === false) return open
     this.#flushTask.schedule()
-    const block = new CallBlockWriter()
+    const block = new CallBlockWriter(this.#level)
     this.#blocks.set(to, block)
     if (open !== undefined) this.#send(to, open)
     return block
@@ -252,7 +252,7 @@ export class CallExchange {
 
   #send(to: Address, block: CallBlockWriter, stream = 0): void {
     const { environment, responder } = this.#components
-    environment.transport.send(to, CHANNELS.client, block.build(responder.cluster, this.#level), stream)
+    environment.transport.send(to, CHANNELS.client, block.build(responder.cluster), stream)
   }
 
   #review(now: number): void {

@@ -75,7 +75,7 @@ export class Followers implements MemberProgress, LeaderModule {
     if (known === undefined || incarnation < known.incarnation) return undefined
     if (incarnation === known.incarnation) return known
     const follower = this.#track(member, incarnation, this.#term.data.log.last + 1)
-    follower.setLagging(known.flow.kind === 'lagging')
+    follower.isLagging = known.isLagging
     this.#send(now, follower)
     return follower
   }
@@ -93,7 +93,7 @@ export class Followers implements MemberProgress, LeaderModule {
       const promise = promises.get(follower.store)
       follower.incarnation = Math.max(follower.incarnation, this.#term.view.live.get(follower.store) ?? 0)
       follower.next = Math.min(promise?.last.seq ?? adopted, adopted) + 1
-      follower.setLagging(promise !== undefined && !promise.hasBase)
+      follower.isLagging = promise !== undefined && !promise.hasBase
       this.#send(now, follower)
     }
   }
@@ -154,7 +154,7 @@ export class Followers implements MemberProgress, LeaderModule {
   }
 
   isLagging(member: StoreId): boolean {
-    return this.#lane.follower(member)?.flow.kind === 'lagging'
+    return this.#lane.follower(member)?.flow === 'lagging'
   }
 
   /**
@@ -164,7 +164,7 @@ export class Followers implements MemberProgress, LeaderModule {
   health(member: StoreId): 'current' | 'behind' | 'stalled' {
     const follower = this.#lane.follower(member)
     if (follower === undefined) return 'current'
-    if (follower.flow.kind === 'lagging') return 'behind'
+    if (follower.flow === 'lagging') return 'behind'
     if (follower.misses >= STALLED_MISSES + Math.floor(this.#bytesInFlight(follower) / BYTES_PER_MISS)) return 'stalled'
     return !follower.has(follower.target) || follower.supply === 'held' ? 'behind' : 'current'
   }
@@ -173,10 +173,9 @@ export class Followers implements MemberProgress, LeaderModule {
     return !this.isLagging(member) && this.health(member) === 'behind' && !this.#state.quotas.isFull(member)
   }
 
-  #bytesInFlight({ match = 0, next, mode, sent }: FollowerProgress): number {
-    if (sent === undefined) return 0
-    const after = Math.max(sent.from - 1, mode === 'probing' ? next - 1 : match)
-    return sent.to > after ? this.#term.data.log.bytesBetween(after, sent.to) : 0
+  #bytesInFlight({ match = 0, next, mode, sentFrom, sentTo }: FollowerProgress): number {
+    const after = Math.max(sentFrom - 1, mode === 'probing' ? next - 1 : match)
+    return sentTo > after ? this.#term.data.log.bytesBetween(after, sentTo) : 0
   }
 
   /** Some live follower still needs the entries after this index. */
@@ -184,7 +183,7 @@ export class Followers implements MemberProgress, LeaderModule {
     const { live } = this.#term.view
     let needed = Infinity
     for (const { store, match, flow } of this.#lane.followers)
-      if (flow.kind !== 'lagging' && match !== undefined && live.has(store)) needed = Math.min(needed, match)
+      if (flow !== 'lagging' && match !== undefined && live.has(store)) needed = Math.min(needed, match)
     return needed
   }
 
@@ -195,7 +194,7 @@ export class Followers implements MemberProgress, LeaderModule {
 
   #replicateTo(now: number, follower: FollowerProgress): void {
     const lane = this.#lane
-    while (follower.flow.kind === 'replicating' && follower.next <= lane.lastToAppend && lane.hasWindow(follower)) {
+    while (follower.flow === 'replicating' && follower.next <= lane.lastToAppend && lane.hasWindow(follower)) {
       if (!this.#send(now, follower)) break
     }
   }
@@ -223,14 +222,14 @@ export class Followers implements MemberProgress, LeaderModule {
   }
 
   #takesAppends({ store, flow, supply }: FollowerProgress): boolean {
-    return flow.kind !== 'lagging' && supply !== 'reading' && this.#term.view.live.has(store)
+    return flow !== 'lagging' && supply !== 'reading' && this.#term.view.live.has(store)
   }
 
   /** Marks the follower as lagging if the log no longer reaches back to it. */
   #mayAppend(follower: FollowerProgress): boolean {
     if (!this.#takesAppends(follower)) return false
-    follower.setLagging(!this.#canAppendAfter(follower.next - 1))
-    return follower.flow.kind !== 'lagging'
+    follower.isLagging = !this.#canAppendAfter(follower.next - 1)
+    return follower.flow !== 'lagging'
   }
 
   /** True if a follower's next entry is committed, and no write depends on that follower. */
@@ -254,7 +253,7 @@ export class Followers implements MemberProgress, LeaderModule {
       state: () => {
         if (follower.has(next)) return 'acknowledged'
         const isTracked = !term.ended && this.#lane.follower(member) === follower && term.view.live.has(member)
-        return isTracked && follower.flow.kind !== 'lagging' && follower.losses === losses ? 'pending' : 'void'
+        return isTracked && follower.flow !== 'lagging' && follower.losses === losses ? 'pending' : 'void'
       }
     })
   }
@@ -304,8 +303,8 @@ export class Followers implements MemberProgress, LeaderModule {
     const { log } = this.#term.data
     const follower = this.#progressOf(now, from, ack.incarnation)
     if (follower === undefined || ack.seq > log.last) return
-    if (ack.seq >= log.valuesCompactedIndex) follower.setLagging(false)
-    if (follower.timer.kind === 'overdue') follower.timer.kind = 'running'
+    if (ack.seq >= log.valuesCompactedIndex) follower.isLagging = false
+    if (follower.timer === 'overdue') follower.timer = 'running'
     follower.lease = ack.lease
     follower.acknowledged(now, ack.seq, ack.commit, ack.settled, ack.unsynced === undefined, log.last)
   }
@@ -323,7 +322,8 @@ export class Followers implements MemberProgress, LeaderModule {
   /** Handles a member's report that it lacks the generation's base. Returns true if that is news. */
   lagging(from: StoreId): boolean {
     const isNews = !this.isLagging(from)
-    this.#lane.follower(from)?.setLagging(true)
+    const follower = this.#lane.follower(from)
+    if (follower !== undefined) follower.isLagging = true
     return isNews
   }
 
@@ -357,17 +357,18 @@ export class Followers implements MemberProgress, LeaderModule {
       if (follower.supply === 'held' && follower.next > data.log.last) follower.supply = 'ready'
       if (follower.supply === 'held') this.#replicateTo(now, follower)
       if (!this.#takesAppends(follower)) continue
-      const { supply, timer, sent, retryTimer } = follower
-      const isWaiting = supply === 'held' && timer.kind !== 'overdue' && follower.has(follower.next - 1)
+      const { supply, timer, timerSince, sentAt, retryTimer } = follower
+      const isWaiting = supply === 'held' && timer !== 'overdue' && follower.has(follower.next - 1)
       const delayMs = isWaiting ? HELD_RETRIES * options.retryMs : retryTimer.delayMs
-      const late = timer.kind === 'unset' || now - timer.since >= delayMs
+      const late = timer === 'unset' || now - timerSince >= delayMs
       const noticeMs = Math.max(delayMs, COMMIT_NOTICE_RETRIES * options.retryMs)
-      const commitIsStale = follower.knownCommit < data.commit && (sent === undefined || now - sent.at >= noticeMs)
+      const commitIsStale = follower.knownCommit < data.commit && (sentAt === undefined || now - sentAt >= noticeMs)
       if (!follower.has(data.log.last) && late) {
-        if (timer.kind !== 'unset') retryTimer.missed()
+        if (timer !== 'unset') retryTimer.missed()
         if (!isWaiting) follower.misses++
-        if (data.commit < data.log.last && timer.kind !== 'unset') this.#state.peers.doubt(follower.store)
-        follower.timer = { kind: 'overdue', since: now }
+        if (data.commit < data.log.last && timer !== 'unset') this.#state.peers.doubt(follower.store)
+        follower.timer = 'overdue'
+        follower.restartTimer(now)
         this.#probe(now, follower)
       } else if (commitIsStale || (late && follower.settled < this.#slotEpoch(follower.store)))
         this.#probe(now, follower)
@@ -394,7 +395,7 @@ export class Followers implements MemberProgress, LeaderModule {
       const { store: member, flow, knownCommit, settled } = follower
       if (!view.live.has(member)) continue
       const isCurrent = follower.has(data.log.last) && knownCommit >= commit && settled >= this.#slotEpoch(member)
-      if (!(flow.kind === 'lagging' ? this.#term.sendsTo(member) : isCurrent)) return false
+      if (!(flow === 'lagging' ? this.#term.sendsTo(member) : isCurrent)) return false
     }
     return true
   }

@@ -25,8 +25,8 @@ export class LeadershipCheck implements LeaderModule {
   readonly #retryTimer: RetryTimer
   #round = 0
   #sentAt = -Infinity
-  /** The callbacks for the next round. */
-  #next: (() => void)[] = []
+  /** The callbacks for the next round, if there are any. */
+  #next: (() => void)[] | undefined
   /** The rounds in flight, oldest first, each with its callbacks. */
   #rounds: { readonly round: number; readonly then: readonly (() => void)[] }[] = []
   /** The latest round that each member has confirmed. */
@@ -44,19 +44,20 @@ export class LeadershipCheck implements LeaderModule {
    * callback.
    */
   ask(then: () => void): void {
+    this.#next ??= []
     this.#next.push(then)
   }
 
   /** True if `flush` will start a round. */
   get hasUnsent(): boolean {
-    return this.#next.length > 0
+    return this.#next !== undefined
   }
 
   /** Starts one round for all requests of this turn. */
   flush(now: number): void {
-    if (this.#next.length === 0) return
+    if (this.#next === undefined) return
     this.#rounds.push({ round: ++this.#round, then: this.#next })
-    this.#next = []
+    this.#next = undefined
     this.#send(now, this.#rounds.length === 1 && this.#state.slowdown.isSaturated === true)
     this.#completeRounds()
   }
@@ -105,7 +106,7 @@ export class LeadershipCheck implements LeaderModule {
   }
 
   get canDeferTick(): boolean {
-    return this.#rounds.length === 0 && this.#next.length === 0
+    return this.#rounds.length === 0 && this.#next === undefined
   }
 
   /** Resends the current round if it has timed out. */
@@ -119,6 +120,6 @@ export class LeadershipCheck implements LeaderModule {
   /** Drops all callbacks. */
   clear(): void {
     this.#rounds = []
-    this.#next = []
+    this.#next = undefined
   }
 }

@@ -7,7 +7,6 @@
  *
  * Pure.
  */
-import { ShortMap } from '../../../base/short-map.ts'
 import type { Skip } from '../../../protocol/records/clock-record.ts'
 import type { StoreId } from '../../../../membership/model/index.ts'
 import type { UnappliedChange } from '../../log/unapplied-changes.ts'
@@ -94,6 +93,20 @@ export interface CommandReadResult {
   readonly page?: PageContents & { readonly since: number }
 }
 
+/**
+ * Sends a message to the leader of another partition. Exactly one response follows, which may be an error. It is offered
+ * to `absorb`, and otherwise becomes a `called` input.
+ */
+export interface CallEffect {
+  readonly kind: 'call'
+  readonly partition: number
+  readonly message: TwoPhaseMessage
+  /** May record the response, and returns true if that is all it needs. It runs outside any input, without effects. */
+  absorb(response: ReplicaResponse): boolean
+  /** Handles the response during its `called` input. */
+  settle(response: ReplicaResponse): void
+}
+
 export type Effect =
   /**
    * Writes a batch. A state record, if any, comes first. If `synced`, this and all earlier batches must survive a power
@@ -155,8 +168,7 @@ export type Effect =
   | { readonly kind: 'fault'; readonly message: string }
   /** Logs a warning for the operator. */
   | { readonly kind: 'warn'; readonly fields: Readonly<Record<string, unknown>>; readonly message: string }
-  /** Sends a message to the leader of another partition. Exactly one `called` input responds, perhaps with an error. */
-  | { readonly kind: 'call'; readonly token: number; readonly partition: number; readonly message: TwoPhaseMessage }
+  | CallEffect
   /** Asks the scrubber to compare the replicas, because a follower is marked as damaged or a checksum has failed. */
   | { readonly kind: 'compareReplicas' }
   /** Asks the scrubber to compare these stores' replicas before the group changes. One `verified` input responds. */
@@ -237,8 +249,6 @@ export class EffectQueue {
   #blocks = NO_BLOCKS
   /** The callbacks of the log reads in flight, by token. */
   readonly #logReads = new Map<number, (entries: readonly Entry[]) => void>()
-  /** Callbacks of the `call` effects in flight, by token. Created on first use. */
-  #calls: ShortMap<number, (response: ReplicaResponse) => void> | undefined
 
   /** Returns the effects collected since the last call. */
   take(): readonly Effect[] {
@@ -311,16 +321,7 @@ export class EffectQueue {
 
   /** Sends a message to the leader of another partition, and calls `then` with its response or with an error. */
   call(partition: number, message: TwoPhaseMessage, then: (response: ReplicaResponse) => void): void {
-    const token = this.#nextToken++
-    this.#calls ??= new ShortMap()
-    this.#calls.set(token, then)
-    this.push({ kind: 'call', token, partition, message })
-  }
-
-  called(token: number, response: ReplicaResponse): void {
-    const then = this.#calls?.get(token)
-    this.#calls?.delete(token)
-    then?.(response)
+    this.push({ kind: 'call', partition, message, absorb: () => false, settle: then })
   }
 
   send(to: StoreId, message: GroupMessage): void {

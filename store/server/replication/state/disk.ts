@@ -159,7 +159,7 @@ export class ReplicaDisk {
    * batch if a transfer is reading the items, or if too many of them are waiting in memory.
    */
   log(writes: readonly StoreWrite[], then: () => void): void {
-    this.#persist(this.#mayApplyLater ? writes : this.#withApplied(writes), then, false)
+    this.#persist(this.#mayApplyLater() ? writes : this.#withApplied(writes), then, false)
   }
 
   /**
@@ -173,10 +173,10 @@ export class ReplicaDisk {
 
   /** Applies the committed entries if `log` would. A replica that logs runs has no batches that could do so. */
   applyIfDue(): void {
-    if (this.#state.data!.hasUnapplied && !this.#mayApplyLater) this.applyCommitted()
+    if (this.#state.data!.hasUnapplied && !this.#mayApplyLater()) this.applyCommitted()
   }
 
-  get #mayApplyLater(): boolean {
+  #mayApplyLater(): boolean {
     const { data, options } = this.#state
     if (data === undefined || this.#callbacks.isSending) return false
     return data.mayApplyLater(options.batchEntriesMax)

@@ -5,7 +5,14 @@
  */
 import type { StoreId } from '../../../../membership/model/index.ts'
 import type { PageResult, PageSpec } from '../../../protocol/scan-messages.ts'
-import type { TransferChunk, ExpiryRecord, ComparisonFindings, ReplicaResponse, Ticket } from '../protocol/effects.ts'
+import type {
+  CallEffect,
+  TransferChunk,
+  ExpiryRecord,
+  ComparisonFindings,
+  ReplicaResponse,
+  Ticket
+} from '../protocol/effects.ts'
 import type { StoredValues } from '../../log/item-block.ts'
 import type { StoreWrite } from '../../log/store-writes.ts'
 import type { Ballot } from '../../../protocol/records/log-position.ts'
@@ -109,7 +116,7 @@ export type ReplicaInput =
   | { readonly kind: 'expiryIndexRead'; readonly token: number; readonly records: readonly ExpiryRecord[] }
   | { readonly kind: 'pageRead'; readonly token: number; readonly page: PageResult }
   | { readonly kind: 'logRead'; readonly token: number; readonly entries: readonly Entry[] }
-  | { readonly kind: 'called'; readonly token: number; readonly response: ReplicaResponse }
+  | { readonly kind: 'called'; readonly call: CallEffect; readonly response: ReplicaResponse }
   /** Scrubbing has found the items of this data to be wrong. */
   | { readonly kind: 'markDamaged'; readonly dataId: number }
   /** The leader of `ballot` has compared the replicas. See ../transfer/damaged-members.ts. */

@@ -39,6 +39,7 @@ import { TransferSender } from './sender.ts'
 import type { SentItems } from '../../log/sent-items.ts'
 import { Verification } from './verification.ts'
 import type { HandoverState } from '../../../protocol/cluster/status-parts.ts'
+import { ShortMap } from '../../../base/short-map.ts'
 import { mark } from '../protocol/marks.ts'
 
 /** The longest write pause, as a multiple of `pauseMsMax`. */
@@ -74,7 +75,7 @@ export class Handover implements LeaderModule {
   readonly #term: Term
   readonly #out: EffectQueue
   readonly #slot: ReplicaSlot
-  readonly #senders = new Map<StoreId, TransferSender>()
+  readonly #senders = new ShortMap<StoreId, TransferSender>()
   /** Since when the next group or leader has been due. If there is a grace period, this is its end. */
   #wantedSince: number
   /** When the configuration last changed in this term. */

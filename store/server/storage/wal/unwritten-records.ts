@@ -33,7 +33,7 @@ export class UnwrittenRecords {
 
   add(write: StoreWrite): void {
     if (write.kind === 'entry') this.#logged += recordsOf(write.entry.body)
-    else if (write.kind === 'apply') for (const body of write.bodies) this.#applied += recordsOf(body)
+    else if (write.kind === 'apply') this.#applied += write.changes
     else if (write.kind === 'items') this.#applied += summarizeItems(write.block).records
     else if (write.kind === 'item') this.#applied++
   }

@@ -119,9 +119,9 @@ test('a prepare in a block is checked like a request, and only a member may send
   const send = async (host: string, key: Uint8Array, home = (partition + 1) % PARTITIONS, bytes = 0) => {
     const steps = [{ kind: 'put', key, value: Buffer.alloc(bytes) }] as const
     const message: TwoPhaseMessage = { kind: 'prepare', attempt: 'a', home, age: 0, steps }
-    const block = new CallBlockWriter()
+    const block = new CallBlockWriter(7)
     block.addCall(1, { partition, message })
-    const built = block.build(clusterNumber(leader.membership.configuration.clusterId), 7)
+    const built = block.build(clusterNumber(leader.membership.configuration.clusterId))
     simulation.host(host).environment.transport.send(leader.address, CHANNELS.client, built)
     await simulation.run({ untilMs: simulation.nowMs + 2000, until: () => responses.length > 0 })
     return responses.splice(0)

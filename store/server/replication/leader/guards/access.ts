@@ -1,22 +1,36 @@
 /**
  * The keys and ranges that a request reads and writes, and whether two requests conflict.
  *
- * Nearly all requests have a key or two in a partition, and are compared with a few others. So keys are compared as
- * bytes, and only a long list gets a set of their texts.
+ * Nearly all requests have a key or two in a partition, and are compared with a few others, with which they have no
+ * key in common. So each key sets one bit of a mask, and only if two masks overlap are the keys compared: as bytes, or
+ * for a long list, in a set of their texts.
  *
  * Pure.
  */
+import { keyFingerprint } from '../../../log/fingerprint.ts'
 import type { TransactionStep } from '../../../../protocol/client-messages.ts'
 import { isBelow, isWithin, type KeyRange, keyText } from '../../../../protocol/records/key-range.ts'
 
 /** A list of up to this many keys is searched without a set. */
 const SEARCHED_MAX = 8
+/** V8 stores a mask of this many bits as a small integer. */
+const MASK_BITS = 30
+const ALL_BITS = 2 ** MASK_BITS - 1
+/** The bit of a key depends on this many of its last bytes. */
+const HASHED_BYTES_MAX = 16
+
+const bitOf = (key: Uint8Array): number =>
+  1 << (keyFingerprint(key, Math.max(0, key.length - HASHED_BYTES_MAX)) % MASK_BITS)
 
 class KeyList {
-  readonly keys: Uint8Array[] = []
+  readonly keys: Uint8Array[]
   /** The texts of the first `#indexed` keys. */
   #texts: Set<string> | undefined
   #indexed = 0
+
+  constructor(first: Uint8Array) {
+    this.keys = [first]
+  }
 
   has(key: Uint8Array): boolean {
     const { keys } = this
@@ -45,6 +59,9 @@ function isSame(a: Uint8Array, b: Uint8Array): boolean {
 
 /** It keeps the keys that it is given, which must not change afterwards. */
 export class Access {
+  /** Invariant: each has the bits of its keys. A range sets all bits. */
+  #writeMask = 0
+  #readMask = 0
   #writes: KeyList | undefined
   #reads: KeyList | undefined
   #ranges: KeyRange[] | undefined
@@ -53,24 +70,34 @@ export class Access {
     const access = new Access()
     for (const step of steps) {
       if (step.kind === 'checkRange') access.readRange({ from: step.key, to: step.to })
-      else if (step.kind === 'check') access.read([step.key])
+      else if (step.kind === 'check') access.#read(step.key)
       else access.write(step.key)
     }
     return access
   }
 
   write(key: Uint8Array): void {
-    this.#writes ??= new KeyList()
-    this.#writes.keys.push(key)
+    this.#writeMask |= bitOf(key)
+    if (this.#writes === undefined) this.#writes = new KeyList(key)
+    else this.#writes.keys.push(key)
+  }
+
+  #read(key: Uint8Array): void {
+    this.#readMask |= bitOf(key)
+    if (this.#reads === undefined) this.#reads = new KeyList(key)
+    else this.#reads.keys.push(key)
   }
 
   read(keys: readonly Uint8Array[]): this {
-    for (const key of keys) (this.#reads ??= new KeyList()).keys.push(key)
+    for (const key of keys) this.#read(key)
     return this
   }
 
   readRange(range: KeyRange): this {
-    if (isBelow(range.from, range.to)) (this.#ranges ??= []).push(range)
+    if (!isBelow(range.from, range.to)) return this
+    this.#readMask = ALL_BITS
+    this.#ranges ??= []
+    this.#ranges.push(range)
     return this
   }
 
@@ -83,6 +110,8 @@ export class Access {
   }
 
   conflictsWith(other: Access): boolean {
+    if (((this.#writeMask & (other.#writeMask | other.#readMask)) | (this.#readMask & other.#writeMask)) === 0)
+      return false
     if (this.#writes !== undefined && other.#writes?.intersects(this.#writes) === true) return true
     return this.#writesIntoReads(other) || other.#writesIntoReads(this)
   }

@@ -95,9 +95,9 @@ interface ScanCordon {
 export class LockTable implements LeaderModule {
   readonly #state: ReplicaState
   readonly #held = new ShortSet<TransactionLock>()
-  readonly #readLocks = new Set<ReadLock>()
-  readonly #waiters = new Set<LockWaiter>()
-  readonly #cordons = new Set<ScanCordon>()
+  readonly #readLocks = new ShortSet<ReadLock>()
+  readonly #waiters = new ShortSet<LockWaiter>()
+  readonly #cordons = new ShortSet<ScanCordon>()
   /** True if a cordon was removed since the last tick. */
   #mustResume = false
   #isLoaded = false
@@ -157,13 +157,13 @@ export class LockTable implements LeaderModule {
     const changed = new Access()
     const note: KeyVisitor = (bytes, start, end) => changed.write(bytes.subarray(start, end))
     while (seq <= commit && log.forEachKey(seq, note)) seq++
-    for (const lock of this.#readLocks)
+    for (const lock of this.#readLocks.values())
       if (seq <= commit || changed.conflictsWith(lock.access)) lock.unchangedAfter = commit
   }
 
   /** Returns a log index up to which a read lock has seen no change to what was read at `since`, or else `since`. */
   unchangedUpTo(step: TransactionStep, since: number): number {
-    for (const { access, unchangedAfter } of this.#readLocks)
+    for (const { access, unchangedAfter } of this.#readLocks.values())
       if (unchangedAfter <= since && access.covers(step)) return Math.max(since, this.#noted)
     return since
   }
@@ -171,8 +171,8 @@ export class LockTable implements LeaderModule {
   /** The requests that read locks hold back, each with the age of the youngest such lock. */
   waitingForReaders(): { readonly access: Access; readonly youngest: number }[] {
     if (this.#waiters.size === 0) return []
-    const youngestFirst = [...this.#readLocks].sort((a, b) => b.age - a.age)
-    return [...this.#waiters].flatMap(({ claim }) => {
+    const youngestFirst = [...this.#readLocks.values()].sort((a, b) => b.age - a.age)
+    return [...this.#waiters.values()].flatMap(({ claim }) => {
       const lock = youngestFirst.find(lock => holdsBack(lock, claim))
       return lock === undefined ? [] : { access: claim.access, youngest: lock.age }
     })
@@ -188,12 +188,11 @@ export class LockTable implements LeaderModule {
   }
 
   #isHeld(access: Access): boolean {
-    return this.#held.some(lock => lock.access.conflictsWith(access))
+    return this.#held.size > 0 && this.#held.some(lock => lock.access.conflictsWith(access))
   }
 
   #isRead(claim: LockClaim): boolean {
-    for (const lock of this.#readLocks) if (holdsBack(lock, claim)) return true
-    return false
+    return this.#readLocks.size > 0 && this.#readLocks.some(lock => holdsBack(lock, claim))
   }
 
   isStuck(access: Access): boolean {
@@ -215,16 +214,19 @@ export class LockTable implements LeaderModule {
         this.#held.some(lock => lock.age <= age && !lock.isFinishing && lock.access.conflictsWith(access))
         ? 'backOff'
         : 'wait'
-    if (locks && this.#isAwaited(access, age)) return holdsLocks ? 'backOff' : 'wait'
+    if (locks && this.#cordons.size + this.#waiters.size > 0 && this.#isAwaited(access, age))
+      return holdsLocks ? 'backOff' : 'wait'
     return 'proceed'
   }
 
   /** True if a scan or an older request is waiting for some of these keys. */
   #isAwaited(access: Access, age: number): boolean {
-    for (const cordon of this.#cordons) if (cordon.access.conflictsWith(access)) return true
-    for (const { claim } of this.#waiters)
-      if (claim.age < age && claim.access.conflictsWith(access) && !this.isStuck(claim.access)) return true
-    return false
+    return (
+      this.#cordons.some(cordon => cordon.access.conflictsWith(access)) ||
+      this.#waiters.some(
+        ({ claim }) => claim.age < age && claim.access.conflictsWith(access) && !this.isStuck(claim.access)
+      )
+    )
   }
 
   /**
@@ -254,9 +256,10 @@ export class LockTable implements LeaderModule {
 
   /** Resumes the oldest first. Waiters that hold locks are always resumed, because they may have to back off now. */
   #resumeWaiters(): void {
-    for (const cordon of this.#cordons) if (!this.blocks(cordon.access)) notify(cordon)
+    if (this.#cordons.size > 0)
+      for (const cordon of this.#cordons.values()) if (!this.blocks(cordon.access)) notify(cordon)
     if (this.#waiters.size === 0 || !this.#isLoaded) return
-    for (const waiter of [...this.#waiters].sort((a, b) => a.claim.age - b.claim.age)) {
+    for (const waiter of [...this.#waiters.values()].sort((a, b) => a.claim.age - b.claim.age)) {
       const { claim, resume } = waiter
       if ((claim.holdsLocks || !this.blocksClaim(claim)) && this.#waiters.delete(waiter)) resume()
     }
@@ -270,7 +273,7 @@ export class LockTable implements LeaderModule {
     const mustResume = this.#mustResume
     this.#mustResume = false
     if (this.#waiters.size === 0) return
-    const late = [...this.#waiters].filter(({ since }) => now - since >= LOCK_WAIT_MS_MAX)
+    const late = [...this.#waiters.values()].filter(({ since }) => now - since >= LOCK_WAIT_MS_MAX)
     for (const waiter of late) if (this.#waiters.delete(waiter)) waiter.resume(this.#timeout(waiter.claim))
     if (mustResume || late.length > 0) this.#resumeWaiters()
   }
@@ -287,7 +290,7 @@ export class LockTable implements LeaderModule {
   /** Drops all waiters silently. The modules that own their requests hand them back. */
   clear(): void {
     this.#waiters.clear()
-    for (const cordon of this.#cordons) notify(cordon)
+    for (const cordon of this.#cordons.values()) notify(cordon)
   }
 }
 

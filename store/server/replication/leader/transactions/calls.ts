@@ -8,27 +8,47 @@
  */
 import { backoff } from '../../../../../membership/base/index.ts'
 import type { TwoPhaseMessage } from '../../../../protocol/client-messages.ts'
-import type { EffectQueue, ReplicaResponse } from '../../protocol/effects.ts'
+import type { CallEffect, EffectQueue, ReplicaResponse } from '../../protocol/effects.ts'
 import type { ReplicaState } from '../../state/replica-state.ts'
 import type { LeaderModule, Term } from '../../state/term.ts'
 
 const RETRY_FIRST_MS = 5
 const RETRY_MAX_MS = 500
 
-interface TwoPhaseCall {
+/** One message to one partition, which may be sent several times. */
+export abstract class TwoPhaseCall implements CallEffect {
+  readonly kind = 'call'
   readonly partition: number
   readonly message: TwoPhaseMessage
-  /** The call is not repeated once this returns false. */
-  readonly isWanted: () => boolean
-  /** Receives each response, late ones included. Returns false to have the message sent again after a delay. */
-  readonly handle: (response: ReplicaResponse) => boolean
+  /** The number of times that it has been sent again, and when that is next due. */
+  retries = 0
+  dueAt = 0
+  readonly #calls: Calls
+
+  constructor(calls: Calls, partition: number, message: TwoPhaseMessage) {
+    this.#calls = calls
+    this.partition = partition
+    this.message = message
+  }
+
+  abstract absorb(response: ReplicaResponse): boolean
+
+  /** Receives each other response, late ones included. Returns false to have the message sent again after a delay. */
+  abstract handle(response: ReplicaResponse): boolean
+
+  /** The call is not repeated once this is false. */
+  abstract get isWanted(): boolean
+
+  settle(response: ReplicaResponse): void {
+    this.#calls.settle(this, response)
+  }
 }
 
 export class Calls implements LeaderModule {
   readonly #state: ReplicaState
   readonly #term: Term
   readonly #out: EffectQueue
-  readonly #delayed = new Set<{ readonly at: number; readonly call: TwoPhaseCall; readonly retries: number }>()
+  readonly #delayed = new Set<TwoPhaseCall>()
 
   constructor(state: ReplicaState, term: Term, out: EffectQueue) {
     this.#state = state
@@ -36,13 +56,17 @@ export class Calls implements LeaderModule {
     this.#out = out
   }
 
-  send(call: TwoPhaseCall, retries = 0): void {
-    this.#out.call(call.partition, call.message, response => {
-      if (this.#term.ended || call.handle(response) || !call.isWanted()) return
-      const delayMs = backoff(retries, RETRY_FIRST_MS, RETRY_MAX_MS)
-      this.#delayed.add({ at: this.#state.now + delayMs, call, retries: retries + 1 })
-      this.#out.wake(delayMs)
-    })
+  send(call: TwoPhaseCall): void {
+    this.#out.push(call)
+  }
+
+  /** Called by `TwoPhaseCall`. */
+  settle(call: TwoPhaseCall, response: ReplicaResponse): void {
+    if (this.#term.ended || call.handle(response) || !call.isWanted) return
+    const delayMs = backoff(call.retries++, RETRY_FIRST_MS, RETRY_MAX_MS)
+    call.dueAt = this.#state.now + delayMs
+    this.#delayed.add(call)
+    this.#out.wake(delayMs)
   }
 
   /** Sends a message once, and ignores the response. */
@@ -55,11 +79,11 @@ export class Calls implements LeaderModule {
   }
 
   tick(now: number): void {
-    for (const delayed of this.#delayed) {
+    for (const call of this.#delayed) {
       // A timer may fire a fraction of a millisecond early.
-      if (delayed.at > now + 1) continue
-      this.#delayed.delete(delayed)
-      if (delayed.call.isWanted()) this.send(delayed.call, delayed.retries)
+      if (call.dueAt > now + 1) continue
+      this.#delayed.delete(call)
+      if (call.isWanted) this.send(call)
     }
   }
 }

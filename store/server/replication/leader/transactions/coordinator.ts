@@ -17,7 +17,7 @@ import { backoff } from '../../../../../membership/base/index.ts'
 import type { FailedCondition, StoreErrorCode } from '../../../../base/errors.ts'
 import { operationName } from '../../../log/entries.ts'
 import { operationFingerprint } from '../../../log/fingerprint.ts'
-import { isWrite, type TwoPhaseMessage } from '../../../../protocol/client-messages.ts'
+import { writesOf, type OpenPrepare } from '../../../../protocol/client-messages.ts'
 import {
   AGE_RANKS,
   ageOf,
@@ -33,7 +33,8 @@ import type { LeaderModule, Term } from '../../state/term.ts'
 import { Alarm } from './alarm.ts'
 import type { TransactionContext } from './context.ts'
 import type { Decisions } from './decisions.ts'
-import type { GateVerdict } from './gate.ts'
+import { type Calls, TwoPhaseCall } from './calls.ts'
+import type { GateEntry, GateVerdict } from './gate.ts'
 import { Access } from '../guards/access.ts'
 import { mark } from '../../protocol/marks.ts'
 
@@ -67,9 +68,6 @@ const REFUSALS: ReadonlySet<StoreErrorCode> = new Set([
   'STORE_INVALID_MESSAGE'
 ])
 
-type Writable<Fields> = { -readonly [Name in keyof Fields]: Fields[Name] }
-type Prepare = Writable<Extract<TwoPhaseMessage, { kind: 'prepare' }>>
-
 interface OpenTransaction {
   readonly name: string
   /** The first request, and the retries of it that have arrived since. */
@@ -93,7 +91,48 @@ interface CommitAttempt {
   readonly votes: Map<number, number>
   /** True if a prepare has failed while the attempt was overdue. */
   hasStalled: boolean
-  leaveGate?: () => void
+  /** The home's latest passage through the gate. */
+  entry: GateEntry | undefined
+}
+
+class PrepareCall extends TwoPhaseCall {
+  readonly part: TransactionPart
+  readonly transaction: OpenTransaction
+  readonly attempt: CommitAttempt
+  /** How often it was sent again while the attempt was overdue. */
+  lateResends = 0
+  readonly #onResponse: (call: PrepareCall, response: ReplicaResponse) => boolean
+
+  constructor(
+    calls: Calls,
+    message: OpenPrepare,
+    part: TransactionPart,
+    transaction: OpenTransaction,
+    attempt: CommitAttempt,
+    onResponse: (call: PrepareCall, response: ReplicaResponse) => boolean
+  ) {
+    super(calls, part.partition, message)
+    this.part = part
+    this.transaction = transaction
+    this.attempt = attempt
+    this.#onResponse = onResponse
+  }
+
+  get isWanted(): boolean {
+    return this.transaction.attempt === this.attempt
+  }
+
+  /** Records a vote. Only the last one needs the coordinator. */
+  absorb(response: ReplicaResponse): boolean {
+    const { votes } = this.attempt
+    if (response.kind !== 'done' || !this.isWanted) return false
+    votes.set(this.partition, response.seq)
+    return votes.size < this.transaction.requests[0].remote.length
+  }
+
+  handle(response: ReplicaResponse): boolean {
+    return this.#onResponse(this, response)
+  }
 }
 
 /** Responds to a request once the entry with its outcome is committed (../writes.ts). */
@@ -151,7 +190,7 @@ export class Coordinator implements LeaderModule {
   #startAttempt(transaction: OpenTransaction): void {
     const { state, term } = this.#context
     const id = `${(this.#termName ??= nameOf(term))}/${++this.#attempts}`
-    const attempt: CommitAttempt = { id, asked: new Set(), votes: new Map(), hasStalled: false }
+    const attempt: CommitAttempt = { id, asked: new Set(), votes: new Map(), hasStalled: false, entry: undefined }
     transaction.attempt = attempt
     transaction.dueAt = state.now + transaction.timeoutMs
     this.#alarm.set(transaction.dueAt)
@@ -159,7 +198,7 @@ export class Coordinator implements LeaderModule {
     // Waiting here is safe, because the attempt holds no locks yet. Most conflicts are found without a message.
     this.#enterGate(transaction, attempt, () => {
       if (remote.length === 0) this.#commit(transaction, attempt)
-      else for (const part of remote) this.#prepare(transaction, attempt, part)
+      else this.#prepare(transaction, attempt)
     })
   }
 
@@ -176,7 +215,7 @@ export class Coordinator implements LeaderModule {
       yields: rank !== undefined,
       hasRead: rank !== undefined
     }
-    attempt.leaveGate = this.#context.gate.enter(gateRequest, (verdict: GateVerdict) => {
+    attempt.entry = this.#context.gate.enter(gateRequest, (verdict: GateVerdict) => {
       const { state } = this.#context
       if (requests.every(request => state.isCancelled(request))) this.#reject(transaction, cancelled(state))
       else if (verdict.kind === 'granted') granted()
@@ -187,55 +226,58 @@ export class Coordinator implements LeaderModule {
     })
   }
 
-  #prepare(transaction: OpenTransaction, attempt: CommitAttempt, part: TransactionPart): void {
-    const { state, term, calls } = this.#context
-    const { partition, steps } = part
-    const { remote, rank } = transaction.requests[0]
-    const isWanted = (): boolean => transaction.attempt === attempt
-    let lateResends = 0
-    const handle = (response: ReplicaResponse): boolean => {
-      if (!isWanted()) {
-        // The abort may have overtaken this prepare.
-        if (response.kind === 'done') {
-          mark('two-phase: a vote arrives after the abort')
-          calls.notify(partition, { kind: 'abort', attempt: attempt.id })
-        }
-      } else if (response.kind === 'done') {
-        attempt.votes.set(partition, response.seq)
-        if (attempt.votes.size === remote.length)
-          this.#enterGate(transaction, attempt, () => this.#commit(transaction, attempt))
-      } else if (response.kind !== 'error') return false
-      else if (!REFUSALS.has(response.code)) {
-        if (state.now >= transaction.dueAt)
-          attempt.hasStalled ||= response.code !== 'NOT_READY' || ++lateResends > LATE_RESENDS_MAX
-        return attempt.hasStalled
-      } else {
-        // If an earlier response was lost, the partition may have prepared before it became unavailable.
-        if (response.code !== 'PARTITION_UNAVAILABLE') attempt.asked.delete(partition)
-        if (response.failed !== undefined) this.#fail(transaction, part, response.failed)
-        else if (response.code === 'TRANSACTION_CONFLICT') this.#retryLater(transaction)
-        else
-          this.#reject(transaction, {
-            ...response,
-            message: `partition ${partition}: ${response.message}`,
-            definite: true
-          })
-      }
-      return true
+  #prepare(transaction: OpenTransaction, attempt: CommitAttempt): void {
+    const { term, calls } = this.#context
+    const { age, requests } = transaction
+    const { remote, rank } = requests[0]
+    const home = term.view.partition
+    for (const part of remote) {
+      const message: OpenPrepare = { kind: 'prepare', attempt: attempt.id, home, age, steps: part.steps }
+      if (rank !== undefined) message.yields = true
+      if (remote.length === 1) message.alone = true
+      attempt.asked.add(part.partition)
+      calls.send(new PrepareCall(calls, message, part, transaction, attempt, this.#onResponse))
     }
-    attempt.asked.add(partition)
-    const { age } = transaction
-    const message: Prepare = { kind: 'prepare', attempt: attempt.id, home: term.view.partition, age, steps }
-    if (rank !== undefined) message.yields = true
-    if (remote.length === 1) message.alone = true
-    calls.send({ partition, message, isWanted, handle })
+  }
+
+  /** See `TwoPhaseCall.handle`. */
+  readonly #onResponse = (call: PrepareCall, response: ReplicaResponse): boolean => {
+    const { state, calls } = this.#context
+    const { partition, part, transaction, attempt } = call
+    if (!call.isWanted) {
+      // The abort may have overtaken this prepare.
+      if (response.kind === 'done') {
+        mark('two-phase: a vote arrives after the abort')
+        calls.notify(partition, { kind: 'abort', attempt: attempt.id })
+      }
+    } else if (response.kind === 'done') {
+      // `absorb` has recorded this vote, and found that it is the last.
+      this.#enterGate(transaction, attempt, () => this.#commit(transaction, attempt))
+    } else if (response.kind !== 'error') return false
+    else if (!REFUSALS.has(response.code)) {
+      if (state.now >= transaction.dueAt)
+        attempt.hasStalled ||= response.code !== 'NOT_READY' || ++call.lateResends > LATE_RESENDS_MAX
+      return attempt.hasStalled
+    } else {
+      // If an earlier response was lost, the partition may have prepared before it became unavailable.
+      if (response.code !== 'PARTITION_UNAVAILABLE') attempt.asked.delete(partition)
+      if (response.failed !== undefined) this.#fail(transaction, part, response.failed)
+      else if (response.code === 'TRANSACTION_CONFLICT') this.#retryLater(transaction)
+      else
+        this.#reject(transaction, {
+          ...response,
+          message: `partition ${partition}: ${response.message}`,
+          definite: true
+        })
+    }
+    return true
   }
 
   /** Logs the commit point: the home's own writes, and the decision if there are participants. */
   #commit(transaction: OpenTransaction, attempt: CommitAttempt): void {
     const { state, term, gate, records } = this.#context
     const { id, local } = transaction.requests[0]
-    const operations = gate.effective(local.steps).filter(isWrite)
+    const operations = writesOf(gate.effective(local.steps))
     const rejection = state.quotas.admit(term.group.members, operations)
     if (rejection !== undefined)
       return this.#reject(transaction, definiteError(term, rejection.code, rejection.message))
@@ -299,7 +341,7 @@ export class Coordinator implements LeaderModule {
     if (attempt === undefined) return
     transaction.attempt = undefined
     for (const partition of attempt.asked) this.#context.calls.notify(partition, { kind: 'abort', attempt: attempt.id })
-    attempt.leaveGate?.()
+    attempt.entry?.leave()
   }
 
   get quiescent(): boolean {

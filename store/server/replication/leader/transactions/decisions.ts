@@ -24,6 +24,7 @@ import type { ReplicaErrorResponse, ReplicaResponse } from '../../protocol/effec
 import type { TransactionRequest } from '../../state/inputs.ts'
 import { indefiniteError } from '../../state/rejections.ts'
 import type { LeaderModule } from '../../state/term.ts'
+import { type Calls, TwoPhaseCall } from './calls.ts'
 import { whenDurable } from './commits.ts'
 import { Alarm } from './alarm.ts'
 import type { TransactionContext } from './context.ts'
@@ -52,6 +53,37 @@ interface UnfinishedDecision {
   failedAt: number
   /** The requests that wait for the response, and since when. */
   readonly requests: Map<TransactionRequest, number>
+}
+
+class FinishCall extends TwoPhaseCall {
+  readonly decision: UnfinishedDecision
+  readonly isWanted = true
+  readonly #onResponse: (call: FinishCall, response: ReplicaResponse) => boolean
+
+  constructor(
+    calls: Calls,
+    partition: number,
+    message: TwoPhaseMessage,
+    decision: UnfinishedDecision,
+    onResponse: (call: FinishCall, response: ReplicaResponse) => boolean
+  ) {
+    super(calls, partition, message)
+    this.decision = decision
+    this.#onResponse = onResponse
+  }
+
+  /** Records a finish. Only the last one needs the home. */
+  absorb(response: ReplicaResponse): boolean {
+    if (response.kind !== 'done') return false
+    const { decision } = this
+    decision.finished.set(this.partition, response.seq)
+    decision.isInexact ||= response.inexact === true
+    return decision.finished.size < decision.record.votes.size
+  }
+
+  handle(response: ReplicaResponse): boolean {
+    return this.#onResponse(this, response)
+  }
 }
 
 export class Decisions implements LeaderModule {
@@ -145,26 +177,28 @@ export class Decisions implements LeaderModule {
   #start(decision: UnfinishedDecision): void {
     if (decision.isStarted) return
     decision.isStarted = true
-    const { state, term, calls } = this.#context
+    const { term, calls } = this.#context
     const { attempt, operation, votes } = decision.record
     whenDurable(term, decision.seq, () => {
       for (const [partition, seq] of votes) {
-        const handle = (response: ReplicaResponse): boolean => {
-          if (response.kind === 'error' && response.code !== 'NOT_READY') decision.failedAt = state.now
-          if (response.kind !== 'done') return false
-          decision.finished.set(partition, response.seq)
-          decision.isInexact ||= response.inexact === true
-          if (decision.finished.size === votes.size) this.#complete(decision)
-          return true
-        }
         // The name only helps a repeated finish to find its versions. One that is too long would never be accepted.
         const message: TwoPhaseMessage =
           operation.length <= WIRE_LIMITS.textMax
             ? { kind: 'finish', attempt, seq, operation }
             : { kind: 'finish', attempt, seq }
-        calls.send({ partition, message, isWanted: () => true, handle })
+        calls.send(new FinishCall(calls, partition, message, decision, this.#onResponse))
       }
     })
+  }
+
+  /** See `TwoPhaseCall.handle`. */
+  readonly #onResponse = (call: FinishCall, response: ReplicaResponse): boolean => {
+    const { decision } = call
+    if (response.kind === 'error' && response.code !== 'NOT_READY') decision.failedAt = this.#context.state.now
+    if (response.kind !== 'done') return false
+    // `absorb` has recorded this finish, and found that it is the last.
+    this.#complete(decision)
+    return true
   }
 
   #complete({ record, slot, seq, finished, isInexact, requests }: UnfinishedDecision): void {

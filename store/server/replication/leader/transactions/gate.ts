@@ -36,6 +36,10 @@ export type GateVerdict =
   /** The leader is not accepting writes, because it is recovering or handing the partition over. */
   | { readonly kind: 'paused' }
 
+const GRANTED: GateVerdict = Object.freeze({ kind: 'granted' })
+const BACK_OFF: GateVerdict = Object.freeze({ kind: 'backOff' })
+const PAUSED: GateVerdict = Object.freeze({ kind: 'paused' })
+
 interface GateRequest extends LockClaim {
   readonly steps: readonly TransactionStep[]
   /** True if the part will take a lock once it is granted. */
@@ -59,6 +63,37 @@ function withoutReads(steps: readonly TransactionStep[]): TransactionStep[] {
   return steps.filter((step, index) => step.kind === 'put' || isCondition(step, index) || isInternalKey(step.key))
 }
 
+/** A part's passage through the gate. */
+export class GateEntry {
+  readonly request: GateRequest
+  /** False once the part has its verdict, or has left. */
+  isWaiting = true
+  cancelWait: (() => void) | undefined
+  readonly #then: (verdict: GateVerdict) => void
+
+  constructor(request: GateRequest, then: (verdict: GateVerdict) => void) {
+    this.request = request
+    this.#then = then
+  }
+
+  end(verdict: GateVerdict): void {
+    this.isWaiting = false
+    this.#then(verdict)
+  }
+
+  /** Leaves without a verdict. */
+  leave(): void {
+    this.isWaiting = false
+    this.cancelWait?.()
+  }
+}
+
+/** True for a write that depends neither on the state of its key nor on the clock. */
+const isBlind = (step: TransactionStep): boolean =>
+  isWrite(step) && !needsState(step) && (step.kind === 'del' || step.ttlMs === undefined)
+
+const isTiedDeletion = (step: TransactionStep): boolean => step.kind === 'del' && step.session !== undefined
+
 export class TransactionGate {
   readonly #term: Term
   readonly #conditions: Conditions
@@ -76,42 +111,49 @@ export class TransactionGate {
     this.#reservations = reservations
   }
 
-  /**
-   * Calls `then` once, possibly before it returns. The call is dropped if the leader clears its modules first.
-   * @returns a function that cancels the call
-   */
-  enter(request: GateRequest, then: (verdict: GateVerdict) => void): () => void {
-    let isCancelled = false
-    let cancelWait: (() => void) | undefined
-    /** Returns false if the part has backed off, or waits for a lock. */
-    const proceeds = (claim: LockClaim, locks: boolean): boolean => {
-      const judgement = this.#locks.judge(claim, locks)
-      if (judgement === 'backOff') then({ kind: 'backOff' })
-      else if (judgement === 'wait')
-        cancelWait = this.#locks.wait(claim, timeout => (timeout ? then({ kind: 'backOff' }) : attempt()))
-      return judgement === 'proceed'
-    }
-    const attempt = (): void => {
-      if (isCancelled) return
-      if (this.#term.phase !== 'serving') return then({ kind: 'paused' })
-      if (request.yields === true && this.#reservations.blocks(request.access, request.age))
-        return then({ kind: 'failed', failed: { operation: 0, version: 0 } })
-      if (!proceeds(request, request.locks) || !this.hasVersions(request.steps, attempt)) return
-      const overdue = this.#overdueFor(request)
-      const error = this.#expiry.refusal(overdue, request.steps)
-      if (error !== undefined) return then({ kind: 'refused', error })
-      // A check shares its key with other transactions, but the removal does not.
-      if (overdue.length > 0 && !proceeds({ ...request, access: Access.of(overdue) }, false)) return
-      this.#expiry.tryRemove(overdue)
-      const steps = this.#renewals.size === 0 ? request.steps : request.steps.map(step => this.#renewed(step))
-      const failed = this.#conditions.failed(steps) ?? changedSinceRead(this.#term.data.log, this.#withinLog(steps))
-      then(failed === undefined ? { kind: 'granted' } : { kind: 'failed', failed })
-    }
-    attempt()
-    return () => {
-      isCancelled = true
-      cancelWait?.()
-    }
+  /** Calls `then` once, possibly before it returns. The call is dropped if the leader clears its modules first. */
+  enter(request: GateRequest, then: (verdict: GateVerdict) => void): GateEntry {
+    const entry = new GateEntry(request, then)
+    this.#attempt(entry)
+    return entry
+  }
+
+  #attempt(entry: GateEntry): void {
+    if (!entry.isWaiting) return
+    const { request } = entry
+    if (this.#term.phase !== 'serving') return entry.end(PAUSED)
+    if (request.yields === true && this.#reservations.blocks(request.access, request.age))
+      return entry.end({ kind: 'failed', failed: { operation: 0, version: 0 } })
+    if (!this.#passesLocks(entry, request, request.locks)) return
+    if (request.steps.every(isBlind)) entry.end(GRANTED)
+    else this.#test(entry)
+  }
+
+  /** Returns false if the part has backed off, or waits for a lock. */
+  #passesLocks(entry: GateEntry, claim: LockClaim, locks: boolean): boolean {
+    const judgement = this.#locks.judge(claim, locks)
+    if (judgement === 'backOff') entry.end(BACK_OFF)
+    else if (judgement === 'wait') this.#waitForLocks(entry, claim)
+    return judgement === 'proceed'
+  }
+
+  #waitForLocks(entry: GateEntry, claim: LockClaim): void {
+    entry.cancelWait = this.#locks.wait(claim, timeout => (timeout ? entry.end(BACK_OFF) : this.#attempt(entry)))
+  }
+
+  /** Tests the conditions of a part that no lock holds back. */
+  #test(entry: GateEntry): void {
+    const { request } = entry
+    if (!this.hasVersions(request.steps, () => this.#attempt(entry))) return
+    const overdue = this.#overdueFor(request)
+    const error = this.#expiry.refusal(overdue, request.steps)
+    if (error !== undefined) return entry.end({ kind: 'refused', error })
+    // A check shares its key with other transactions, but the removal does not.
+    if (overdue.length > 0 && !this.#passesLocks(entry, { ...request, access: Access.of(overdue) }, false)) return
+    this.#expiry.tryRemove(overdue)
+    const steps = this.#renewals.size === 0 ? request.steps : request.steps.map(step => this.#renewed(step))
+    const failed = this.#conditions.failed(steps) ?? changedSinceRead(this.#term.data.log, this.#withinLog(steps))
+    entry.end(failed === undefined ? GRANTED : { kind: 'failed', failed })
   }
 
   #overdueFor({ steps, hasRead }: GateRequest): readonly Operation[] {
@@ -159,10 +201,15 @@ export class TransactionGate {
    * Drops the deletes whose keys are not tied to their session. Call it when the steps have just been granted.
    */
   effective(steps: readonly TransactionStep[]): readonly TransactionStep[] {
-    const isVoid = (step: TransactionStep): boolean =>
-      step.kind === 'del' &&
-      step.session !== undefined &&
-      this.#conditions.stateOf(step.key)!.expires !== ephemeralExpiry(step.session)
-    return steps.some(isVoid) ? steps.filter(step => !isVoid(step)) : steps
+    return steps.some(isTiedDeletion) ? this.#withoutVoid(steps) : steps
+  }
+
+  #withoutVoid(steps: readonly TransactionStep[]): TransactionStep[] {
+    return steps.filter(
+      step =>
+        step.kind !== 'del' ||
+        step.session === undefined ||
+        this.#conditions.stateOf(step.key)!.expires === ephemeralExpiry(step.session)
+    )
   }
 }

@@ -14,7 +14,12 @@
  */
 import { ShortMap, ShortSet } from '../../../../base/short-map.ts'
 import { eraOf, operationName } from '../../../log/entries.ts'
-import { isWrite, type OperationId, type TwoPhaseMessage } from '../../../../protocol/client-messages.ts'
+import {
+  type Operation,
+  writesOf,
+  type OperationId,
+  type TwoPhaseMessage
+} from '../../../../protocol/client-messages.ts'
 import type { PreparedRecord } from '../../../../protocol/transaction-records.ts'
 import type { ReplicaResponse } from '../../protocol/effects.ts'
 import type { TwoPhaseRequest } from '../../state/inputs.ts'
@@ -24,7 +29,7 @@ import { whenDurable } from './commits.ts'
 import { Alarm } from './alarm.ts'
 import type { TransactionContext } from './context.ts'
 import type { Decisions } from './decisions.ts'
-import type { GateVerdict } from './gate.ts'
+import type { GateEntry, GateVerdict } from './gate.ts'
 import { Access } from '../guards/access.ts'
 import type { TransactionLock } from '../guards/locks.ts'
 import { SLOTS_MAX } from '../../../../protocol/transaction-records.ts'
@@ -64,7 +69,7 @@ export class Participant implements LeaderModule {
   /** By attempt. */
   readonly #prepared = new ShortMap<string, Prepared>()
   /** Prepares that wait at the gate, by attempt. */
-  readonly #entering = new ShortMap<string, { readonly request: TwoPhaseRequest; cancel?: () => void }>()
+  readonly #entering = new ShortMap<string, { readonly request: TwoPhaseRequest; readonly entry: GateEntry }>()
   /** Requests without a response. All are idempotent, so any of them can be handed to the next leader. */
   readonly #requests = new ShortSet<TwoPhaseRequest>()
 
@@ -105,8 +110,6 @@ export class Participant implements LeaderModule {
       return this.#vote(request, prepared.seq)
     }
     this.#leaveGate(attempt, 'NOT_READY')
-    const entering: { request: TwoPhaseRequest; cancel?: () => void } = { request }
-    this.#entering.set(attempt, entering)
     const access = Access.of(steps)
     const gateRequest = {
       steps,
@@ -117,27 +120,24 @@ export class Participant implements LeaderModule {
       yields: yields === true,
       hasRead: yields === true
     }
-    entering.cancel = this.#context.gate.enter(gateRequest, verdict => {
+    const entry = this.#context.gate.enter(gateRequest, verdict => {
       this.#entering.delete(attempt)
       this.#onVerdict(request, message, access, verdict)
     })
+    if (entry.isWaiting) this.#entering.set(attempt, { request, entry })
   }
 
   #onVerdict(request: TwoPhaseRequest, message: Message<'prepare'>, access: Access, verdict: GateVerdict): void {
     const { state, term, gate, records } = this.#context
     if (verdict.kind === 'paused') return this.#postpone(request)
-    if (verdict.kind === 'failed') {
-      // The failure may rest on uncommitted entries, or on the stale log of a deposed leader.
-      const response = conditionFailed(state, verdict.failed)
-      return whenDurable(term, term.data.log.last, () => term.confirm(() => this.#respond(request, response)))
-    }
+    if (verdict.kind === 'failed') return this.#fail(request, conditionFailed(state, verdict.failed))
     if (verdict.kind === 'refused') return this.#respond(request, verdict.error)
     if (verdict.kind === 'backOff') return this.#reject(request, 'TRANSACTION_CONFLICT')
     const { attempt, home, age } = message
     const steps = gate.effective(message.steps)
     // The writes are logged twice, and the finish cannot be refused.
-    const writes = steps.filter(isWrite)
-    const rejection = state.quotas.admit(term.group.members, [...writes, ...writes])
+    const writes = writesOf(steps)
+    const rejection = state.quotas.admit(term.group.members, writes.concat(writes))
     if (rejection !== undefined) return this.#respond(request, definiteError(term, rejection.code, rejection.message))
     const slot = this.#slots.takeSlot()
     if (slot === undefined) return this.#reject(request, 'TRANSACTION_CONFLICT')
@@ -145,6 +145,12 @@ export class Participant implements LeaderModule {
     const seq = records.append({ store: { slot, record } })
     this.hold(record, slot, seq, access)
     this.#vote(request, seq)
+  }
+
+  /** The failure may rest on uncommitted entries, or on the stale log of a deposed leader. */
+  #fail(request: TwoPhaseRequest, response: ReplicaResponse): void {
+    const { term } = this.#context
+    whenDurable(term, term.data.log.last, () => term.confirm(() => this.#respond(request, response)))
   }
 
   #vote(request: TwoPhaseRequest, seq: number): void {
@@ -162,10 +168,13 @@ export class Participant implements LeaderModule {
         mark('two-phase: a finish waits for a handover')
         return this.#postpone(request)
       }
-      const operations = prepared.record.steps.filter(isWrite)
+      const operations = writesOf(prepared.record.steps)
       // The conditions were tested at the prepare. Only a kept TTL depends on the stored item.
-      const keepTtls = operations.filter(operation => 'keepTtl' in operation)
-      if (!gate.hasVersions(keepTtls, () => this.finish(request, message))) return
+      if (
+        operations.some(keepsTtl) &&
+        !gate.hasVersions(operations.filter(keepsTtl), () => this.finish(request, message))
+      )
+        return
       prepared.isFinishing = true
       prepared.finishSeq = records.append({
         id: finishId(message),
@@ -243,7 +252,7 @@ export class Participant implements LeaderModule {
     if (entering === undefined) return
     this.#entering.delete(attempt)
     this.#reject(entering.request, code)
-    entering.cancel?.()
+    entering.entry.leave()
   }
 
   #postpone(request: TwoPhaseRequest): void {
@@ -305,6 +314,8 @@ export class Participant implements LeaderModule {
     return requests
   }
 }
+
+const keepsTtl = (operation: Operation): boolean => 'keepTtl' in operation
 
 /** The operation id that a finish is logged under: the client's, with the prepared record's index as its base. */
 function finishId({ operation, seq }: Message<'finish'>): OperationId | undefined {

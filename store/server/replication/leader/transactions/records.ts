@@ -100,7 +100,7 @@ export class TransactionRecords {
   /** Appends one entry to the log. @returns its index */
   append({ id, failed, operations = [], preparedAt, store, erase = [] }: TransactionEntry): number {
     const written = this.#expiry.changes(operations, preparedAt)
-    const changes: EntryChange[] = [...written.operations]
+    const changes: EntryChange[] = written.operations.slice()
     let { time } = written
     for (const slot of erase) {
       this.#used[slot] = false

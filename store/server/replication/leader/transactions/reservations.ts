@@ -18,9 +18,11 @@ import type { ReserveRequest } from '../../state/inputs.ts'
 import { definiteError } from '../../state/rejections.ts'
 import type { ReplicaState } from '../../state/replica-state.ts'
 import type { LeaderModule, Term } from '../../state/term.ts'
+import { ShortMap } from '../../../../base/short-map.ts'
 import { Access } from '../guards/access.ts'
 
 interface KeyReservation {
+  readonly age: number
   readonly access: Access
   /** The request that waits for the grant, if any. */
   request: ReserveRequest | undefined
@@ -33,7 +35,7 @@ export class Reservations implements LeaderModule {
   readonly #term: Term
   readonly #out: EffectQueue
   /** By the age of the transaction. */
-  readonly #reservations = new Map<number, KeyReservation>()
+  readonly #reservations = new ShortMap<number, KeyReservation>()
 
   constructor(state: ReplicaState, term: Term, out: EffectQueue) {
     this.#state = state
@@ -52,7 +54,12 @@ export class Reservations implements LeaderModule {
       this.#reservations.delete(age)
       this.#out.respond(ticket, this.#done())
     } else {
-      this.#reservations.set(age, { access: Access.of(steps), request, dueAt: this.#state.now + RESERVE_WAIT_MS_MAX })
+      this.#reservations.set(age, {
+        age,
+        access: Access.of(steps),
+        request,
+        dueAt: this.#state.now + RESERVE_WAIT_MS_MAX
+      })
     }
     this.#grant()
   }
@@ -71,9 +78,7 @@ export class Reservations implements LeaderModule {
 
   /** True if an older transaction has a conflicting reservation, or waits for one. */
   blocks(access: Access, age: number): boolean {
-    for (const [otherAge, other] of this.#reservations)
-      if (otherAge < age && other.access.conflictsWith(access)) return true
-    return false
+    return this.#reservations.some(other => other.age < age && other.access.conflictsWith(access))
   }
 
   #grant(): void {

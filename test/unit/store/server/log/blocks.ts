@@ -35,8 +35,8 @@ export const entriesOf = ({ first, ballot, bodies }: Run): Entry[] =>
   bodies.map((body, offset) => ({ seq: first + offset, ballot, body }))
 
 /** A log that has only the entries of a run. */
-export const logOf = (run: Run): { entry(seq: number): Entry } => ({
-  entry: seq => ({ seq, ballot: run.ballot, body: run.bodies[seq - run.first]! })
+export const logOf = ({ first, bodies }: Run): { body(seq: number): EntryBody } => ({
+  body: seq => bodies[seq - first]!
 })
 
 export function writerOf(runs: readonly Run[]): BlockWriter {

@@ -1,11 +1,12 @@
 /** A list that reuses its rows behaves like an array of entries, and keeps nothing that it has removed. */
 import { setImmediate } from 'node:timers/promises'
-import { getHeapStatistics, setFlagsFromString } from 'node:v8'
+import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import * as fc from 'fast-check'
 import { expect, test, vi } from 'vitest'
 import { EncodedWrite } from '../../../../../store/server/log/encoded-write.ts'
 import { type Entry, plainEntry, timeOf, totalBytes, writerOf } from '../../../../../store/server/log/entries.ts'
+import { EntrySources } from '../../../../../store/server/log/entry-sources.ts'
 import { EntryList } from '../../../../../store/server/log/entry-list.ts'
 import { ballot } from '../replication/replica-harness.ts'
 import { blockOf, received, runOf, writeOf } from './blocks.ts'
@@ -107,16 +108,45 @@ test('removed entries can be collected, also after their rows have moved', async
 })
 
 test('a list gives up the rows of a burst once it has dropped the entries', () => {
-  const heapBytes = (): number => {
+  const bufferBytes = (): number => {
+    // The second collection waits until the first has freed its buffers.
     collect()
-    return getHeapStatistics().used_heap_size
+    collect()
+    return process.memoryUsage().arrayBuffers
   }
   const list = new EntryList(0)
   const entry = { ballot: ballot(1, 0, 'A'), body: { kind: 'noop' } } as const
-  const empty = heapBytes()
+  const empty = bufferBytes()
   for (let seq = 1; seq <= 200_000; seq++) list.add({ ...entry, seq })
-  const full = heapBytes()
+  const full = bufferBytes()
   list.drop(list.last - 1)
-  expect(heapBytes() - empty).toBeLessThan((full - empty) / 4)
+  expect(bufferBytes() - empty).toBeLessThan((full - empty) / 4)
   expect(list.entry(200_000)).toMatchObject(entry)
+})
+
+test('lists share the numbers of their sources, and return them when they drop, truncate or detach', () => {
+  const sources = new EntrySources()
+  const [first, second] = [new EntryList(0, sources), new EntryList(0, sources)]
+  const entries = [1, 2, 3, 4].map(seq => entryAt(seq, seq))
+  for (const entry of entries) for (const list of [first, second]) list.add(entry)
+  expect(sources.size).toBe(4)
+  first.drop(1)
+  first.truncate(4)
+  second.detach()
+  expect(sources.size).toBe(2)
+  // These reuse the numbers that the detached list had.
+  for (const seq of [4, 5]) first.add(entryAt(seq, 100 + seq))
+  expect(sources.size).toBe(4)
+  expect(entries.map(({ seq }) => plainEntry(second.entry(seq)!))).toEqual(entries.map(plainEntry))
+  expect(second.changesBetween(1, 4)).toBe(3)
+})
+
+test('sizes stay exact beyond the range of 32 bits', () => {
+  const list = new EntryList(0)
+  const key = Uint8Array.of(1)
+  const operations = Array(64).fill({ kind: 'put', key, value: new Uint8Array(2 ** 22 + 1) })
+  const body = { kind: 'write', id: { client: 'c', number: 1, base: 0 }, operations } as const
+  const entry = { seq: 0, ballot: ballot(1, 0, 'A'), body }
+  for (let seq = 1; seq <= 40; seq++) list.add({ ...entry, seq })
+  for (let seq = 1; seq < 40; seq++) expect(list.bytesBetween(0, seq)).toBe(seq * totalBytes([entry]))
 })

@@ -20,8 +20,8 @@ test.each<[string, Partial<FollowerProgress>, string]>([
   ['more is synced than matches', { synced: 3 }, 'synced 3 <= match 2'],
   ['the next entry is already acknowledged', { next: 2 }, 'match 2 < next 2'],
   ['the next entry is beyond the log', { next: 7 }, 'next 7 <= last 5 + 1'],
-  ['an entry beyond the log was sent', { sent: { at: 2, from: 1, to: 6 } }, 'only entries of the log'],
-  ['a lost append would never time out', { timer: { kind: 'unset' } }, 'sets the timer'],
+  ['an entry beyond the log was sent', { sentTo: 6 }, 'only entries of the log'],
+  ['a lost append would never time out', { timer: 'unset' }, 'sets the timer'],
   ['the pipeline has skipped an entry', { next: 6 }, 'skip no entry']
 ])('the invariants fail if %s', (_, fault, message) => {
   const follower = replicating()
@@ -43,12 +43,12 @@ test("a replica checks the invariants of its leader's records", () => {
 
 test('a lagging follower resumes in the mode that its latest response called for', () => {
   const follower = replicating()
-  follower.setLagging(true)
-  follower.setLagging(false)
-  expect(follower.flow).toEqual({ kind: 'replicating' })
-  follower.setLagging(true)
+  follower.isLagging = true
+  follower.isLagging = false
+  expect(follower.flow).toBe('replicating')
+  follower.isLagging = true
   follower.rewind(3)
-  expect(follower.flow).toEqual({ kind: 'lagging', resumes: 'probing' })
-  follower.setLagging(false)
-  expect(follower.flow).toEqual({ kind: 'probing' })
+  expect(follower.flow).toBe('lagging')
+  follower.isLagging = false
+  expect(follower.flow).toBe('probing')
 })

@@ -160,7 +160,7 @@ export class ReplicaNet {
   now = 0
   partition = 0
   /** The messages to other partitions that no test has taken yet. */
-  readonly calls: (Effect & { readonly kind: 'call'; readonly from: string })[] = []
+  readonly calls: { readonly call: Effect & { readonly kind: 'call' }; readonly from: string }[] = []
   readonly warnings: (Effect & { readonly kind: 'warn' })[] = []
   readonly #options: ReplicaOptions
   readonly #genesis: readonly string[]
@@ -394,7 +394,7 @@ export class ReplicaNet {
         this.faults.push(`${store.name}: ${effect.message}`)
         return
       case 'call':
-        this.calls.push({ ...effect, from: store.name })
+        this.calls.push({ call: effect, from: store.name })
         return
       case 'warn':
         this.warnings.push(effect)

@@ -16,6 +16,14 @@ function started(options: Partial<ReplicaOptions> = {}, durability: Durability =
   return net
 }
 
+/** Ends A's turn, and describes what it has sent. */
+function flushed(net: BlockNet): string[] {
+  const before = net.sent.length
+  net.input('A', { kind: 'flush' })
+  const formOf = ({ to, message }: Envelope): string => `${to} ${net.isBlock(message) ? 'run' : message.kind}`
+  return net.sent.slice(before).map(formOf).sort()
+}
+
 const LATER = ballot(1, 1, 'C')
 const LEASES = { leaseMs: 1000, leaseDriftPercent: 5, leaseReadsMin: 1 }
 
@@ -133,6 +141,9 @@ describe.each(['run', 'append'])('a follower that gets entries as one %s', form 
       ],
       ['if they have another generation', () => {}, { generation: 1 }, 'groupRequest'],
       ['if they have another ballot', () => {}, { ballot: LATER }, 'mismatch'],
+      ['if their ballot has another epoch', () => {}, { ballot: ballot(2, 0, 'A') }, 'mismatch'],
+      ['if their ballot has another attempt', () => {}, { ballot: ballot(1, 1, 'A') }, 'mismatch'],
+      ['if their ballot has another store', () => {}, { ballot: ballot(1, 0, 'C') }, 'mismatch'],
       ['if they leave a gap', () => {}, { first: 4 }, 'mismatch']
     ])('%s', (_, change, fields, response) => {
       const net = started()
@@ -233,14 +244,6 @@ describe.each(['run', 'append'])('a follower that gets entries as one %s', form 
 })
 
 describe('a leader', () => {
-  /** Ends A's turn, and describes what it has sent. */
-  function flushed(net: BlockNet): string[] {
-    const before = net.sent.length
-    net.input('A', { kind: 'flush' })
-    const formOf = ({ to, message }: Envelope): string => `${to} ${net.isBlock(message) ? 'run' : message.kind}`
-    return net.sent.slice(before).map(formOf).sort()
-  }
-
   test('replicates the writes of a turn as one run, whatever their kind', () => {
     const net = started()
     const tickets = [net.write('A', 'x', '1'), net.writeFor('A', 'y', '2', 5000), net.batch('A', { x: null, z: '3' })]
@@ -376,6 +379,18 @@ describe('the reports of a run', () => {
     const net = started()
     expect(reported(net)).toEqual(['A advance'])
     expect([net.replica('A').awaitsOnlyAcks, net.replica('A').canDeferTick]).toEqual([true, true])
+  })
+
+  test('cause no more inputs if the next write has arrived in the same turn', () => {
+    const net = started()
+    net.write('A', 'x', '1')
+    flushed(net)
+    net.deliver(net.take(of('append')))
+    for (const name of 'ABC') net.sync(name)
+    net.reported.length = 0
+    net.write('A', 'y', '2')
+    for (const { from, message } of net.take(of('appended'))) net.receive(from, 'A', message)
+    expect(net.reported).toEqual(['A advance'])
   })
 
   test("with durability 'os', do not count as synced", () => {

@@ -54,6 +54,7 @@ test('restarts the log of a forced partition after a truncation has emptied it',
 
 const apply = (...logged: ReturnType<typeof entry>[]): StoreWrite => ({
   kind: 'apply',
+  changes: 1,
   dataId: 0,
   first: logged[0]!.entry.seq,
   bodies: logged.map(write => write.entry.body)

@@ -138,7 +138,7 @@ export class Step {
       ballot
     }))
     const header = { generation: 0, ballot, settled: 0, commit: 0, first, last: entries.at(-1)!.seq }
-    block.addRun(partition, isLogged ? live.number : NOT_LOGGED, header, { entry: seq => entries[seq - first] })
+    block.addRun(partition, isLogged ? live.number : NOT_LOGGED, header, { body: seq => entries[seq - first]!.body })
     if (isLogged) this.#model = { ...this.#model, live: { ...live, log: [...live.log, ...entries] } }
     return this
   }
@@ -228,7 +228,13 @@ export class Step {
     const entries = before.log.filter(({ seq }) => seq > before.applied && seq <= to)
     const bodies = entries.map(({ body }) => body)
     if (!asItems && bodies.length > 0)
-      this.#writes.push({ kind: 'apply', dataId: before.number, first: before.applied + 1, bodies })
+      this.#writes.push({
+        kind: 'apply',
+        dataId: before.number,
+        first: before.applied + 1,
+        bodies,
+        changes: bodies.length
+      })
     return entries.reduce(
       (replica, { seq, body }) => ({
         ...this.#change(replica, body.kind === 'write' ? body.operations! : [], seq, asItems ? this.#writes : []),

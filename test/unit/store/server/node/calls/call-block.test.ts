@@ -64,12 +64,12 @@ const ITEMS: readonly CallBlockItem[] = [
 ]
 
 function built(items: readonly CallBlockItem[], level: number): unknown {
-  const writer = new CallBlockWriter()
+  const writer = new CallBlockWriter(level)
   for (const item of items) {
     if (item.kind === 'call') writer.addCall(item.number, item.call)
     else if (item.kind === 'response') writer.addResponse(item.number, item.response)
   }
-  return decodeMessage(encodeMessage(writer.build(7, level)))
+  return decodeMessage(encodeMessage(writer.build(7)))
 }
 
 const received = (items: readonly CallBlockItem[]) => built(items, 6) as { cluster: number; items: Uint8Array }
@@ -78,6 +78,24 @@ test('at level 7 a block is one byte array with the same items', () => {
   const bytes = built(ITEMS, 7) as Uint8Array
   expect(decodeCallBlock(bytes)).toStrictEqual({ cluster: 7, items: ITEMS })
   for (const length of [0, 7, 9]) expect(() => decodeCallBlock(bytes.subarray(0, length))).toThrow(INVALID)
+})
+
+test('from level 7, consecutive calls of one attempt state its names once', () => {
+  const finish = (attempt: string, operation?: string): CallBlockItem =>
+    call(operation === undefined ? { kind: 'finish', attempt, seq: 1 } : { kind: 'finish', attempt, seq: 1, operation })
+  const calls = [finish('one', 'first'), finish('one', 'second'), finish('one'), finish('two'), abort, ITEMS[0]!]
+  for (const first of calls)
+    for (const second of calls)
+      for (const level of [6, 7]) {
+        const items = [first, response({ kind: 'done', seq: 9 }), second, second, first]
+        expect(decodeCallBlock(built(items, level) as Uint8Array).items).toStrictEqual(items)
+      }
+  const countIn = (bytes: Uint8Array): number =>
+    Buffer.from(bytes)
+      .toString('latin1')
+      .match(/one|first/g)!.length
+  const repeated = Array(3).fill(calls[0])
+  expect([countIn(built(repeated, 7) as Uint8Array), countIn(received(repeated).items)]).toEqual([2, 6])
 })
 
 test('every kind of call, step and response arrives unchanged', () => {
@@ -112,6 +130,10 @@ test.each<[string, TwoPhaseMessage]>([
   ['a session of 0', prepare({ kind: 'put', key, value, session: 0 })],
   ['a session above the limit', prepare({ kind: 'del', key, session: SESSION_MAX + 1 })],
   ['a check without a version', prepare({ kind: 'check', key } as TransactionStep)],
+  ['a check with a TTL', prepare({ kind: 'check', key, ifVersion: 1, ttlMs: 1 } as TransactionStep)],
+  ['an unsafe age', { ...prepare({ kind: 'del', key }), age: 2 ** 53 }],
+  ['a long operation', { kind: 'finish', attempt: 'a', seq: 1, operation: 'o'.repeat(WIRE_LIMITS.textMax + 1) }],
+  ['an unsafe index to resolve', { kind: 'resolve', attempt: 'a', participant: 1, seq: 2 ** 53 }],
   ['an unsafe log index', { kind: 'finish', attempt: 'a', seq: 2 ** 53 }]
 ])('a call with %s is invalid, and the next call is not', (_, message) => {
   expect(decodeCallBlock(received([call(message), abort])).items).toMatchObject([{ kind: 'invalid', number: 1 }, abort])
@@ -121,6 +143,7 @@ test.each<[string, () => Record<string, unknown>]>([
   ['no items', () => ({ cluster: 7, items: 'text' })],
   ['no cluster', () => ({ ...received([abort]), cluster: -1 })],
   ['an unknown kind of item', () => ({ cluster: 7, items: new Uint8Array(13).fill(7, 0, 1) })],
+  ['a first call without an attempt', () => ({ cluster: 7, items: new Uint8Array(11).fill(130, 0, 1) })],
   ['a response to a read', () => received([response({ kind: 'written', seq: 1 })])],
   ['an unsafe vote', () => received([response({ kind: 'done', seq: 2 ** 53 })])],
   [

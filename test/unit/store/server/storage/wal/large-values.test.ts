@@ -40,7 +40,7 @@ describe.each([
       [
         { kind: 'state', state: { ...stateOf(NO_COPIES), dataId: 1, nextDataId: 2, applied: 1 } },
         { kind: 'entry', dataId: 1, entry: { seq: 1, ballot: NO_BALLOT, body } },
-        { kind: 'apply', dataId: 1, first: 1, bodies: [body] }
+        { kind: 'apply', dataId: 1, first: 1, bodies: [body], changes: 1 }
       ],
       new BodyBytes()
     )

@@ -288,7 +288,7 @@ test('counts a record once while it waits to be logged and applied', async () =>
   expect(countAfter({ kind: 'entry', dataId: 1, entry: { seq: 1, ballot: NO_BALLOT, body } })).toBe(3)
   writer.flush()
   await nextTurn()
-  expect(countAfter({ kind: 'apply', dataId: 1, first: 1, bodies: [body] })).toBe(3)
+  expect(countAfter({ kind: 'apply', dataId: 1, first: 1, bodies: [body], changes: 3 })).toBe(3)
   const item = { key, value, seq: 1 }
   expect(countAfter({ kind: 'item', dataId: 2, ...item })).toBe(4)
   expect(countAfter({ kind: 'items', dataId: 2, block: packItems([item, item]) })).toBe(6)

@@ -117,10 +117,12 @@ export class Partitions {
       isBusy = false
       for (const net of this.all) {
         net.settle()
-        for (const { from, token, partition, message } of net.calls.splice(0)) {
+        for (const { from, call } of net.calls.splice(0)) {
+          const { partition, message } = call
           const { replica } = net.store(from)
           const reply = (response: ReplicaResponse): void => {
-            if (net.replica(from) === replica) net.input(from, { kind: 'called', token, response })
+            if (net.replica(from) === replica && !call.absorb(response))
+              net.input(from, { kind: 'called', call, response })
           }
           this.calls.push({ message, to: this.all[partition]!, reply })
           this.sent.push(message.kind)

@@ -822,6 +822,21 @@ describe('progress (X10, X11)', () => {
     expect(values(world)).toEqual(NEW)
   })
 
+  test('a vote that arrives after the abort gets another abort, even if it is not the last vote', () => {
+    const world = formed()
+    const aborts = (): number => world.sent.filter(kind => kind === 'abort').length
+    world.hold('prepare')
+    world.commit([...BOTH, put('c', 'new')])
+    world.settle()
+    const late = world.take('prepare')
+    world.take('prepare').reply({ kind: 'error', code: 'PARTITION_UNAVAILABLE', message: '', definite: true, epoch: 1 })
+    world.settle()
+    expect(aborts()).toBe(2)
+    late.reply({ kind: 'done', seq: OLD + 1 })
+    world.settle()
+    expect(aborts()).toBe(3)
+  })
+
   test('a large attempt is overdue only until a prepare fails, even if the link is busy', () => {
     const [world] = prepared([put('a', 'new'), put('b', 'x'.repeat(100_000))])
     world.pass(1500)
