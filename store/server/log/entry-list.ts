@@ -53,7 +53,7 @@ const NO_ROWS = new Int32Array(0)
 export type KeyVisitor = (bytes: Uint8Array, start: number, end: number) => void
 
 export class EntryList {
-  /** Rows before and after the entries are free. Invariant: each other row holds its source. */
+  /** Rows before and after the entries are free. Invariant: every row in use holds its source. */
   #rows = NO_ROWS
   #sources: EntrySources
   /** The offset of the first entry's row. */

@@ -23,7 +23,7 @@ export class FollowerLane {
   /** The data behind the gate, or undefined while the gate is closed. */
   #data: ReplicaData | undefined
   #ballot = NO_BALLOT
-  /** The term of the gate. It is copied from `#ballot`, which would be rarely in the CPU's cache. */
+  /** The term of the gate. It repeats the fields of `#ballot`, which is rarely in the CPU's cache. */
   #generation = -1
   #epoch = 0
   #attempt = 0

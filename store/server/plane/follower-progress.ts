@@ -17,8 +17,8 @@
  *             unset, running        overdue      an ack is late
  *             overdue               running      an `appended` message arrives
  *
- * Every run and every ack touches this record. It therefore has no objects within it, and its times are whole
- * milliseconds, because V8 would give each fraction an object of its own.
+ * Every run and every ack touches this record, so its states are plain fields. Its times are whole milliseconds,
+ * because V8 would allocate a heap number for each fraction.
  *
  * Pure.
  */
