@@ -21,7 +21,7 @@ export const LONG_FILES = [
   'test/sim/store/operations/planned-changes',
   'test/sim/store/operations/{close-warning,drain,health,leave-check,leave-on-stop,left-reports,move-counts,operators}',
   'test/sim/store/primitives/once-per-clocks',
-  'test/sim/store/primitives/job-replacement',
+  'test/sim/store/primitives/{job-replacement,schedules}',
   'test/sim/store/primitives/{broken-workers,locks,many-workers,queue-races,queues,waiting-clients,watches}',
   'test/sim/store/rebalance/{few-partitions,join-cost,move-pace,move-progress,replica-count}',
   'test/sim/store/rebalance/{small-records,space,staggered-joins,throttle,waste,write-waits}',

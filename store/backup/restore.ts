@@ -17,6 +17,7 @@ import { StoreError } from '../base/errors.ts'
 import { isCatalogKey } from '../protocol/indexes/catalog-record.ts'
 import { isWithin, type KeyRange, prefixEnd } from '../protocol/records/key-range.ts'
 import { PATHS, shardPrefix, SHARDS } from '../protocol/queue/queue-records.ts'
+import { SCHEDULE_PATHS } from '../protocol/queue/queue-schedules.ts'
 import {
   awaitsBackup,
   BASE_MAX,
@@ -215,10 +216,10 @@ function checkLevel({ level = 0 }: Manifest, controls: Controls): void {
   if (refusal !== undefined) throw new StoreError('STORE_UPGRADE_REQUIRED', refusal.message)
 }
 
-/** Looks for the jobs' own records, because a queue still counts a job as running just after `job.transaction`. */
-async function hasJobs(runner: Runner, queue: string, options: CallOptions): Promise<boolean> {
+/** Looks for records under a path, because a queue still counts a job as running just after `job.transaction`. */
+async function hasRecords(runner: Runner, queue: string, path: string, options: CallOptions): Promise<boolean> {
   for (let shard = 0; shard < SHARDS; shard++) {
-    const from = Buffer.from(shardPrefix(queue, shard) + PATHS.job(''))
+    const from = Buffer.from(shardPrefix(queue, shard) + path)
     const pages = recordPages(runner, { from, to: prefixEnd(from) }, { returns: 'count', limit: 1000 }, options)
     for await (const { count } of pages) if (count > 0) return true
   }
@@ -341,13 +342,14 @@ export class Restore {
     return damage
   }
 
-  /** Describes the keys or jobs that a restore would discard. Returns undefined if there are none. */
+  /** Describes the keys, jobs or schedules that a restore would discard. Returns undefined if there are none. */
   async #contents(): Promise<string | undefined> {
     const { deadlineMs, signal } = this.#options
     if ((await this.#db.count({ limit: 1, deadlineMs, signal })) > 0) return 'keys'
     for (const queue of await this.#db.queues({ deadlineMs, signal }))
-      if (await hasJobs(this.#client.runner, queue, { deadlineMs, signal }))
-        return `jobs in the queue ${JSON.stringify(queue)}`
+      for (const [noun, path] of Object.entries({ jobs: PATHS.job(''), schedules: SCHEDULE_PATHS.record('') }))
+        if (await hasRecords(this.#client.runner, queue, path, { deadlineMs, signal }))
+          return `${noun} in the queue ${JSON.stringify(queue)}`
     return undefined
   }
 

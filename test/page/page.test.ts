@@ -209,6 +209,8 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     await db.queue(name).add('later', { delayMs: 3_600_000 })
     await expect.poll(() => texts('#queues td'), PATIENCE).toEqual([name, '0', '1', '0', '0', '–'])
     expect([await page.isVisible('#queues'), await page.locator('#queues img').count()]).toEqual([true, 0])
+    await db.queue(name).schedule('<img src=x>', 'secret', { cron: '0 12 15 6 *' })
+    await shows('#schedules tbody').toMatch(/<img src=x> ?0 12 15 6 \* UTC ?\d{4}-06-1\d \d\d:\d\d:00 ?–$/)
     await alter(overview => ({ ...overview, queues: { queues: [{ name: 'emails' }], omitted: 2 } }))
     await shows('#queues').toMatch(/emails ?unavailable Without 2 more queues\./)
     await restore()

@@ -1,6 +1,6 @@
 /** A client's requests to the catalog of declared indexes (../../protocol/indexes/catalog.ts). */
 import { StoreError } from '../../base/errors.ts'
-import { DECLARED_INDEX_LEVEL, featureRefusal } from '../../protocol/cluster/levels.ts'
+import { DECLARED_INDEX_LEVEL } from '../../protocol/cluster/levels.ts'
 import type { Catalog, CatalogChange, VersionState } from '../../protocol/indexes/catalog.ts'
 import {
   CATALOG_COMMAND,
@@ -13,8 +13,8 @@ import type { CallOptions } from '../base/options.ts'
 import { RECORDS } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
 import { runCommand } from '../requests/commands.ts'
-import { awaitShared, readRecord } from '../requests/records.ts'
-import { readState } from '../routing/router.ts'
+import { readRecord } from '../requests/records.ts'
+import { refusalBelow } from '../requests/feature-level.ts'
 
 /** A node that needs longer to read the catalog hears of the change with the next view change. */
 const NOTICE_MS = 2000
@@ -23,12 +23,8 @@ const NOTICE_MS = 2000
  * Returns the error for a cluster whose level has no declared indexes. The client's view may just be behind.
  * @throws {StoreError} as `Client.refresh`
  */
-export async function levelRefusal(runner: Runner, options: CallOptions): Promise<StoreError | undefined> {
-  if (runner.router.level >= DECLARED_INDEX_LEVEL) return undefined
-  const view = await awaitShared(runner, runner.refresh(runner.countdown(options)()), { signal: options.signal })
-  const refusal = featureRefusal(readState(view).controls, DECLARED_INDEX_LEVEL, 'a declared index')
-  return refusal && new StoreError(refusal.code, refusal.message, { definite: true })
-}
+export const levelRefusal = (runner: Runner, options: CallOptions): Promise<StoreError | undefined> =>
+  refusalBelow(runner, DECLARED_INDEX_LEVEL, 'a declared index', options)
 
 /** @throws {StoreError} STORE_UPGRADE_REQUIRED; NOT_READY while the level is being raised; as `levelRefusal` */
 export async function checkLevel(runner: Runner, options: CallOptions): Promise<void> {

@@ -307,8 +307,8 @@ function* decodeJobs(ids: readonly string[], found: Found, outlook: Outlook, onl
   for (const [index, id] of ids.entries()) {
     const [record, value] = [found[2 * index], found[2 * index + 1]]
     if (record === undefined || value === undefined) continue
-    const { state, attempt, attempts, error } = predict(id, parse<JobRecord>(record), outlook)
-    if (state === (only ?? state))
-      yield { id, value: decodeUserValue(value), state, attempt, attempts, ...(error && { error }) }
+    const { state, attempt, attempts, error, scheduledAt } = predict(id, parse<JobRecord>(record), outlook)
+    const optional = { ...(scheduledAt !== undefined && { scheduledAt }), ...(error && { error }) }
+    if (state === (only ?? state)) yield { id, value: decodeUserValue(value), state, attempt, attempts, ...optional }
   }
 }

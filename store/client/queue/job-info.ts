@@ -16,6 +16,8 @@ export interface JobInfo<T = unknown> {
   readonly attempt: number
   /** The maximum number of attempts. */
   readonly attempts: number
+  /** If a schedule has added the job: the occurrence that it stands for, in milliseconds since the epoch. */
+  readonly scheduledAt?: number
   /** The error of the last failed attempt. Its `code` is `WORKER_LOST` if the worker's lease expired. */
   readonly error?: JobError
 }

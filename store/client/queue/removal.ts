@@ -32,6 +32,7 @@ import type { CallOptions } from '../base/options.ts'
 import type { RequestWindow } from '../base/pace.ts'
 import { readRecord, recordPages, windowFor, writeRecords } from '../requests/records.ts'
 import { ShardReader } from './inspect.ts'
+import { runScheduleStep, schedulePages } from './schedules.ts'
 
 /** Bounds the IDs in memory, and the load on the nodes. It divides `SHARDS`. */
 const CONCURRENT_SHARDS = 4
@@ -61,6 +62,8 @@ export class Remover {
   readonly #options: CallOptions | undefined
   readonly #window: RequestWindow
   #count = 0
+  /** The number of deleted schedules. */
+  #schedules = 0
 
   constructor(runner: Runner, queue: string, options: CallOptions | undefined) {
     this.#runner = runner
@@ -82,6 +85,7 @@ export class Remover {
     const { version } = await readRecord(this.#runner, key, this.#options)
     let sealed = 0
     await this.#eachShard(async prefix => {
+      await this.#deleteSchedules(prefix)
       const jobs = prefix + PATHS.job('')
       const idOf = (record: Buffer): string => decodeURIComponent(record.toString().slice(jobs.length))
       await this.#delete(prefix, await this.#list(jobs, '', undefined, idOf))
@@ -89,6 +93,12 @@ export class Remover {
     })
     const removed = sealed === SHARDS && (await this.#deleteName(key, version))
     return { count: this.#count, found: version > 0 || this.#count > 0, removed }
+  }
+
+  async #deleteSchedules(prefix: string): Promise<void> {
+    for await (const page of schedulePages(this.#runner, prefix, this.#options))
+      for (const { id } of page)
+        if (await runScheduleStep(this.#runner, prefix, { kind: 'delete', id }, this.#options)) this.#schedules++
   }
 
   async #seal(prefix: string): Promise<boolean> {
@@ -179,11 +189,11 @@ export class Remover {
     }
   }
 
-  /** The error of the whole call. It is definite only if no job can have been deleted. */
+  /** The error of the whole call. It is definite only if nothing can have been deleted. */
   #failure(errors: readonly unknown[]): unknown {
     const cause = errors.find(error => !(error instanceof StoreError && error.definite)) ?? errors[0]
-    if (!(cause instanceof StoreError) || this.#count === 0) return cause
-    const message = `${cause.message}; some jobs have been deleted, and it is safe to try again`
+    if (!(cause instanceof StoreError) || this.#count + this.#schedules === 0) return cause
+    const message = `${cause.message}; some ${this.#count > 0 ? 'jobs' : 'schedules'} have been deleted, and it is safe to try again`
     return new StoreError(cause.code, message, { cause, definite: false, waitingFor: cause.waitingFor })
   }
 }

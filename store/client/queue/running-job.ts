@@ -54,6 +54,7 @@ export class RunningJob implements Fence {
   readonly token: string
   readonly id: string
   readonly attempt: number
+  readonly scheduledAt: number | undefined
   readonly kind: DeliveryKind
   /** The lease that the job needs. */
   readonly leaseMs: number
@@ -92,11 +93,13 @@ export class RunningJob implements Fence {
   #transactionCount = 0
   #isOver = false
 
-  constructor([token, id, attempt, kind, value, [lost, overruns, spare] = [0, 0, 0]]: Delivery, claim: Claim) {
+  constructor(delivery: Delivery, claim: Claim) {
+    const [token, id, attempt, kind, value, [lost, overruns, spare] = [0, 0, 0], scheduledAt] = delivery
     const doubledMs = (times: number): number => backoff(Math.max(0, times), claim.leaseMs, LOCK_TTL_MS_MAX)
     this.token = token
     this.id = id
     this.attempt = attempt
+    this.scheduledAt = scheduledAt
     this.kind = kind
     this.value = value ?? undefined
     this.leaseMs = doubledMs(overruns - OVERRUNS_TOLERATED)
@@ -177,6 +180,7 @@ export class RunningJob implements Fence {
       id: this.id,
       value,
       attempt: this.attempt,
+      scheduledAt: this.scheduledAt,
       get signal() {
         return signal()
       },

@@ -41,6 +41,8 @@ export interface Job<T = unknown, K = AnyType, V = AnyType> {
   readonly value: T
   /** The number of this attempt, from 1 to the job's `attempts`. A run that costs no attempt can repeat a number. */
   readonly attempt: number
+  /** If a schedule has added the job: the occurrence that it stands for, in milliseconds since the epoch. */
+  readonly scheduledAt?: number | undefined
   /**
    * Aborted when the worker may have lost the job, before another worker can get it, and when the client closes.
    *

@@ -225,6 +225,10 @@ export const OPTIONS = optionTables({
   lock: { options: named('ttlMs', 'waitMs', 'signal', 'value') },
   oncePer: { options: named('signal') },
   add: { options: { ...JOB, ...CALL } },
+  schedule: {
+    options: { ...named('cron', 'timeZone', 'attempts', 'backoffMs'), ...CALL },
+    advice: [[/^tz$/, 'use timeZone'], [/^(?:pattern|every)$/, 'use cron'], ...TIMEOUT]
+  },
   work: { options: named('concurrency', 'signal', 'leaseMs', 'onError') },
   waitFor: WITH_PROGRESS,
   check: WITH_PROGRESS,

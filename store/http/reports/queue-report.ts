@@ -16,6 +16,7 @@ import type { QueueCounts } from '../../client/queue/job-info.ts'
 import { occupiedQueues } from '../../client/queue/occupancy.ts'
 import type { QueueCount, QueueReport } from '../../protocol/queue/queue-count.ts'
 import type { ByteClient } from '../data/keys.ts'
+import { reportSchedules } from './schedule-report.ts'
 
 /** Bounds the scans of one report, and the number of time series. */
 const QUEUES_MAX = 100
@@ -39,6 +40,7 @@ export const pauseAfter = (report: QueueReport | undefined): number =>
 export interface QueueCounterComponents {
   readonly connect: () => Promise<ByteClient>
   readonly probe?: typeof probeHeads
+  readonly listSchedules?: typeof reportSchedules
   readonly clock: Pick<Clock, 'now'>
   readonly log: Log
 }
@@ -76,7 +78,7 @@ export class QueueCounter {
 
   /** Never rejects. */
   async #refresh(): Promise<void> {
-    const { connect, clock } = this.#components
+    const { connect, clock, listSchedules = reportSchedules } = this.#components
     const opening = connect()
     const listed = await opening.then(client => client.queues(SCAN_OPTIONS)).catch(this.#onFailure)
     // The names are in one partition. While that is unavailable, the known queues can still be counted.
@@ -90,6 +92,8 @@ export class QueueCounter {
           .catch(this.#onFailure)
         return { name, ...(counts && { counts }) }
       })
+      const listing = opening.then(client => listSchedules(client, counted, SCAN_OPTIONS, this.#onFailure))
+      const schedules = await listing.catch(this.#onFailure)
       const all = await Promise.all(rows)
       const occupied = all.filter(({ name, counts }) =>
         counts === undefined ? this.#occupied.has(name) : hasJobs(counts)
@@ -97,7 +101,7 @@ export class QueueCounter {
       this.#occupied = new Set(occupied.slice(0, QUEUES_MAX).map(({ name }) => name))
       const shown = new Set([...new Set([...occupied, ...all])].slice(0, QUEUES_MAX))
       const omitted = listed === undefined ? this.#report!.omitted : listed.length - shown.size
-      this.#report = { queues: all.filter(row => shown.has(row)), omitted }
+      this.#report = { queues: all.filter(row => shown.has(row)), omitted, ...(schedules && { schedules }) }
     }
     this.#finishedAt = clock.now()
     this.#counting = undefined

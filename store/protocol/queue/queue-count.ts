@@ -2,17 +2,35 @@
 import { wire } from '../../../membership/base/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import { QUEUE_LIMITS } from './queue-records.ts'
+import { SCHEDULE_LIMITS } from './queue-schedules.ts'
 
 const { list, natural, number, object, optional, text } = wire
 
 const figure = number(Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER)
 const counts = object({ waiting: figure, delayed: figure, running: figure, dead: figure, oldestAgeMs: figure })
 
+export const REPORTED_SCHEDULES_MAX = 100
+
+const schedule = object({
+  queue: text(QUEUE_LIMITS.nameLengthMax),
+  id: text(SCHEDULE_LIMITS.idLengthMax),
+  cron: text(SCHEDULE_LIMITS.cronLengthMax),
+  timeZone: text(SCHEDULE_LIMITS.timeZoneLengthMax),
+  nextRunAt: figure,
+  lastRunAt: optional(figure)
+})
+
+/** `omitted` is the number of further schedules. */
+const ScheduleReport = object({ listed: list(schedule, REPORTED_SCHEDULES_MAX), omitted: natural() })
+export type ScheduleReport = wire.Infer<typeof ScheduleReport>
+
 const QueueReport = object({
   /** In the order of their names. A queue has no `counts` if one of its shards could not be read. */
   queues: list(object({ name: text(QUEUE_LIMITS.nameLengthMax), counts: optional(counts) }), 1000),
   /** The number of further queues. */
-  omitted: natural()
+  omitted: natural(),
+  /** Absent if these queues have none. */
+  schedules: optional(ScheduleReport)
 })
 export type QueueReport = wire.Infer<typeof QueueReport>
 

@@ -23,7 +23,8 @@
  *     lapsed/<id>             the jobs that a worker lost with its lease, in case it comes back
  *     lapses                  the latest workers with such a record
  *
- * The successor of a job is a job in the inbox, under an ID of its own (queue-duplicates.ts).
+ * The successor of a job is a job in the inbox, under an ID of its own (queue-duplicates.ts). Schedules have further
+ * keys (queue-schedules.ts).
  *
  * One scan of `h/` gives the state of the shard, and `h/n/` has the news for workers. All values except those of jobs
  * are JSON.
@@ -117,6 +118,18 @@ export type ListName = 'waiting' | 'delayed' | 'dead'
 /** The position or the due time in the path of an item. */
 export const numberIn = (path: string): number => Number.parseInt(path.split('/')[1]!, 16)
 
+/** The summary of a shard's schedules. Its times are wall-clock times. */
+export interface Timetable {
+  /** The number of schedules. */
+  count: number
+  /** No schedule is due before this time. */
+  dueAt: number
+  /** The latest time at which a command has planned an occurrence. */
+  plannedAt: number
+  /** After the clocks have gone back: the schedules from this ID on have yet to be planned again. */
+  replanFrom?: string
+}
+
 export interface Head {
   waiting: number
   delayed: number
@@ -134,6 +147,8 @@ export interface Head {
   hasDelayClock?: true
   /** Set when a successor has to wait for a running job, until no job is running. Other shards look for none. */
   hasSuccessors?: true
+  /** Set while the shard has schedules. */
+  timetable?: Timetable
   /** No item of the list is due before this time. Null if the list is empty. */
   readonly earliest: Record<'delayed' | 'expiry', number | null>
 }
@@ -227,6 +242,8 @@ export interface JobRecord extends JobSettings {
   readonly bytes: number
   /** The number of the latest attempt, as its handler saw it. */
   readonly attempt: number
+  /** The occurrence that it stands for, if a schedule has added it. */
+  readonly scheduledAt?: number
   /** The path of its item in a list. A running job remembers it, so that it can be handed back. */
   readonly item?: string
   /** While running: `<worker>/<token>`. */
@@ -371,7 +388,8 @@ export type Delivery = readonly [
   attempt: number,
   kind: DeliveryKind,
   value: Uint8Array | null,
-  past?: readonly [lost: number, overruns: number, spareAttempts: number]
+  past?: readonly [lost: number, overruns: number, spareAttempts: number],
+  scheduledAt?: number
 ]
 
 export interface QueueResult {

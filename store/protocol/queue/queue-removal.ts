@@ -26,7 +26,7 @@ export type RemovalStep =
   | { readonly kind: 'expire' }
   /** Deletes those of the jobs that are in the state, or all of them without a state. */
   | { readonly kind: 'purge'; readonly ids: readonly string[]; readonly state?: PurgeState }
-  /** If the shard has no jobs, deletes the records of some workers, or else replaces all its records with the seal. */
+  /** Without jobs and schedules, deletes the records of some workers, or else replaces all records with the seal. */
   | { readonly kind: 'seal' }
 
 /** An input of the queue's command, instead of a `QueueInput`. */

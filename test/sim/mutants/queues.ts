@@ -29,6 +29,10 @@ const CLAIM = 'store/server/commands/built-in/claim.ts'
 const WORKER = 'store/client/queue/worker.ts'
 const NEWS = 'store/client/queue/news.ts'
 const FOLLOWED = 'store/server/node/watch/followed-shard.ts'
+const SCHEDULES = 'store/server/commands/queue/schedules.ts'
+const SCHEDULE_TIME = 'store/server/commands/queue/schedule-time.ts'
+const OCCURRENCES = 'store/server/commands/queue/occurrences.ts'
+const ALARM = 'store/server/node/watch/schedule-alarm.ts'
 const DISPATCHER = 'store/server/node/watch/dispatcher.ts'
 const WAKES = 'store/server/node/watch/shard-wakes.ts'
 const RETRY_LOOP = 'store/client/transactions/retry-loop.ts'
@@ -44,6 +48,9 @@ const REPLACEMENT = 'test/sim/store/primitives/job-replacement.test.ts'
 const RACES = 'test/sim/store/primitives/queue-races.test.ts'
 const DELAYS = 'test/sim/store/failures/job-delays.test.ts'
 const PERIODS = 'test/sim/store/primitives/once-per-clocks.test.ts'
+const SCHEDULED = 'test/sim/store/primitives/schedules.test.ts'
+const DECLARED = 'test/unit/store/client/queue/schedules.test.ts'
+const ZONES = 'test/unit/store/server/commands/queue/occurrences.test.ts'
 const UNRELATED = 'test/sim/store/failures/unrelated-failure.test.ts'
 const MANY = 'test/sim/store/primitives/many-workers.test.ts'
 const BROKEN = 'test/sim/store/primitives/broken-workers.test.ts'
@@ -73,7 +80,7 @@ const about =
     test
   })
 const [jobs, fence, ephemeral, range] = [about('jobs'), about('fence'), about('ephemeral'), about('command range')]
-const once = about('oncePer')
+const [once, schedules] = [about('oncePer'), about('schedules')]
 
 export const QUEUE_MUTANTS: readonly Mutant[] = [
   jobs(
@@ -83,6 +90,81 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     'job?.delivery !== `${worker}/${token}`',
     'job === undefined',
     SIMULATED
+  ),
+  schedules(
+    'Q17',
+    'declaring one again plans it again',
+    SCHEDULES,
+    'old?.cron === cron &&',
+    "old?.cron === '' &&",
+    DECLARED
+  ),
+  schedules(
+    'Q17',
+    'another expression drops what was due',
+    SCHEDULES,
+    'backoffMs }, now)) ?? old',
+    'backoffMs }, 0)) ?? old',
+    DECLARED
+  ),
+  schedules(
+    'Q18',
+    'the leader trusts its own clock',
+    SCHEDULE_TIME,
+    'medianNear(clocks, plannedAt)',
+    'medianNear(clocks.slice(0, 1), plannedAt)',
+    SCHEDULED
+  ),
+  schedules(
+    'Q18',
+    'a new leader does not wait for the other clocks',
+    ALARM,
+    'const readings = read()',
+    'const readings = read().filter(Boolean)',
+    SCHEDULED
+  ),
+  schedules(
+    'Q18',
+    'a declaration trusts a lone clock',
+    SCHEDULES,
+    'clocks.length === 1 &&',
+    'clocks.length === 0 &&',
+    SCHEDULED
+  ),
+  schedules('Q19', 'a corrected clock stalls them', SCHEDULES, 'nextAt < record.nextAt', 'nextAt < 0', SCHEDULED),
+  schedules(
+    'Q19',
+    'a clock that goes back repeats occurrences',
+    SCHEDULE_TIME,
+    'from <= time && time <= to',
+    'from > to && time <= to',
+    SCHEDULED
+  ),
+  schedules(
+    'Q20',
+    'a repeated time occurs again',
+    OCCURRENCES,
+    'change === null ?',
+    'change === null || time > 0 ?',
+    ZONES
+  ),
+  schedules('Q20', 'a skipped time occurs early', OCCURRENCES, '!== local', '> local', ZONES),
+  schedules(
+    'Q21',
+    'jobs pile up behind a busy worker',
+    SCHEDULES,
+    "job.state === 'waiting' &&",
+    "job.state === 'new' &&",
+    DECLARED
+  ),
+  schedules('Q21', 'a retried job is replaced', SCHEDULES, '=== position', '>= position', DECLARED),
+  schedules(
+    'Q21',
+    'workers are woken before the catch-up',
+    FOLLOWED,
+    'now() + PATIENCE_MS',
+    'now() - PATIENCE_MS',
+    SCHEDULED
   ),
   jobs('Q16', 'another value is dropped', ADDITIONS, 'replaces !== true ||', 'replaces === true ||', REPLACEMENT),
   jobs('Q16', 'an equal value runs again', ADDITIONS, 'bytes === value.length &&', 'bytes < 0 &&', REPLACEMENT),

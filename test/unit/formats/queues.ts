@@ -6,6 +6,7 @@ import { queue } from '../../../store/server/commands/queue/queue.ts'
 import * as records from '../../../store/protocol/queue/queue-records.ts'
 import { successorOf } from '../../../store/protocol/queue/queue-duplicates.ts'
 import type { RemovalInput } from '../../../store/protocol/queue/queue-removal.ts'
+import { type ScheduleInput, shardOfSchedule } from '../../../store/protocol/queue/queue-schedules.ts'
 import { computed, type Sample, value } from './format.ts'
 
 const PREFIX = records.shardPrefix('q', 1)
@@ -23,7 +24,7 @@ const MANNERS = ['final', 'interrupted', 'refused', 'late', 9] as const
 const IDS = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']
 
 /** A number lets that many milliseconds pass. */
-type Script = readonly (records.QueueInput | RemovalInput | number)[]
+type Script = readonly (records.QueueInput | RemovalInput | ScheduleInput | number)[]
 
 const SCRIPT: Script = [
   { add: [...IDS.map(id => add(id)), add('{later}', 1000), add('a')] },
@@ -63,6 +64,18 @@ const REPLACEMENTS: Script = [
   { inbox: [successorOf('a')] }
 ]
 
+const id = [...'abcdefghijklmnopqrstuvwxyz0123456789'].find(each => shardOfSchedule(each) === 1)!
+const settings = { cron: '* * * * *', timeZone: 'UTC', attempts: 3, backoffMs: 7 }
+
+const SCHEDULES: Script = [
+  { schedule: { kind: 'declare', id, value, ...settings, nowMs: 0, canWait: true } },
+  { schedule: { kind: 'declare', id, value, ...settings, nowMs: 0 } },
+  10_000,
+  { schedule: { kind: 'advance' } },
+  round('w', 1, { limit: 1 }),
+  { schedule: { kind: 'delete', id } }
+]
+
 /** Returns each input with its result and the records that it leaves. */
 async function transcript(level: number, script: Script, initial: Record<string, unknown> = {}): Promise<unknown[]> {
   const stored = new Map<string, { content: unknown; expires: number }>(
@@ -75,6 +88,7 @@ async function transcript(level: number, script: Script, initial: Record<string,
     tag: Buffer.from(PREFIX),
     level,
     wallNow: () => 50_000 + now,
+    nodeClocks: () => [50_000 + now],
     get,
     getMany: (keys: string[]) => keys.map(get),
     getRange: ({ prefix, gte, limit }: { prefix: string; gte: string; limit: number }) =>
@@ -110,5 +124,6 @@ export const QUEUES: Readonly<Record<string, Sample>> = {
   'queue transcript with a delay clock': computed(() =>
     transcript(7, [{}, 1500, { inbox: ['a'] }, 600, {}], TIMED_INBOX)
   ),
-  'queue transcript with replaced values': computed(() => transcript(7, REPLACEMENTS))
+  'queue transcript with replaced values': computed(() => transcript(7, REPLACEMENTS)),
+  'queue transcript with a schedule': computed(() => transcript(7, SCHEDULES))
 }

@@ -140,6 +140,9 @@ function clientCalls(db: Client, key: string, options: CallOptions): Calls {
     ...under('queue', {
       add: () => queue.add(1, options),
       work: () => queue.work(() => {}),
+      schedule: () => queue.schedule('nightly', 1, { ...options, cron: '@daily' }),
+      unschedule: () => queue.unschedule('nightly', options),
+      schedules: () => queue.schedules(options),
       counts: () => queue.counts(options),
       get: () => queue.get(key, options),
       jobs: () => drain(queue.jobs('dead', options)),

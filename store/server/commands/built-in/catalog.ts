@@ -10,7 +10,7 @@ import {
   encodeCatalog
 } from '../../../protocol/indexes/catalog-record.ts'
 import type { BuiltInStore } from '../command.ts'
-import { medianNear } from './claim.ts'
+import { medianNear } from '../clock-median.ts'
 
 /** @throws {StoreError} STORE_INVALID_MESSAGE */
 export async function changeCatalog(store: BuiltInStore, input: unknown, isDev: boolean): Promise<CatalogResult> {

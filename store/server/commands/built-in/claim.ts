@@ -15,6 +15,7 @@ import {
   type ClaimInput,
   type ClaimResult
 } from '../../../protocol/records/built-in-inputs.ts'
+import { medianNear } from '../clock-median.ts'
 import type { BuiltInStore } from '../command.ts'
 
 /** A process, and what its clock and those of the nodes showed at its latest call. */
@@ -94,13 +95,6 @@ function hasRun({ atMs, earlier }: ClaimRecord, { nowMs, periodMs }: ClaimInput)
 const startOf = (timeMs: number, periodMs: number): number => Math.floor(timeMs / periodMs) * periodMs
 
 const errorOf = ({ atMs, nodesMs }: Caller): number => Math.abs(atMs - nodesMs)
-
-/** An even number of clocks has two medians, and neither outvotes the other. Returns the one closer to `timeMs`. */
-export function medianNear(clocks: readonly number[], timeMs: number): number {
-  const sorted = clocks.toSorted((a, b) => a - b)
-  const [low, high] = [sorted[(sorted.length - 1) >> 1]!, sorted[sorted.length >> 1]!]
-  return Math.floor(timeMs - low <= high - timeMs ? low : high)
-}
 
 /**
  * Reads stored data: converts an old record, which has only the period number, assuming the caller's period length.

@@ -139,8 +139,10 @@ async function claim(shard: Shard, input: WorkRound, jobs: Record<string, HeldJo
     // That a job for a free slot starts is a guess. It affects only the number that the next delivery shows.
     jobs[token] = [id, since, index < limit && kind === 'early' ? STAGES.started : STAGES.claimed]
     const delivery = [token, id, job.attempt, kind, values[index] ?? null] as const
-    const { history } = job
-    return history === undefined ? delivery : [...delivery, [history.lost, history.overruns, spareAttempts(job)]]
+    const { history, scheduledAt } = job
+    const past = history && ([history.lost, history.overruns, spareAttempts(job)] as const)
+    if (scheduledAt !== undefined) return [...delivery, past ?? [0, 0, 0], scheduledAt]
+    return past === undefined ? delivery : [...delivery, past]
   })
   return { deliveries }
 }

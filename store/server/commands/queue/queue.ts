@@ -13,15 +13,18 @@
 import { type ListItem, QUEUE_LIMITS, type QueueInput } from '../../../protocol/queue/queue-records.ts'
 import { type AddResult, successorOf } from '../../../protocol/queue/queue-duplicates.ts'
 import type { RemovalInput } from '../../../protocol/queue/queue-removal.ts'
+import type { ScheduleInput } from '../../../protocol/queue/queue-schedules.ts'
 import type { BuiltInStore } from '../command.ts'
 import { add, takeFromInbox, withdraw } from './additions.ts'
 import { notice, work } from './deliveries.ts'
 import { endExpiredLeaseOf, endExpiredLeases } from './endings.ts'
 import { type InboxJob, readInbox } from './inbox.ts'
 import { removalStep } from './removal.ts'
+import { scheduleStep } from './schedules.ts'
 import { Shard } from './shard.ts'
 
-export async function queue(store: BuiltInStore, input: QueueInput | RemovalInput): Promise<unknown> {
+export async function queue(store: BuiltInStore, input: QueueInput | RemovalInput | ScheduleInput): Promise<unknown> {
+  if ('schedule' in input) return await scheduleStep(store, input.schedule)
   if ('removal' in input) return await removalStep(await Shard.open(store), input.removal)
   if (input.work !== undefined) store.longRuns?.record(store.tag, input.work)
   // Any client that hears of a job in the inbox names it, so it may have been taken already.

@@ -45,6 +45,7 @@ async function purge(shard: Shard, ids: readonly string[], only: PurgeState | un
 }
 
 async function seal(shard: Shard): Promise<RemovalResults['seal']> {
+  if (shard.head.timetable !== undefined) return 'hasJobs'
   if ((await shard.first(PATHS.job(''), 1)).length > 0) return 'hasJobs'
   const workers = shard.head.running > 0 ? await shard.first<WorkerRecord>(PATHS.worker(''), DISMISSED_WORKERS_MAX) : []
   for (const [path, { item, jobs }] of workers) {

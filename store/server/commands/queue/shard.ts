@@ -112,10 +112,14 @@ export class Shard {
     this.#store.put(this.#prefix + PATHS.value(id), value)
   }
 
+  deleteValue(id: string): void {
+    this.del(PATHS.value(id))
+  }
+
   /** The job must not be in a list. */
   deleteJob(id: string): void {
     this.del(PATHS.job(id))
-    this.del(PATHS.value(id))
+    this.deleteValue(id)
   }
 
   /** Deletes a job in any state. The delivery of a running job is dropped later, as after `job.transaction`. */

@@ -1,9 +1,11 @@
 /**
  * A shard that this node leads, and that has workers. It keeps the shard's wakes (shard-wakes.ts) up to date: it reads
- * the state once, and then follows the log. It also lists the jobs that a client has left in the inbox (rule Q6).
+ * the state once, and then follows the log. It also lists the jobs that a client has left in the inbox (rule Q6),
+ * and advances the schedules (rule Q17).
  *
- * Owns one timer, a read of the state, and a pass over the inbox.
+ * Owns one timer, a read of the state, a pass over the inbox, and a command for the schedules.
  */
+import { isDeepStrictEqual } from 'node:util'
 import { backoff, type Semaphore, TIMER_MS_MAX } from '../../../../membership/base/index.ts'
 import type { CancelTimer, Environment, LogThrottle } from '../../../../membership/environment/index.ts'
 import { StoreError } from '../../../base/errors.ts'
@@ -17,11 +19,14 @@ import {
   PATHS,
   QUEUE_COMMAND,
   QUEUE_LIMITS,
-  type QueueInput
+  type QueueInput,
+  type Timetable
 } from '../../../protocol/queue/queue-records.ts'
+import type { ScheduleInput } from '../../../protocol/queue/queue-schedules.ts'
 import { shardState } from '../../../protocol/queue/queue-state.ts'
 import { entriesOf } from '../../../protocol/scan-messages.ts'
 import type { OwnRequests } from '../calls/own-requests.ts'
+import { checkedTimetable, PATIENCE_MS, RECHECK_MS, ScheduleAlarm } from './schedule-alarm.ts'
 import { ShardWakes, STEP_MS } from './shard-wakes.ts'
 
 export interface FollowedShardComponents {
@@ -30,6 +35,8 @@ export interface FollowedShardComponents {
   readonly commitOf: (partition: number) => number
   /** Returns an object that is the same throughout a term, unless the partition time skips. */
   readonly termOf: (partition: number) => unknown
+  /** The wall clocks of the partition's witnesses. Those that are not known yet are undefined, and are asked for. */
+  readonly clocksOf: (partition: number) => readonly (number | undefined)[]
   /** Limits the requests of all shards together. */
   readonly turns: Semaphore
   readonly lines: LogThrottle
@@ -58,6 +65,10 @@ export class FollowedShard {
   readonly #components: FollowedShardComponents
   readonly #read: Chore = { run: () => this.#readState(), at: 0, isRunning: false, failures: 0 }
   readonly #list: Chore = { run: () => this.#listInbox(), at: 0, isRunning: false, failures: 0 }
+  readonly #schedules: Chore = { run: () => this.#advanceSchedules(), at: Infinity, isRunning: false, failures: 0 }
+  readonly #alarm = new ScheduleAlarm()
+  /** The wakes wait until then for the schedules to catch up, or a worker could claim a job that is to be replaced. */
+  #catchUpUntil = 0
   /** The jobs in the inbox, which have all entered it since the last pass. Undefined if there may be others. */
   #inbox: Set<string> | undefined
   /** The log indexes of the latest head and of the latest record `due`, which an older read must not replace. */
@@ -80,7 +91,8 @@ export class FollowedShard {
     const id = inboxId(path)
     if (path === PATHS.head) {
       this.#versions.head = version
-      const { waiting, first } = parseDue(value)
+      const { waiting, first, timetable } = parseDue(value)
+      this.#setTimetable(timetable)
       this.wakes.waiting = waiting
       this.wakes.movedTo(first)
     } else if (path === PATHS.due) {
@@ -108,9 +120,9 @@ export class FollowedShard {
     if (this.#isStopped) return
     const { environment, commitOf } = this.#components
     const now = environment.clock.now()
-    this.wakes.advance(now, commitOf(this.scope.partition))
-    let at = this.wakes.advanceAt
-    for (const chore of [this.#read, this.#list]) {
+    if (now >= this.#catchUpUntil) this.wakes.advance(now, commitOf(this.scope.partition))
+    let at = Math.max(this.wakes.advanceAt, this.#catchUpUntil)
+    for (const chore of [this.#read, this.#list, this.#schedules]) {
       if (!chore.isRunning && now >= chore.at) void this.#start(chore)
       if (!chore.isRunning) at = Math.min(at, chore.at)
     }
@@ -144,6 +156,7 @@ export class FollowedShard {
       const fields = { error, partition: this.scope.partition }
       if (isInvalid) lines.write('warn', fields, 'the records of a queue are invalid')
       else environment.log.debug(fields, 'the records of a queue could not be read yet')
+      if (chore === this.#schedules) this.#catchUpUntil = 0
       if (isInvalid && chore === this.#read) this.wakes.setDue(now, 0, 0)
     }
     chore.isRunning = false
@@ -161,8 +174,33 @@ export class FollowedShard {
     )
     const { inMs, waiting } = checkedDue(dueOf(head, time))
     if (this.#isStopped) return
-    if (version >= this.#versions.head) this.wakes.waiting = waiting
+    if (version >= this.#versions.head) {
+      this.wakes.waiting = waiting
+      this.#setTimetable(checkedTimetable(head.timetable))
+    }
+    if (this.#alarm.timetable !== undefined) {
+      this.#catchUpUntil = environment.clock.now() + PATIENCE_MS
+      this.#schedules.at = 0
+    }
     if (version >= this.#versions.due) this.wakes.setDue(environment.clock.now(), inMs, version)
+  }
+
+  /** Most changes of the head leave the timetable as it is. */
+  #setTimetable(timetable: Timetable | undefined): void {
+    if (isDeepStrictEqual(timetable, this.#alarm.timetable)) return
+    this.#alarm.timetable = timetable
+    this.#schedules.at = 0
+  }
+
+  async #advanceSchedules(): Promise<void> {
+    const { environment, own, clocksOf } = this.#components
+    const waitMs = this.#alarm.look(environment.clock.now(), () => clocksOf(this.scope.partition))
+    if (waitMs === 0) {
+      const input: ScheduleInput = { schedule: { kind: 'advance' } }
+      await own.run(this.scope, QUEUE_COMMAND, Buffer.from(this.prefix), input)
+    } else if (waitMs !== 'unknown') this.#catchUpUntil = 0
+    const pauseMs = waitMs === 0 || waitMs === 'unknown' ? RECHECK_MS : waitMs
+    this.#schedules.at = Math.min(this.#schedules.at, environment.clock.now() + pauseMs)
   }
 
   async #listInbox(): Promise<void> {
@@ -193,8 +231,8 @@ function* inBatches(ids: string[]): Generator<string[]> {
   while (ids.length > 0) yield ids.splice(0, QUEUE_LIMITS.batchMax)
 }
 
-/** The fields of a head and of a record `due`. Those that a record lacks are 0. */
-type ShardState = Due & Pick<Head, 'first'>
+/** The fields of a head and of a record `due`. The numbers that a record lacks are 0. */
+type ShardState = Due & Pick<Head, 'first'> & { readonly timetable: Timetable | undefined }
 
 function parseDue(value: Uint8Array | null): ShardState {
   if (value === null) return checkedDue({ inMs: null })
@@ -206,10 +244,11 @@ function parseDue(value: Uint8Array | null): ShardState {
 }
 
 /** Clients can write any records. An invalid one makes the shard due, so that a worker claims and gets the error. */
-const checkedDue = ({ inMs, waiting, first }: Partial<ShardState>): ShardState => ({
+const checkedDue = ({ inMs, waiting, first, timetable }: Partial<ShardState>): ShardState => ({
   inMs: inMs === null ? null : naturalOrZero(inMs),
   waiting: naturalOrZero(waiting),
-  first: naturalOrZero(first)
+  first: naturalOrZero(first),
+  timetable: checkedTimetable(timetable)
 })
 
 const naturalOrZero = (value: number | undefined): number => (Number.isSafeInteger(value) ? Math.max(0, value!) : 0)

@@ -107,6 +107,11 @@ export class WatchHandler {
       termOf: partition => {
         const leader = components.host.replica(partition)?.leader
         return leader?.expiry.skips.at(-1) ?? leader
+      },
+      clocksOf: partition => {
+        const state = components.host.replica(partition)?.state
+        const now = components.environment.clock.now()
+        return state?.liveClocks().map(store => state.clocks?.read(now, store)?.wall.min) ?? []
       }
     })
     this.#publisher = new Publisher({

@@ -159,6 +159,21 @@ test('a shard from a backup of level 6 gets its delay clock without a command', 
   await vi.waitFor(async () => expect((await reader.state()).head.hasDelayClock).toBe(true), { timeout: 30_000 })
 })
 
+test('a schedule continues after a restore, and keeps a cluster from being overwritten', async () => {
+  const [source, target, directory] = [await start(), await start(8), newPath()]
+  await source.queue('jobs').schedule('often', 'tick', { cron: '* * * * * *' })
+  await backup(source, directory)
+  await expect(restore(source, directory)).rejects.toMatchObject({
+    code: 'STORE_NOT_EMPTY',
+    message: expect.stringContaining('schedules in') as string
+  })
+  await restore(target, directory, { keepTtl: true })
+  expect(await target.queue('jobs').schedules()).toEqual(await source.queue('jobs').schedules())
+  const times = new Set<unknown>()
+  expect(await handle(target, 2, job => times.add(job.scheduledAt))).toEqual(['tick 1', 'tick 1'])
+  expect(times.size).toBe(2)
+})
+
 describe('a full restore', () => {
   test.each(Object.entries(STATES))('refuses a cluster with one job: %s', async (id, add) => {
     const db = await start()

@@ -2,6 +2,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { Terminal } from '../../../../store/cli/base/command.ts'
 import { type Client, connect } from '../../../../store/index.ts'
+import type { QueueReport } from '../../../../store/protocol/queue/queue-count.ts'
 import { WAIT_TIMEOUT_MS } from '../../../../store/testing/verify/eventually.ts'
 import { SecuredCluster } from '../server/access/cluster.ts'
 import { runInTerminal } from './terminal.ts'
@@ -108,7 +109,23 @@ test('fails if a dead letter has the ID, and asks before it purges or removes a 
     expect(await queue(line.split(' '))).toMatchObject({ code: 0, errors: [expect.stringContaining('does not exist')] })
 })
 
+test('declares, lists and deletes schedules', async () => {
+  expect((await queue(['schedules'])).out).toEqual(['no schedules'])
+  const declaration = ['schedule', 'timed', 'noon', '[7]', '--cron', '0 12 1 1 *', '--time-zone', 'Asia/Tokyo']
+  expect(await queue(declaration)).toEqual({ code: 0, out: ["scheduled 'noon'"], errors: [] })
+  expect((await queue(['schedules'])).out.map(line => line.split(/  +/))).toEqual([
+    ['QUEUE', 'SCHEDULE', 'CRON', 'TIME ZONE', 'NEXT RUN', 'LAST RUN'],
+    ['timed', 'noon', '0 12 1 1 *', 'Asia/Tokyo', expect.stringMatching(/^\d{4}-01-01T03:00:00Z$/), '-']
+  ])
+  expect(await json('schedules', 'timed')).toMatchObject([{ schedules: [{ queue: 'timed', id: 'noon', value: [7] }] }])
+  expect((await queue(['remove', 'timed'])).errors.join()).toContain('0 jobs and 1 schedule')
+  expect(await queue(['unschedule', 'timed', 'noon'])).toMatchObject({ code: 0, out: ["unscheduled 'noon'"] })
+  expect((await queue(['unschedule', 'timed', 'noon'])).code).toBe(3)
+})
+
 test.each([
+  ['schedule emails a 1', '--cron is required'],
+  ['schedule emails a 1 --cron daily', 'STORE_INVALID_OPTIONS'],
   ['purge emails', 'expected: coterie queue purge <name> <state>'],
   ['purge emails running', 'one of waiting, delayed, dead'],
   ['remove emails a', 'expected: coterie queue remove <name>'],
@@ -131,13 +148,16 @@ test.each([
 test('a token for monitoring gets the counts from the metrics and the dashboard, but not from the CLI', async () => {
   const name = 'a"b\\n'
   await db.queue(name).add(1)
+  await db.queue(name).schedule('nightly', 'a secret', { cron: '@daily' })
   const monitor = cluster.token('prometheus', { monitor: true })
   const get = (path: string): Promise<Response> =>
     fetch(`http://${cluster.addresses[0]}${path}`, { headers: { authorization: `Bearer ${monitor}` } })
   await expect
     .poll(async () => (await get('/metrics')).text(), { timeout: WAIT_TIMEOUT_MS })
     .toContain('\ncoterie_queue_jobs{queue="a\\"b\\\\n",state="waiting"} 1\n')
-  const { queues } = (await (await get('/overview')).json()) as { queues: { queues: unknown[] } }
+  const { queues } = (await (await get('/overview')).json()) as { queues: QueueReport }
+  const schedule = { queue: name, id: 'nightly', cron: '@daily', timeZone: 'UTC' }
+  expect(queues.schedules).toEqual({ listed: [{ ...schedule, nextRunAt: expect.any(Number) as number }], omitted: 0 })
   expect(queues.queues[0]).toMatchObject({ name, counts: { waiting: 1 } })
   expect((await queue(['--token', monitor])).errors[0]).toMatch(/^STORE_FORBIDDEN/)
 })

@@ -50,8 +50,8 @@ const TABLES: Readonly<Record<keyof OptionHolders, Tables>> = {
     ...own('enqueue')
   },
   queue: {
-    ...own('add', 'work'),
-    ...each(CALL, 'counts', 'get', 'jobs', 'cancel', 'retry', 'delete', 'purge', 'remove')
+    ...own('add', 'work', 'schedule'),
+    ...each(CALL, 'counts', 'get', 'jobs', 'cancel', 'retry', 'delete', 'purge', 'remove', 'unschedule', 'schedules')
   },
   snapshot: {},
   command: {

@@ -18,7 +18,13 @@ function setUp(names: string[]) {
   const probe = vi.fn((_client: unknown, some: readonly string[]) => Promise.resolve(new Set(some)))
   const clock = { now: () => now, setTimer: vi.fn() }
   const reporter = new SharedQueueReport({
-    counter: new QueueCounter({ connect, probe, clock, log: silentLog }),
+    counter: new QueueCounter({
+      connect,
+      probe,
+      listSchedules: () => Promise.resolve(undefined),
+      clock,
+      log: silentLog
+    }),
     members: () => [],
     ownAddress: () => 'own:1',
     ask: vi.fn(),

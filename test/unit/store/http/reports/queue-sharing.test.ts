@@ -34,7 +34,8 @@ function cluster(size: number) {
       return { waiting: clock.now(), delayed: 0, running: 0, dead: 0, oldestAgeMs: 0 }
     }
     const client = { queues: () => Promise.resolve(['jobs']), queue: () => ({ counts }) }
-    return new QueueCounter({ connect: () => Promise.resolve(client as never), clock, log: silentLog })
+    const listSchedules = () => Promise.resolve(undefined)
+    return new QueueCounter({ connect: () => Promise.resolve(client as never), listSchedules, clock, log: silentLog })
   })
   const ask = async (address: string): Promise<unknown> => {
     const fault = faults.get(Number(address))

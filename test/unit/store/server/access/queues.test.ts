@@ -40,6 +40,7 @@ describe('queues', () => {
     expect(await app.keys({ prefix: 'a/done/' }).all()).toEqual(['a/done/added', 'a/done/enqueued'])
     expect(await queue.cancel(await queue.add('later', { delayMs: 3_600_000 }))).toBe(true)
     expect(await queue.purge('waiting')).toBe(0)
+    await queue.schedule('nightly', 'mine', { cron: '@yearly' })
     expect(await queue.remove()).toMatchObject({ removed: true })
     await app.transaction(tx => tx.enqueue(queue, 'again'))
   })
@@ -52,6 +53,8 @@ describe('queues', () => {
       () => queue.work(() => {}),
       () => queue.purge('waiting'),
       () => queue.remove(),
+      () => queue.schedule('nightly', 'mine', { cron: '@daily' }),
+      () => queue.unschedule('nightly'),
       () => queue.cancel('job'),
       () => queue.retry('job'),
       () => queue.delete('job')
@@ -64,9 +67,14 @@ describe('queues', () => {
   test('counting, listing and looking up jobs need the permission to read', async () => {
     const reads = (name: string): Promise<unknown>[] => {
       const queue = app.queue(name)
-      return [queue.counts(), queue.get('job'), queue.jobs('waiting').next()]
+      return [queue.counts(), queue.get('job'), queue.jobs('waiting').next(), queue.schedules()]
     }
-    expect(await Promise.all(reads('r/jobs'))).toMatchObject([{ waiting: 1 }, { id: 'job' }, { value: { id: 'job' } }])
+    expect(await Promise.all(reads('r/jobs'))).toMatchObject([
+      { waiting: 1 },
+      { id: 'job' },
+      { value: { id: 'job' } },
+      []
+    ])
     await Promise.all(reads('z/jobs').map(read => expect(read).rejects.toMatchObject(FORBIDDEN)))
   })
 
@@ -75,6 +83,7 @@ describe('queues', () => {
     const [monitor, reader] = [await cluster.as('m', { monitor: true }), await cluster.as('r', { read: [''] })]
     for (const db of [monitor, reader]) expect(await db.queues()).toContain('z/jobs')
     await expect(monitor.queue('z/jobs').get('job')).rejects.toMatchObject(FORBIDDEN)
+    await expect(monitor.queue('z/jobs').schedules()).rejects.toMatchObject(FORBIDDEN)
   })
 
   test('the prefix of the internal keys covers no queue', async () => {
