@@ -11,7 +11,7 @@ export const LONG_FILES = [
   'test/sim/membership/{partial-partitions,relayed-joins,restart,scarce-cpu,search,tree,two-of-three,update}',
   'test/sim/service/{cuts,flow-control,handover,idle,kept-states,large-states,member-service,ownership,service}',
   'test/sim/store/costs/{idle-syncs,quiet-clients,request-costs,transaction-trips}',
-  'test/sim/store/data/{atomic-reads,batches,blocks,deletions,large-reads,large-values,list-append,overdue,restore*}',
+  'test/sim/store/data/{atomic-reads,batches,blocks,counters,deletions,large-reads,large-values,list-append,overdue,restore*}',
   'test/sim/store/data/{expired-conditions,scans,snapshots,transactions,write-order}',
   'test/sim/store/failures/{clocks,job-delays,unrelated-failure}',
   'test/sim/store/failures/{blackout,deposed,disks,downtime,failover,file-snapshots,force,group-cuts,links}',

@@ -25,7 +25,7 @@ import {
 import { whenAborted } from '../../membership/base/index.ts'
 import { openDespiteFakeTimers } from '../../membership/environment/index.ts'
 import { StoreError } from '../base/errors.ts'
-import { batchWithChecks, hasChecks } from './writes/batch-checks.ts'
+import { batchWithExtras, hasExtras } from './writes/batch-extras.ts'
 import { batchOptions, ChainedBatch } from './writes/chained-batch.ts'
 import { forParent, namesSublevel } from './requests/call-arguments.ts'
 import { isBuiltIn } from './base/encodings.ts'
@@ -285,8 +285,8 @@ export class WatchableSublevel<Parent, K = string, V = string> extends BaseSuble
     // abstract-level creates a chained batch only if there are no arguments.
     if (args.length === 0) return syncLevelCall(batch)
     return levelCall(this, OPTIONS.batch, [args[0], args[1]], (operations, options) =>
-      hasChecks(operations, options)
-        ? batchWithChecks(this, operations, options ?? undefined, batch)
+      hasExtras(operations, options)
+        ? batchWithExtras(this, operations, options ?? undefined, batch)
         : batch(operations, options)
     ) as ReturnType<typeof batch>
   }

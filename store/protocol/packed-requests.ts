@@ -36,6 +36,7 @@ import { decodeRequest, encodeRequest, invalidMessage, type OpenTransaction } fr
 import {
   type ClientRequest,
   FIELDS,
+  isOperation,
   isWrite,
   type Operation,
   type OperationId,
@@ -392,7 +393,8 @@ class RequestReader extends StepReader {
   #operations(): Operation[] {
     const steps = this.#steps(WIRE_LIMITS.operationsPerWriteMax)
     for (const step of steps)
-      if (!isWrite(step) || step.session !== undefined) fail('only a transaction can have checks and sessions')
+      if (!isOperation(step) || step.session !== undefined)
+        fail('only a transaction can have checks, increments and sessions')
     return steps as Operation[]
   }
 

@@ -4,6 +4,7 @@
  *
  *     steps   <count:2> { step }
  *     step    <tag:1> <key> [<ifVersion:8>] [<since:8>] [<ttlMs:8>] [<session:8>] [<value length:4> <value>] [<to>]
+ *             <tag:1> <key> <absolute value of by:8> for an increment
  *
  * The low bits of a tag are the kind, and its other bits are flags or mark the optional fields. Keys start with their
  * length in two bytes. Integers are big-endian.
@@ -25,6 +26,9 @@ const SINCE = 16
 const TTL = 32
 const KEEP_TTL = 64
 const TO = 128
+/** The tags of increments. Level 6 has no kind left for them, and refuses these flags on a deletion. */
+const INCREMENT = DEL | KEEP_TTL
+const DECREMENT = INCREMENT | TO
 
 /** By kind, the flags that a step may have, and those that it must have. */
 const ALLOWED_FLAGS = [SESSION | IF_VERSION | TTL | KEEP_TTL, SESSION | IF_VERSION, IF_VERSION | SINCE, SINCE | TO]
@@ -43,14 +47,16 @@ interface StepFields {
   session?: number
   value?: Uint8Array
   to?: Uint8Array | null
+  by?: number
 }
 
 /** Returns `flag` if an optional field is present, and 0 otherwise. */
 export const bit = (flag: number, field: unknown): number => (field == null ? 0 : flag)
 
 /** The bytes that `StepWriter.step` writes. */
-export function packedStepLength({ key, ifVersion, since, ttlMs, session, value, to }: Readonly<StepFields>): number {
-  let length = 3 + key.length
+export function packedStepLength(step: Readonly<StepFields>): number {
+  const { kind, key, ifVersion, since, ttlMs, session, value, to } = step
+  let length = kind === 'increment' ? 11 + key.length : 3 + key.length
   if (ifVersion !== undefined) length += 8
   if (since !== undefined) length += 8
   if (ttlMs !== undefined) length += 8
@@ -85,7 +91,9 @@ export class StepWriter {
     this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
   }
 
-  step({ kind, key, ifVersion, since, ttlMs, keepTtl, session, value, to }: Readonly<StepFields>): void {
+  step(step: Readonly<StepFields>): void {
+    const { kind, key, ifVersion, since, ttlMs, keepTtl, session, value, to } = step
+    if (kind === 'increment') return this.#increment(key, step.by!)
     const tagAt = this.position++
     let tag = kind === 'put' ? PUT : KINDS.indexOf(kind)
     this.bytes(2, key)
@@ -100,6 +108,12 @@ export class StepWriter {
       this.bytes(2, to)
     }
     this.#bytes[tagAt] = tag
+  }
+
+  #increment(key: Uint8Array, by: number): void {
+    this.integer(1, by < 0 ? DECREMENT : INCREMENT)
+    this.bytes(2, key)
+    this.integer(8, Math.abs(by))
   }
 
   /** Writes an optional number, and returns its flag. */
@@ -169,6 +183,8 @@ export class StepReader {
     if (tag === DEL) return { kind: 'del', key }
     if (tag === (PUT | IF_VERSION)) return { kind: 'put', key, ifVersion: this.#bounded(0), value: this.#value() }
     if (tag === (CHECK | IF_VERSION)) return { kind: 'check', key, ifVersion: this.#bounded(0) }
+    if (tag === INCREMENT) return { kind: 'increment', key, by: this.#bounded(0) }
+    if (tag === DECREMENT) return { kind: 'increment', key, by: -this.#bounded(1) }
 
     const required = REQUIRED_FLAGS[kind]!
     if ((tag & ~(KIND_BITS | ALLOWED_FLAGS[kind]!)) !== 0 || (tag & required) !== required) this.invalidSteps++

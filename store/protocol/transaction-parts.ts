@@ -5,7 +5,7 @@
  * Pure.
  */
 import { partitionOf } from '../../ring/index.ts'
-import { isWrite, stepBytes, stepsBytes, type TransactionStep, WIRE_LIMITS } from './client-messages.ts'
+import { isIncrement, isWrite, stepBytes, stepsBytes, type TransactionStep, WIRE_LIMITS } from './client-messages.ts'
 
 /** Maximum bytes of a participant's part, whose record must fit into one value. Only the largest part can exceed it. */
 export const PART_BYTES_MAX: number = WIRE_LIMITS.transactionBytesMax / 2
@@ -60,7 +60,7 @@ const largestFirst = (a: SizedPart, b: SizedPart): number => b.bytes - a.bytes
 
 /**
  * Returns the parts, the home's first. The home is the partition with the most bytes, because its part is logged once
- * and the other parts twice.
+ * and the other parts twice. The partition of a counter comes before that, because the home's keys are never locked.
  *
  * A small write under a lock thus has its home at the lock. The written partition would be a faster home (rule X7), but
  * if it failed, the lock could not pass to its next holder.
@@ -68,6 +68,7 @@ const largestFirst = (a: SizedPart, b: SizedPart): number => b.bytes - a.bytes
 export function splitTransaction(steps: readonly TransactionStep[], partitions: number): SizedPart[] {
   const parts: OpenPart[] = []
   const byPartition = new Map<number, OpenPart>()
+  let counting: OpenPart | undefined
   for (let index = 0; index < steps.length; index++) {
     const step = steps[index]!
     const partition = partitionOf(step.key, partitions)
@@ -83,8 +84,11 @@ export function splitTransaction(steps: readonly TransactionStep[], partitions: 
     part.bytes += stepBytes(step)
     if (isWrite(step)) part.writes++
     else part.reads++
+    if (isIncrement(step)) counting ??= part
   }
-  return parts.sort(largestFirst)
+  parts.sort(largestFirst)
+  if (counting === undefined || parts[0]!.bytes > PART_BYTES_MAX) return parts
+  return [counting, ...parts.filter(part => part !== counting)]
 }
 
 /**

@@ -14,6 +14,7 @@
  *                                  [2, key]                               check of a key
  *                                  [3, from, to]                          check of a range
  *                                  [4, key, value, session]               put of an ephemeral key
+ *                                  [5, key, by]                           increment
  *
  * Values are MessagePack. Conditions are not stored: they held when the part was prepared, and its locks keep them
  * true.
@@ -60,6 +61,7 @@ type StoredStep =
   | readonly [1 | 2, Uint8Array]
   | readonly [3, Uint8Array, Uint8Array | null]
   | readonly [4, Uint8Array, Uint8Array, number]
+  | readonly [5, Uint8Array, number]
 type StoredRecord =
   readonly [0, string, number, number, readonly StoredStep[]] | readonly [1, string, string, readonly number[]]
 
@@ -122,6 +124,8 @@ function storedStep(step: TransactionStep): StoredStep {
       return [0, step.key, step.value, step.ttlMs ?? 0, step.keepTtl === true]
     case 'del':
       return [1, step.key]
+    case 'increment':
+      return [5, step.key, step.by]
     case 'check':
       return [2, step.key]
     case 'checkRange':
@@ -143,5 +147,7 @@ function loadedStep(step: StoredStep): TransactionStep {
       return { kind: 'checkRange', key: step[1], to: step[2], since: 0 }
     case 4:
       return { kind: 'put', key: step[1], value: step[2], session: step[3] }
+    case 5:
+      return { kind: 'increment', key: step[1], by: step[2] }
   }
 }

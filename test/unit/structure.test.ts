@@ -184,6 +184,8 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
     'store/server/replication/protocol/'
   ],
   'store/server/commands': [
+    'store/server/peers/leader-link.ts',
+    'store/server/replication/leader/guards/access.ts',
     'store/server/log',
     'store/server/replication/protocol/',
     'store/server/replication/state/'
@@ -205,6 +207,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
     'store/server/partitions'
   ],
   'store/server/indexes': [
+    'store/server/peers/leader-link.ts',
     'store/server/replication/',
     'store/health',
     'store/server/log',

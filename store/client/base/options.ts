@@ -135,12 +135,16 @@ type CheckCondition = FenceOptions &
   )
 
 /**
- * An operation of a batch: a put or a delete with the options of `put`, or a check, which tests a condition on a key
- * without writing it.
+ * An operation of a batch: a put or a delete with the options of `put`, an increment, or a check, which tests a
+ * condition on a key without writing it.
  */
 export type ClientBatchOperation<DB, K, V> =
   | (AbstractBatchOperation<DB, K, V> & WriteOptions)
+  | (IncrementOperation & { readonly key: K } & AbstractChainedBatchDelOptions<DB, K>)
   | ({ readonly type: 'check'; readonly key: K } & CheckOptions<DB, K>)
+
+/** Adds `by`, or 1, to a counter. */
+type IncrementOperation = { readonly type: 'increment'; readonly by?: number | undefined } & FenceOptions
 
 /** An operation whose key and value have the types of the database, or of its own `sublevel`. */
 export type TypedOperation<K, V> = OperationOn<NoInfer<K>, NoInfer<V>> & TypedBy<K, V>
@@ -162,6 +166,7 @@ type OperationOn<K, V> = { readonly key: K } & Partial<WithKeyEncoding> &
   (
     | ({ readonly type: 'put'; readonly value: V } & WriteOptions)
     | ({ readonly type: 'del' } & WriteOptions)
+    | IncrementOperation
     | ({ readonly type: 'check' } & CheckCondition)
   )
 
@@ -178,6 +183,14 @@ export interface ClientChainedBatch<DB, K, V> extends AbstractChainedBatch<DB, K
   del(key: K): this
   del<K2 = K>(key: K2, options: AbstractChainedBatchDelOptions<DB, K2> & DelConditions & WithKeyEncoding): this
   del<K2 = K>(key: NoInfer<K2>, options: KeyTypedBy<K2> & DelConditions): this
+  /** Adds `by`, or 1, to a counter, as `Transaction.increment` does. */
+  increment(key: K, by?: number): this
+  increment<K2 = K>(
+    key: K2,
+    by: number | undefined,
+    options: AbstractChainedBatchDelOptions<DB, K2> & FenceOptions & WithKeyEncoding
+  ): this
+  increment<K2 = K>(key: NoInfer<K2>, by: number | undefined, options: KeyTypedBy<K2> & FenceOptions): this
   /** Adds a condition on a key without writing the key. */
   check<K2 = K>(key: K2, options: CheckOptions<DB, K2> & WithKeyEncoding): this
   check<K2 = K>(key: NoInfer<K2>, options: KeyTypedBy<K2> & CheckCondition): this

@@ -8,6 +8,9 @@
  * overload, a write also follows an earlier one into the client's queue, which serves the calls that can still succeed.
  * Holding it back here would start every write just before its deadline.
  *
+ * Batches that increment the same counter commute, so they run together. They form a *pool*, which has their place in
+ * the order.
+ *
  * A `clear` waits for the earlier writes in its range. Later writes claim their keys from it, and wait only for those
  * to be cleared. The keys of a user's command are unknown. It waits for the earlier writes within its tag, but only the
  * commands of that tag wait for it. The records of locks and services are not ordered, because their leases must be
@@ -83,6 +86,8 @@ export class WriteOrder {
   /** The unfinished writes since the last command, which moves them to `#byTag`. Undefined before the first command. */
   #unlisted: Set<Turn> | undefined
   readonly #byTag = new Map<string, Set<Turn>>()
+  /** The unfinished pools, each with the write that precedes it. A pool is a turn that only its members keep open. */
+  readonly #pools = new Map<Turn, Turn | undefined>()
   /** Writes whose successors have yet to be told that they have finished. A long queue must not become a recursion. */
   readonly #finished = new Fifo<Turn>()
   /** By key text, the functions that send deferred writes. */
@@ -99,7 +104,9 @@ export class WriteOrder {
   /** True if no write is in the order. For tests. */
   get isEmpty(): boolean {
     const unlisted = this.#unlisted?.size ?? 0
-    return this.#latest.size + this.#clears.size + unlisted + this.#byTag.size + this.#held.size === 0
+    return (
+      this.#latest.size + this.#clears.size + this.#pools.size + unlisted + this.#byTag.size + this.#held.size === 0
+    )
   }
 
   /** Submits calls with the same deadline: each write when it is its turn, and all others now. */
@@ -151,11 +158,23 @@ export class WriteOrder {
 
   /**
    * Runs a write of several requests when it is its turn.
+   * @param counters further keys, which it only increments
    * @throws {StoreError} STORE_DEADLINE_EXCEEDED; STORE_ABORTED; STORE_OVERLOADED; STORE_INVALID_OPTIONS
    */
-  run<T>(keys: readonly Uint8Array[], options: CallOptions | undefined, write: Write<T>): Promise<T> {
-    this.#sendDeferred(keys)
-    return this.#run(options, write, turn => this.#enterKeys(turn, this.#claim(turn, keys)))
+  run<T>(
+    keys: readonly Uint8Array[],
+    options: CallOptions | undefined,
+    write: Write<T>,
+    counters: readonly Uint8Array[] = []
+  ): Promise<T> {
+    const all = counters.length === 0 ? keys : keys.concat(counters)
+    this.#sendDeferred(all)
+    return this.#run(options, write, turn => {
+      this.#claim(turn, all)
+      this.#enterKeys(turn, keys)
+      for (const key of counters) this.#enterPool(turn, key)
+      for (const pool of turn.successors ?? []) pool.isBounded &&= turn.isBounded
+    })
   }
 
   /** Like `run`, for the part of a `clear` that a later write has claimed. */
@@ -230,14 +249,13 @@ export class WriteOrder {
     else if (equal >= EQUAL_CLEARS_MAX) this.#surplus.add(turn)
   }
 
-  #claim(turn: Turn, keys: readonly Uint8Array[]): readonly Uint8Array[] {
+  #claim(turn: Turn, keys: readonly Uint8Array[]): void {
     this.#clears.forEach((clear, earlier) => {
       const isCleared = (key: Uint8Array): boolean => isWithin(key, clear.range)
       if (!keys.some(isCleared)) return
       if (this.#surplus.has(earlier)) this.#link(earlier, turn)
       else clear.claim(keys.filter(isCleared))
     })
-    return keys
   }
 
   #enterKeys(turn: Turn, keys: readonly Uint8Array[]): void {
@@ -253,6 +271,27 @@ export class WriteOrder {
       slot.key = key
     }
     return slot
+  }
+
+  /** A pool takes no members once anything waits for it, because a new member may have to wait for that. */
+  #enterPool(turn: Turn, key: Uint8Array): void {
+    const fresh = new WriteTurn<Call>(undefined, true)
+    const slot = this.#latest.ensure(key, fresh)
+    const latest = slot.item
+    if (latest === turn) return
+    if (!this.#pools.has(latest) || latest.successors !== undefined) {
+      this.#pools.set(fresh, latest === fresh ? undefined : latest)
+      this.#unlisted?.add(fresh)
+      fresh.unfinished = 0
+      fresh.slots = [slot]
+      slot.item = fresh
+      slot.key = key
+    }
+    const pool = slot.item
+    const earlier = this.#pools.get(pool)
+    if (earlier !== undefined && earlier.unfinished > 0) this.#link(earlier, turn)
+    ;(turn.successors ??= []).push(pool)
+    pool.unfinished++
   }
 
   /** Makes a command wait for the writes within its tag. Later commands wait for it, and so for them too. */
@@ -314,6 +353,7 @@ export class WriteOrder {
     turn.followed = undefined
     for (const slot of turn.slots) if (slot.item === turn) this.#latest.delete(slot)
     if (this.#clears.size > 0 && this.#clears.delete(turn) && !this.#limited.delete(turn)) this.#surplus.delete(turn)
+    if (this.#pools.size > 0) this.#pools.delete(turn)
     this.#unlisted?.delete(turn)
     if (turn.tags === undefined) return
     for (const name of turn.tags) {

@@ -1,7 +1,7 @@
 /** The public types of queues. */
 import type { CallOptions } from '../base/options.ts'
 import type { Transaction, TransactionOptions } from '../transactions/transaction.ts'
-import type { JobOptions } from '../base/job-options.ts'
+import type { JobOptions } from '../../protocol/queue/job-options.ts'
 
 /** The default for the types of keys and values, so that `Job<T>` and `Queue<T>` fit any client. */
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- both types are invariant

@@ -5,7 +5,16 @@
  */
 import type { Clock } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../base/errors.ts'
-import { type NodeResponse, type Operation, stepsBytes, type TransactionStep } from '../../protocol/client-messages.ts'
+import {
+  isIncrement,
+  type NodeResponse,
+  type Operation,
+  stepsBytes,
+  type TransactionStep,
+  type WriteStep
+} from '../../protocol/client-messages.ts'
+import { INCREMENT_STEP_LEVEL } from '../../protocol/cluster/levels.ts'
+import { UNADDABLE_VERSION } from '../../protocol/records/counter.ts'
 import { isInternalKey } from '../../protocol/records/internal-keys.ts'
 import { keyText } from '../../protocol/records/key-range.ts'
 import { type SizedPart, splitTransaction, type TransactionPart } from '../../protocol/transaction-parts.ts'
@@ -13,6 +22,7 @@ import { WIRE_LIMITS } from '../../protocol/records/wire-limits.ts'
 import type { CallOptions } from '../base/options.ts'
 import type { PerformOptions } from '../calls/call.ts'
 import type { Runner } from '../calls/runner.ts'
+import { requireLevel } from './feature-level.ts'
 
 /** The checks per request. This many stay below `transactionBytesMax` even with the largest bounds. */
 const CHECKS_PER_REQUEST_MAX = 1000
@@ -48,13 +58,29 @@ export function sizeProblem(...lists: readonly (readonly TransactionStep[])[]): 
 
 /**
  * Commits steps atomically, exactly once.
- * @throws {StoreError} CONDITION_FAILED with an index into the steps; otherwise as any write
+ * @throws {StoreError} CONDITION_FAILED with an index into the steps; for an increment, STORE_INVALID_VALUE and
+ * STORE_UPGRADE_REQUIRED; otherwise as any write
  */
-export function commit(
-  runner: Runner,
-  { steps, parts, startedAt, rank }: Commit,
-  options: PerformOptions
-): Promise<Committed> {
+export function commit(runner: Runner, given: Commit, options: PerformOptions): Promise<Committed> {
+  return given.steps.some(isIncrement) ? commitIncrements(runner, given, options) : send(runner, given, options)
+}
+
+async function commitIncrements(runner: Runner, given: Commit, options: PerformOptions): Promise<Committed> {
+  if (runner.router.level < INCREMENT_STEP_LEVEL)
+    options = await requireLevel(runner, INCREMENT_STEP_LEVEL, 'an increment in a transaction or a batch', options)
+  try {
+    return await send(runner, given, options)
+  } catch (error) {
+    if (!(error instanceof StoreError) || error.version !== UNADDABLE_VERSION) throw error
+    const step = given.steps[error.operation!]
+    if (step?.kind !== 'increment') throw error
+    const key = JSON.stringify(Buffer.from(step.key).toString().slice(0, 100))
+    const message = `${step.by} cannot be added to the key ${key}, because a counter must be an integer below 2^53`
+    throw new StoreError('STORE_INVALID_VALUE', message, { definite: true })
+  }
+}
+
+function send(runner: Runner, { steps, parts, startedAt, rank }: Commit, options: PerformOptions): Promise<Committed> {
   const home = parts[0]!.partition
   let bytes = 0
   for (const part of parts) bytes += part.bytes
@@ -74,7 +100,7 @@ export function logIndexesOf(
  * Returns the checks and the writes of a run as steps. If the run has found a key and then writes it, the write carries
  * the version instead of a check, which halves the steps of most transactions.
  */
-export function joinChecks(checks: readonly TransactionStep[], writes: readonly Operation[]): TransactionStep[] {
+export function joinChecks(checks: readonly TransactionStep[], writes: readonly WriteStep[]): TransactionStep[] {
   const versions = new Map<string, TransactionStep & { readonly kind: 'check' }>()
   const steps: TransactionStep[] = []
   for (const step of checks) {
@@ -82,11 +108,11 @@ export function joinChecks(checks: readonly TransactionStep[], writes: readonly 
       versions.set(keyText(step.key), step)
     else steps.push(step)
   }
-  const joined = writes.map((write): Operation => {
+  const joined = writes.map((write): WriteStep => {
     const text = keyText(write.key)
     const ifVersion = versions.get(text)?.ifVersion
     // The leader does not take the version of a write with `keepTtl` for a read.
-    if (ifVersion === undefined || 'keepTtl' in write) return write
+    if (ifVersion === undefined || 'keepTtl' in write || isIncrement(write)) return write
     versions.delete(text)
     return withVersion(write, ifVersion)
   })

@@ -21,3 +21,20 @@ export async function refusalBelow(
   const refusal = featureRefusal(readState(view).controls, level, feature)
   return refusal && new StoreError(refusal.code, refusal.message, { definite: true })
 }
+
+/**
+ * Like `refusalBelow`, for a call that goes on if the level is high enough.
+ * @returns the options, with the time that is left
+ * @throws {StoreError} the refusal; as `Client.refresh`
+ */
+export async function requireLevel<Options extends CallOptions>(
+  runner: Runner,
+  level: number,
+  feature: string,
+  options: Options
+): Promise<Options> {
+  const remainingMs = runner.countdown(options)
+  const refusal = await refusalBelow(runner, level, feature, options)
+  if (refusal !== undefined) throw refusal
+  return { ...options, deadlineMs: remainingMs() }
+}

@@ -118,6 +118,10 @@ const RANGE_ADVICE: Advice = [
   [/^tag$/, "use a prefix that contains the tag, such as { prefix: '{ada}' }"]
 ]
 
+const INCREMENT_ADVICE: Advice = [
+  [/^(?:if.*|ttlms|keepttl|ephemeral|floor)$/, 'this increment only adds: use db.increment, or read the key and put it']
+]
+
 // Methods
 
 const READ: MethodDeclaration = {
@@ -174,6 +178,11 @@ export const OPTIONS = optionTables({
     unlisted: named('type', 'key', 'valueEncoding'),
     advice: [[/^(?:value|ttlms|keepttl|ephemeral)$/, 'a check only tests ifVersion or ifAbsent'], ...WRITE_ADVICE]
   },
+  'an increment': {
+    options: { ...named('keyEncoding'), sublevel, lock },
+    unlisted: named('type', 'key', 'by', 'valueEncoding'),
+    advice: [[/^(?:value|amount|delta)$/, 'use by'], ...INCREMENT_ADVICE]
+  },
   increment: {
     options: { ...CALL, ttlMs, ...named('keyEncoding'), keepTtl: flag, floor },
     advice: [[/^min(?:imum)?$/, 'use floor'], ...EXPIRY, ...TIMEOUT]
@@ -206,6 +215,7 @@ export const OPTIONS = optionTables({
 
   transaction: { options: { ...CALL, lock }, advice: TIMEOUT },
   'a read in a transaction': { options: { ...named('sublevel'), ...ENCODINGS } },
+  'an increment in a transaction': { options: named('sublevel', 'keyEncoding'), advice: INCREMENT_ADVICE },
   'a range in a transaction': {
     options: { ...RANGE, reverse: flag, ...named('sublevel'), ...ENCODINGS },
     advice: RANGE_ADVICE

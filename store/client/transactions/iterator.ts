@@ -9,6 +9,7 @@
  */
 import { AbstractIterator } from '#abstract-level'
 import { StoreError } from '../../base/errors.ts'
+import type { WriteStep } from '../../protocol/client-messages.ts'
 import {
   compareKeys,
   isEmpty,
@@ -24,7 +25,7 @@ import {
 import type { Page } from '../../protocol/scan-messages.ts'
 import type { IteratorOptions } from '../ranges/iterator.ts'
 import type { ConsumedRange, KnownKey } from './read-set.ts'
-import type { TransactionRun } from './run.ts'
+import { type TransactionRun, valueAfter } from './run.ts'
 
 /** The first page is small, since many callers want only a few keys. Each later page is `growth` times as large. */
 const PAGE_KEYS = Object.freeze({ first: 64, growth: 4, max: 4096 })
@@ -42,7 +43,7 @@ type Options<Database, K, V> = ConstructorParameters<typeof AbstractIterator<Dat
 export class RunIterator<Database, K, V> extends AbstractIterator<Database, K, V> {
   readonly #run: TransactionRun
   readonly #options: IteratorOptions
-  readonly #writes: ReadonlyMap<string, KnownKey>
+  readonly #writes: ReadonlyMap<string, WriteStep>
   /** The part of the range after the current page. Undefined before the first use, and null at the end. */
   #unread: KeyRange | null | undefined
   #page: MergedPage | undefined
@@ -78,7 +79,7 @@ export class RunIterator<Database, K, V> extends AbstractIterator<Database, K, V
         const { key } = item
         const stored = reads.addItem(item)
         reads.consume(page, upTo(page.covers, reverse, reverse ? key : successor(key)))
-        const { value } = this.#writes.get(keyText(key)) ?? stored
+        const value = valueAfter(this.#writes.get(keyText(key)), stored)
         // abstract-level decodes the bytes. They are copied because the caller may change them.
         if (value !== undefined) return [Buffer.from(key), Buffer.from(value)] as [K, V]
         continue

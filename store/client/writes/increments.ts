@@ -9,7 +9,6 @@
  * Owns the groups that have not been sent.
  */
 import { inMicrotask } from '../../../membership/environment/index.ts'
-import { StoreError } from '../../base/errors.ts'
 import {
   BUILT_IN,
   type CountWithTtl,
@@ -19,10 +18,10 @@ import {
 import { describeThrown } from '../../protocol/command-outcome.ts'
 import { cannotAdd, type Count, sumOf } from '../../protocol/records/counter.ts'
 import { keyText } from '../../protocol/records/key-range.ts'
-import { COUNTER_ENTRY_LEVEL, featureRefusal } from '../../protocol/cluster/levels.ts'
+import { COUNTER_ENTRY_LEVEL } from '../../protocol/cluster/levels.ts'
 import type { Runner } from '../calls/runner.ts'
 import { commandFailure, runCommand } from '../requests/commands.ts'
-import { awaitShared } from '../requests/records.ts'
+import { requireLevel } from '../requests/feature-level.ts'
 import type { CallOptions } from '../base/options.ts'
 
 const INCREMENT = `${BUILT_IN}increment`
@@ -78,15 +77,11 @@ export class Increments {
     return caller.promise
   }
 
-  /** A node of the previous release would ignore the floor (rule U3). The client's view may just be behind. */
+  /** A node of the previous release would ignore the floor. */
   async #addIfUpgraded(given: Increment, options: CallOptions): Promise<CounterEntry> {
     const input = { ...given, key: Buffer.from(given.key) }
-    const remainingMs = this.#runner.countdown(options)
-    await awaitShared(this.#runner, this.#runner.refresh(remainingMs()), { signal: options.signal })
     const feature = input.floor === undefined ? 'the TTL of an increment' : 'the floor of an increment'
-    const refusal = featureRefusal({ level: this.#runner.router.level }, COUNTER_ENTRY_LEVEL, feature)
-    if (refusal !== undefined) throw new StoreError(refusal.code, refusal.message, { definite: true })
-    return await this.#addAlone(input, { ...options, deadlineMs: remainingMs() })
+    return await this.#addAlone(input, await requireLevel(this.#runner, COUNTER_ENTRY_LEVEL, feature, options))
   }
 
   async #addAlone(input: Increment, options?: CallOptions): Promise<CounterEntry> {

@@ -15,12 +15,15 @@ const CHECK_FIELDS = ['type', 'key', 'keyEncoding', 'ifVersion', 'ifAbsent']
 const FIELDS: ReadonlyMap<unknown, readonly string[]> = new Map([
   ['put', [...CHECK_FIELDS, 'value', 'valueEncoding', 'ttlMs', 'keepTtl']],
   ['del', ['type', 'key', 'keyEncoding', 'ifVersion']],
+  ['increment', ['type', 'key', 'keyEncoding', 'by']],
   ['check', CHECK_FIELDS]
 ])
+const NUMBER_FIELDS = ['ifVersion', 'ttlMs', 'by']
 const EXAMPLE = '{"operations":[{"type":"put","key":"a","value":"1"}]}'
 
 export const NO_OPERATIONS = `The body must have a list of operations, as in ${EXAMPLE}.`
-export const notAnOperation = (where: string): string => `${where} must be an object whose type is put, del or check.`
+export const notAnOperation = (where: string): string =>
+  `${where} must be an object whose type is put, del, increment or check.`
 
 /** @throws {HttpError} 400 */
 export function parseBatch(body: Uint8Array): ClientBatchOperation<never, Buffer, Buffer>[] {
@@ -36,7 +39,7 @@ function parseOperation(fields: unknown, where: string): ClientBatchOperation<ne
   refuseUnknownFields(fields, known, where)
   const { key, keyEncoding, value, valueEncoding, ...rest } = fields
   for (const [name, option] of Object.entries(rest)) {
-    const type = name === 'type' ? 'string' : name === 'ifVersion' || name === 'ttlMs' ? 'number' : 'boolean'
+    const type = name === 'type' ? 'string' : NUMBER_FIELDS.includes(name) ? 'number' : 'boolean'
     if (typeof option !== type) refuseBody(`${where}: ${name} must be a ${type}.`)
   }
   const operation = {

@@ -67,6 +67,9 @@ export const AWAITED_RESTORE_LEVEL = 7
 /** The level from which an increment can have a floor, and can return the TTL of its counter. */
 export const COUNTER_ENTRY_LEVEL = 7
 
+/** The level from which a transaction or a batch may have increments (rule X17). */
+export const INCREMENT_STEP_LEVEL = 7
+
 /** The level from which the values of applications may contain a `Float16Array` (../records/user-values.ts). */
 export const FLOAT16_LEVEL = 7
 

@@ -1,9 +1,11 @@
 /**
  * The arithmetic of `increment`. For increments that share a command, the node and the client both apply it to the same
- * value: the node to get the value to store, and the client to get the result of each call.
+ * value: the node to get the value to store, and the client to get the result of each call. The same holds for an
+ * increment in a transaction that reads the counter.
  *
  * Pure.
  */
+import { asBuffer } from '../../../membership/base/index.ts'
 import { StoreError } from '../../base/errors.ts'
 
 /** The value of a counter, the start of a value that is no integer, or null for a missing key. */
@@ -14,6 +16,12 @@ export function countOf(text: string | undefined): Count {
   return text.trim() !== '' && Number.isSafeInteger(Number(text)) ? Number(text) : text.slice(0, 50)
 }
 
+/** Like `countOf`, for a stored value. */
+export const countIn = (value: Uint8Array | null | undefined): Count =>
+  countOf(value == null ? undefined : asBuffer(value).toString())
+
+export const storedCount = (count: number): Buffer => Buffer.from(String(count))
+
 /** Returns undefined if `by` cannot be added, and null if the floor stops a decrement of a missing key at 0. */
 export function sumOf(count: Count, by: number, floor = -Infinity): number | null | undefined {
   if (typeof count === 'string' || !Number.isSafeInteger(by)) return undefined
@@ -22,6 +30,23 @@ export function sumOf(count: Count, by: number, floor = -Infinity): number | nul
   if (count === null && by < 0 && sum === 0) return null
   return Number.isSafeInteger(sum) ? sum : undefined
 }
+
+/**
+ * Returns the value of a key after an increment.
+ * @throws {StoreError} STORE_INVALID_VALUE
+ */
+export function incremented(value: Uint8Array | undefined, by: number): Buffer {
+  const count = countIn(value)
+  const sum = sumOf(count, by)
+  if (sum == null) throw cannotAdd(count, by)
+  return storedCount(sum)
+}
+
+/**
+ * The version with which a leader reports an increment that it cannot add, as a failed condition. Any other failure
+ * that names an increment has the version 0.
+ */
+export const UNADDABLE_VERSION = 1
 
 export const cannotAdd = (count: Count, by: number): StoreError =>
   new StoreError(

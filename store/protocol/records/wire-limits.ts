@@ -35,6 +35,10 @@ export const WIRE_LIMITS = Object.freeze({
   commandKeysMax: 10_000,
   /** Maximum bytes of keys and values that a command writes. */
   commandWriteBytesMax: 16 * 1024 * 1024,
+  /** Maximum number of jobs that a command adds. */
+  commandJobsMax: 1000,
+  /** Maximum bytes of their records. With their checks, they fit into one part of a transaction. */
+  commandJobBytesMax: 5 * 1024 * 1024,
   /** Maximum bytes of a command's result, which the log stores for retries. */
   commandOutcomeBytesMax: 64 * 1024,
   /** Maximum bytes of the input of a query. */

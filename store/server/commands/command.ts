@@ -7,6 +7,7 @@ import type { Operation } from '../../protocol/client-messages.ts'
 import { optionChecks } from '../../base/validation.ts'
 import { BUILT_IN } from '../../protocol/records/built-in-inputs.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
+import type { JobOptions } from '../../protocol/queue/job-options.ts'
 import type { LongRuns } from './long-runs.ts'
 
 /**
@@ -118,6 +119,13 @@ export interface CommandStore {
    * @throws {StoreError} STORE_INVALID_KEY
    */
   del(key: string | Uint8Array): void
+  /**
+   * Adds a job to a queue if and only if the command commits, like `Queue.add`. If the call fails, so does the command,
+   * whether or not the call was awaited.
+   * @returns the ID of the job. A generated ID differs from run to run.
+   * @throws {StoreError} STORE_INVALID_OPTIONS, STORE_INVALID_KEY or STORE_INVALID_VALUE; otherwise as `Queue.add`
+   */
+  enqueue(queue: string, value: unknown, options?: JobOptions): Promise<string>
   /**
    * Aborted when this run of the command is over, for example because it timed out or the node lost leadership of the
    * partition. Anything that the command does with the store after that has no effect.

@@ -13,10 +13,12 @@
 import type { CancelTimer, Clock, InContext } from '../../../membership/environment/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import { encodeFailure, encodeResult } from '../../protocol/command-outcome.ts'
+import type { JobOptions } from '../../protocol/queue/job-options.ts'
 import { decodeBuiltInInput, decodeUserValue } from '../../protocol/records/user-values.ts'
 import type { BuiltInStore, Command, CommandStore } from './command.ts'
 import { attribute, contained, uncontained, withWatchdog } from './containment.ts'
 import type { CommandRun } from './run.ts'
+import type { AddedJob, RunJobs } from './run-jobs.ts'
 import { type CpuMeter, TimeLimit } from './time-limit.ts'
 
 /** A user's command has the async context in which its node was created. */
@@ -24,6 +26,8 @@ export type RegisteredCommand = Command & { readonly inContext?: InContext }
 
 interface ExecutionComponents {
   readonly run: CommandRun
+  /** Returns the jobs of the run. Few runs have any. */
+  readonly jobs: () => RunJobs
   readonly clock: Clock
   readonly cpu: CpuMeter
   readonly level: number
@@ -109,6 +113,7 @@ export class Execution {
           run.del(key, options)
         })
       },
+      enqueue: (queue, value, options) => this.#enqueue(queue, value, options),
       signal: this.#ending.signal
     }
     if (!isUserCode) {
@@ -157,6 +162,31 @@ export class Execution {
   /** Ends the execution and leaves `outcome` pending. */
   abandon(reason: Error): void {
     this.#end(reason)
+  }
+
+  /** See `TimeLimit.excluding`. */
+  untimed<Result>(request: () => Promise<Result>): Promise<Result> {
+    return this.#limit.excluding(request)
+  }
+
+  /** Like a write, it encodes its value at once. A job with an ID then needs reads. */
+  #enqueue(queue: unknown, value: unknown, options: JobOptions | undefined): Promise<string> {
+    let job: AddedJob | undefined
+    const add = async (): Promise<string> => {
+      try {
+        this.#write('enqueue', () => (job = this.#components.jobs().add(queue, value, options)))
+        if (job?.place !== undefined) await this.#read(job.place)
+        return job?.id ?? (await never())
+      } catch (error) {
+        // The command must not commit without its job.
+        this.#fail(error)
+        throw error
+      }
+    }
+    const added = add()
+    // The failure has been reported, also if the command does not await the call.
+    added.catch(() => {})
+    return added
   }
 
   async #read<Value>(read: () => Promise<Value>): Promise<Value> {

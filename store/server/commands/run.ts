@@ -8,7 +8,7 @@
  */
 import { asBuffer, describeValue, joinsMoreThan } from '../../../membership/base/index.ts'
 import { partitionOf, routingKey } from '../../../ring/index.ts'
-import { bound, flag, optional, type OptionRule, optionTables, rangeLimit } from '../../base/option-table.ts'
+import { anyValue, bound, flag, optional, type OptionRule, optionTables, rangeLimit } from '../../base/option-table.ts'
 import { copyOfBytes, refusePromise, textForm } from '../../base/stored-form.ts'
 import { optionChecks } from '../../base/validation.ts'
 import { StoreError } from '../../base/errors.ts'
@@ -17,6 +17,7 @@ import { compareBallots, NO_BALLOT } from '../log/entries.ts'
 import type { CommandReadResult } from '../replication/protocol/effects.ts'
 import { type Operation, operationBytes, WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import { checkNotInternalKey, isInternalKeyText } from '../../protocol/records/internal-keys.ts'
+import { JOB_NAMES } from '../../protocol/queue/job-options.ts'
 import { clampRange } from '../../protocol/key-limit.ts'
 import {
   after,
@@ -93,10 +94,11 @@ export const COMMAND_OPTIONS = optionTables({
     },
     advice: CONDITIONS
   },
-  del: { options: {}, unlisted: { valueEncoding }, advice: CONDITIONS }
+  del: { options: {}, unlisted: { valueEncoding }, advice: CONDITIONS },
+  enqueue: { options: Object.fromEntries([...JOB_NAMES, 'onDuplicate'].map(name => [name, anyValue])) }
 })
 
-export class CommandRun implements Omit<CommandStore, 'signal'> {
+export class CommandRun implements Omit<CommandStore, 'enqueue' | 'signal'> {
   readonly #scope: RunScope
   readonly #readKeys: ReadFromReplica
   readonly #hasInternalKeys: boolean
@@ -304,11 +306,16 @@ export class CommandRun implements Omit<CommandStore, 'signal'> {
     const name = keyText(operation.key)
     const before = this.#writes.get(name)
     if (before === undefined) this.#checkCount(1)
-    const bytes = this.#bytes + operationBytes(operation) - (before === undefined ? 0 : operationBytes(before))
+    this.addBytes(operationBytes(operation) - (before === undefined ? 0 : operationBytes(before)))
+    this.#writes.set(name, operation)
+  }
+
+  /** Counts a write, or the records of a job. @throws {StoreError} STORE_INVALID_VALUE */
+  addBytes(more: number): void {
+    const bytes = this.#bytes + more
     if (bytes > WIRE_LIMITS.commandWriteBytesMax)
       throw new StoreError('STORE_INVALID_VALUE', `a command writes at most ${WIRE_LIMITS.commandWriteBytesMax} bytes`)
     this.#bytes = bytes
-    this.#writes.set(name, operation)
   }
 
   #checkCount(more: number): void {

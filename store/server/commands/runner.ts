@@ -7,6 +7,9 @@
  * tags run concurrently. A command that must wait for an earlier request of its client (client-order.ts) lets the
  * commands of other clients pass.
  *
+ * A command that adds jobs commits as a transaction, so its entry is logged later. The next command of its tag does not
+ * wait for that (chain.ts).
+ *
  * If a key that a command has read changes before the command's entry is logged, the command runs again. Reruns
  * continue for `RERUN_MS`. After that the client has to retry, so that the command does not block its tag.
  *
@@ -33,13 +36,16 @@ import { CATALOG_COMMAND } from '../../protocol/indexes/catalog-record.ts'
 import { QUEUE_COMMAND } from '../../protocol/queue/queue-records.ts'
 import type { PageSpec } from '../../protocol/scan-messages.ts'
 import type { ExecutedCommand, Request } from '../replication/state/inputs.ts'
+import { CommandChain, type Follower, partsOfCommand } from './chain.ts'
 import { type ClientOrder, STILL_BEHIND } from './client-order.ts'
 import type { Command, Commands, ShardWorkers } from './command.ts'
 import { uncontained } from './containment.ts'
 import { Execution, type Outcome } from './execution.ts'
+import type { Inboxes } from './inboxes.ts'
 import { decodedBytesOf, InputBudget } from './input-budget.ts'
 import { LongRuns } from './long-runs.ts'
 import { CommandRun, type CommandScope } from './run.ts'
+import { RunJobs } from './run-jobs.ts'
 import { CpuMeter } from './time-limit.ts'
 import { TurnBudget } from './turn-budget.ts'
 
@@ -50,6 +56,7 @@ interface CommandRunnerComponents {
   readonly clock: Clock
   readonly log: Log
   readonly order: ClientOrder
+  readonly inboxes: Inboxes
   /**
    * Sends a request to a partition's replica. The response arrives at `onResponse` or `onReadResult`, with the
    * request's ticket. Returns true if the request was logged at once.
@@ -123,6 +130,8 @@ interface Lane {
   hasRenewed: boolean
   /** The commands that have to run again, or have waited for their client's order. They go first. */
   readonly reruns: CommandJob[]
+  /** Created for the first command that adds jobs. */
+  chain: CommandChain | undefined
   /** The number of its commands that have no response yet. */
   jobs: number
   /** True while one of its commands is running, or the lane is waiting for the next turn. */
@@ -147,8 +156,19 @@ class Interruption extends StoreError {
   }
 }
 
+/** What a run has done. */
+interface FinishedRun extends Outcome {
+  readonly run: CommandRun
+  readonly jobs: RunJobs | undefined
+}
+
+const isConflict = (response: ReplicaResponse): boolean =>
+  response.kind === 'error' && response.code === 'CONDITION_FAILED'
+
+type WriteSet = Pick<CommandRun, 'operations' | 'bytes'>
+
 /** The write set of a failed command. */
-const NO_WRITES = Object.freeze({ operations: [], bytes: 0 })
+const NO_WRITES: WriteSet = Object.freeze({ operations: [], bytes: 0 })
 
 interface ReplicaRequest {
   readonly onResponse: (response: ReplicaResponse) => void
@@ -218,6 +238,7 @@ export class CommandRunner {
       renewals: undefined,
       hasRenewed: false,
       reruns: [],
+      chain: undefined,
       jobs: 0,
       busy: false,
       isOverloaded: false
@@ -279,7 +300,7 @@ export class CommandRunner {
   }
 
   #advance(lane: Lane): void {
-    if (lane.busy || this.#stopped) return
+    if (lane.busy || this.#stopped || lane.chain?.isOpen === false) return
     const now = this.#components.clock.now()
     const job = this.#nextJob(lane, now)
     if (job === undefined) return
@@ -314,27 +335,35 @@ export class CommandRunner {
     this.#advance(lane)
   }
 
-  /** Runs a command once. Resolves when its entry is in the log, or when it has a response or has to run again. */
+  /** Runs a command once. Resolves when the next command can see its writes, or when it has a response or has to run again. */
   async #runOnce(job: CommandJob): Promise<void> {
+    const { chain } = job.lane
+    const follower = chain?.follow()
+    const isBuiltIn = job.command.startsWith(BUILT_IN)
     // Built-in commands never wait for memory, because leases depend on them.
-    const inputBytes = job.command.startsWith(BUILT_IN) ? 0 : decodedBytesOf(job.input)
+    const inputBytes = isBuiltIn ? 0 : decodedBytesOf(job.input)
     if (inputBytes > 0) await this.#inputs.take(inputBytes)
     try {
+      // They read TTLs, which only the log has.
+      if (isBuiltIn && follower !== undefined) await follower.caughtUp()
       // An empty read checks the log first. If this is a retry of a command that has already run, it throws the stored
       // result.
       await this.#read(job, [])
       if (isAbandoned(job)) throw this.#cancellation()
       const command = this.#commands.get(job.command)
       if (command === undefined) throw this.#rejection('COMMAND_UNKNOWN', this.#unknownCommandMessage(job.command))
-      const { run, outcome, failed, isInDoubt } = await this.#execute(job, command)
+      const { run, jobs, outcome, failed, isInDoubt } = await this.#execute(job, command, follower)
       if (isInDoubt === true && !job.wasExcused) {
         job.wasExcused = true
         job.rerunsEndAt = this.#components.clock.now() + RERUN_MS
         return this.#rerun(job)
       }
+      const [writes, added] = failed ? [NO_WRITES, undefined] : [run, jobs]
+      if (added !== undefined && chain?.contends(added.steps()) === true) await follower?.caughtUp()
       const result = run.result(outcome)
-      if (result === undefined) this.#rerun(job)
-      else this.#write(job, failed ? NO_WRITES : run, result)
+      if (result === undefined || follower?.isOutdated === true) this.#rerun(job)
+      else if (follower === undefined && added === undefined) this.#write(job, writes, result)
+      else this.#writeChained(job, writes, follower?.complete(result) ?? result, added)
     } catch (error) {
       if (!(error instanceof Interruption)) throw error
       // The client sends it again, and its later commands must not overtake it.
@@ -349,13 +378,16 @@ export class CommandRunner {
    * Calls the command's function, and waits until it finishes or times out.
    * @throws {Interruption} as soon as a read of the function is interrupted
    */
-  async #execute(job: CommandJob, command: Command): Promise<Outcome & { readonly run: CommandRun }> {
+  async #execute(job: CommandJob, command: Command, follower: Follower | undefined): Promise<FinishedRun> {
     const run = new CommandRun(
       { tag: job.tag, ...job.scope },
       INTERNAL_COMMANDS.includes(job.command),
       async (keys, range) => {
         try {
-          return await uncontained(() => this.#read(job, keys, range))
+          if (follower !== undefined && range !== undefined) await execution.untimed(() => follower.caughtUp())
+          const read = (keys: readonly Uint8Array[]): Promise<CommandReadResult> =>
+            uncontained(() => this.#read(job, keys, range))
+          return await (follower?.read(keys, read) ?? read(keys))
         } catch (error) {
           execution.interrupt(error as Interruption)
           throw error
@@ -376,9 +408,13 @@ export class CommandRunner {
       execution.interrupt(interruption)
       throw interruption
     }
+    const { inboxes } = this.#components
+    const atShard = <Result>(requests: () => Promise<Result>): Promise<Result> => this.#atShard(execution, requests)
+    let jobs: RunJobs | undefined
     const execution: Execution = new Execution(
       {
         run,
+        jobs: () => (jobs ??= new RunJobs({ inboxes, run, scope: job.scope, level: this.level, atShard })),
         clock: this.#components.clock,
         cpu: this.#cpu,
         level: this.level,
@@ -398,9 +434,22 @@ export class CommandRunner {
     try {
       if (isUserCode) this.#components.onUserCode?.(job.scope.partition)
       execution.start(command, job.input, job.tag)
-      return { run, ...(await execution.outcome) }
+      const outcome = await execution.outcome
+      return { run, jobs, ...outcome }
     } finally {
       this.#executions.delete(execution)
+    }
+  }
+
+  /** @throws {Interruption} if the shard of a job does not respond, after interrupting the execution */
+  async #atShard<Result>(execution: Execution, requests: () => Promise<Result>): Promise<Result> {
+    try {
+      return await execution.untimed(() => uncontained(requests))
+    } catch (error) {
+      if (!(error instanceof StoreError)) throw error
+      const interruption = this.#rejection('NOT_READY', `the command waits for the queue of its job: ${error.message}`)
+      execution.interrupt(interruption)
+      throw interruption
     }
   }
 
@@ -449,22 +498,21 @@ export class CommandRunner {
     })
   }
 
-  /** Proposes the command's log entry. */
-  #write(
-    job: CommandJob,
-    { operations, bytes }: Pick<CommandRun, 'operations' | 'bytes'>,
-    command: ExecutedCommand
-  ): void {
-    const { id, isRenewal } = job
-    if (!isRenewal && this.#bytes > 0 && this.#bytes + bytes > this.#options.bytesInFlightMax) {
-      this.#finish(
-        job,
-        this.#rejection('STORE_OVERLOADED', `this node already has ${this.#bytes} bytes of command writes in flight`)
-          .response
-      )
-      return
+  /** Counts the writes of a command as in flight. Returns false if there is no room, and the command has its response. */
+  #admit(job: CommandJob, bytes: number): boolean {
+    if (job.isRenewal || this.#bytes === 0 || this.#bytes + bytes <= this.#options.bytesInFlightMax) {
+      this.#bytes += bytes
+      return true
     }
-    this.#bytes += bytes
+    const message = `this node already has ${this.#bytes} bytes of command writes in flight`
+    this.#finish(job, this.#rejection('STORE_OVERLOADED', message).response)
+    return false
+  }
+
+  /** Proposes the command's log entry. */
+  #write(job: CommandJob, { operations, bytes }: WriteSet, command: ExecutedCommand): void {
+    if (!this.#admit(job, bytes)) return
+    const { id, isRenewal } = job
     const { apply, order } = this.#components
     const ticket = --this.#lastTicket
     this.#replicaRequests.set(ticket, {
@@ -472,7 +520,7 @@ export class CommandRunner {
       onLogged: () => order.logged(job),
       onResponse: response => {
         this.#bytes -= bytes
-        if (response.kind === 'error' && response.code === 'CONDITION_FAILED') this.#rerun(job)
+        if (isConflict(response)) this.#rerun(job)
         else this.#finish(job, response)
       }
     })
@@ -481,6 +529,43 @@ export class CommandRunner {
     if (!this.#replicaRequests.has(ticket)) return
     if (hasLogged) order.logged(job)
     else order.delayed(job)
+  }
+
+  /** Like `#write`, for a command that adds jobs or follows one that does. */
+  #writeChained(job: CommandJob, { operations, bytes }: WriteSet, command: ExecutedCommand, jobs?: RunJobs): void {
+    if (!this.#admit(job, bytes)) return
+    const { id, scope, lane } = job
+    const { apply, order, clock } = this.#components
+    const jobSteps = jobs?.steps() ?? []
+    const leave = (lane.chain ??= new CommandChain()).add(id, operations, jobSteps)
+    const ticket = --this.#lastTicket
+    this.#replicaRequests.set(ticket, {
+      onReadResult: () => {},
+      onLogged: () => {
+        leave(true)
+        this.#advance(lane)
+      },
+      onResponse: response => {
+        this.#bytes -= bytes
+        if (leave(false)) order.delayed(job)
+        if (isConflict(response)) {
+          jobs?.conflicted()
+          this.#rerun(job)
+        } else if (jobs !== undefined && response.kind === 'ran') void this.#finishAfterListing(job, jobs, response)
+        else this.#finish(job, response)
+        this.#advance(lane)
+      }
+    })
+    // The chain keeps the order of its client's commands.
+    order.logged(job)
+    const parts = partsOfCommand(scope, command, [...operations, ...jobSteps])
+    const startedAt = Math.max(0, Math.floor(clock.wallNow()))
+    apply(scope.partition, { kind: 'transaction', ticket, id, startedAt, ...parts, command })
+  }
+
+  async #finishAfterListing(job: CommandJob, jobs: RunJobs, response: ReplicaResponse): Promise<void> {
+    await jobs.committed()
+    if (!this.#stopped) this.#finish(job, response)
   }
 
   /** Reruns a command, ahead of the other commands with its tag. */

@@ -41,6 +41,8 @@ export class TimeLimit {
   #leftMs: number
   #observedAt: number
   #hasStalled = false
+  /** The number of pending requests to other partitions. */
+  #waits = 0
   #cancelTick: CancelTimer
 
   constructor(clock: Clock, cpu: CpuMeter, limitMs: number, onExceeded: () => void) {
@@ -68,8 +70,21 @@ export class TimeLimit {
     const [gapMs, cpuMs] = [now - this.#observedAt, this.#cpu.take(now, this.#tickMs)]
     this.#observedAt = now
     this.#hasStalled ||= gapMs > stepMs
-    this.#leftMs -= Math.min(gapMs, after === 'command' ? Math.max(stepMs, cpuMs) : stepMs)
+    if (this.#waits === 0 || after === 'command')
+      this.#leftMs -= Math.min(gapMs, after === 'command' ? Math.max(stepMs, cpuMs) : stepMs)
     return this.#leftMs <= 0
+  }
+
+  /** Does not count the wait for another partition, whose failover would otherwise fail the command for good. */
+  async excluding<Result>(request: () => Promise<Result>): Promise<Result> {
+    this.observe('node')
+    this.#waits++
+    try {
+      return await request()
+    } finally {
+      this.observe('node')
+      this.#waits--
+    }
   }
 
   cancel(): void {

@@ -247,9 +247,8 @@ export class RunningNode {
     this.clients = this.#createClientHandler()
     this.catalog = new CatalogFollower({
       environment,
-      address: components.address,
       host,
-      paths: this.clients.paths,
+      leaders: this.clients.leaders,
       directory: components.indexDirectory,
       declare: versions => this.indexes.declare(versions),
       configure: change => this.configure(change)

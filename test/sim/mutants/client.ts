@@ -102,9 +102,9 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     name: 'the error of a command is returned without being logged',
     rule: 'S9',
     file: 'store/server/commands/runner.ts',
-    find: 'if (result === undefined) this.#rerun(job)',
+    find: 'if (result === undefined || follower',
     replace:
-      "if (failed) this.#finish(job, { kind: 'ran', outcome, seq: 0 })\nelse if (result === undefined) this.#rerun(job)",
+      "if (failed) this.#finish(job, { kind: 'ran', outcome, seq: 0 })\nelse if (result === undefined || follower",
     test: 'test/unit/store/server/commands/runner.test.ts'
   }
 ]

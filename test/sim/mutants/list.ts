@@ -45,6 +45,7 @@ import { TRANSACTION_MUTANTS } from './transactions.ts'
 import { TRANSPORT_MUTANTS } from './transport.ts'
 import { UPGRADE_MUTANTS } from './upgrades.ts'
 import { WATCH_MUTANTS } from './watches.ts'
+import { COUNTER_MUTANTS } from './counters.ts'
 import { WRITE_ORDER_MUTANTS } from './write-order.ts'
 
 export const MUTANTS: readonly Mutant[] = [
@@ -92,6 +93,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...TRANSACTION_MUTANTS,
   ...TRANSPORT_MUTANTS,
   ...UPGRADE_MUTANTS,
+  ...COUNTER_MUTANTS,
   ...WRITE_ORDER_MUTANTS,
   ...WATCH_MUTANTS
 ]

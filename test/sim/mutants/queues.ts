@@ -21,7 +21,7 @@ const RETRIES = 'store/server/commands/queue/retries.ts'
 const SHARD = 'store/server/commands/queue/shard.ts'
 const CLOCKS = 'store/server/commands/queue/clocks.ts'
 const ADDITIONS = 'store/server/commands/queue/additions.ts'
-const ENQUEUING = 'store/client/queue/enqueuing.ts'
+const ENQUEUING = 'store/protocol/queue/enqueuing.ts'
 const UPGRADE = 'store/server/node/watch/delay-upgrade.ts'
 const CLOCK_RECORD = 'store/protocol/records/clock-record.ts'
 const INSPECT = 'store/client/queue/inspect.ts'
@@ -196,8 +196,8 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     'Q16',
     'a transaction drops another value',
     ENQUEUING,
-    'const isRepeat = keepsExisting ||',
-    'const isRepeat = replaces === true ||',
+    '  keepsExisting ||',
+    '  replaces === true ||',
     REPLACEMENT
   ),
   jobs(
@@ -349,8 +349,8 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   jobs(
     'Q12',
     'a transaction ignores the seal',
-    ENQUEUING,
-    'run.writeIfPresent(prefix + SEAL_PATH, () => unsealWrites(prefix))',
+    'store/client/queue/producer.ts',
+    'run.writeIfPresent(enqueuing.prefix + SEAL_PATH, () => unsealWrites(enqueuing.prefix))',
     '',
     REMOVAL
   ),

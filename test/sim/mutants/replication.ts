@@ -1001,8 +1001,8 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     name: 'a command is logged in a later term than its reads',
     rule: 'S3',
     file: 'store/server/replication/leader/writes.ts',
-    find: 'reads.length + ranges.length === 0 || compareBallots(ballot, this.#term.ballot) === 0',
-    replace: 'compareBallots(ballot, ballot) === 0',
+    find: '=== 0 || compareBallots(ballot, this.#term.ballot) === 0',
+    replace: '=== 0 || compareBallots(ballot, ballot) === 0',
     test: 'test/unit/store/server/commands/entries.test.ts'
   },
   {

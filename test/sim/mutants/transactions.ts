@@ -156,8 +156,8 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: "6: the decision does not carry the client's operation id",
     rule: 'X6',
     file: DECISIONS,
-    find: 'records.append({ id, operations, store',
-    replace: 'records.append({ operations, store'
+    find: 'records.append({ id, operations, outcome, store',
+    replace: 'records.append({ operations, outcome, store'
   },
   {
     name: '6: a failed condition is not logged under the operation id',
@@ -669,8 +669,8 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: 'expiry: a put revives a key that has expired since it was read',
     rule: 'X16',
     file: GATE,
-    find: "step.kind === 'put' || isCondition",
-    replace: "'keepTtl' in step || isCondition",
+    find: "step.kind === 'put' || isIncrement(step)",
+    replace: "'keepTtl' in step || isIncrement(step)",
     test: EXPIRED_CONDITIONS
   },
   {
@@ -699,8 +699,8 @@ const MUTANTS: readonly (Omit<Mutant, 'test'> & Partial<Mutant>)[] = [
     name: 'a conditional write passes the gate untested',
     rule: 'X2',
     file: GATE,
-    find: 'isWrite(step) && !needsState(step) &&',
-    replace: 'isWrite(step) &&'
+    find: 'isOperation(step) && !needsState(step) &&',
+    replace: 'isOperation(step) &&'
   },
   {
     name: 'the mask of a range lacks the bits of its keys',

@@ -11,7 +11,7 @@
  * Owns the reads, the timer that repeats them, and the copy on disk.
  */
 import { backoff } from '../../../../membership/base/index.ts'
-import type { Address, CancelTimer, Environment } from '../../../../membership/environment/index.ts'
+import type { CancelTimer, Environment } from '../../../../membership/environment/index.ts'
 import { StoreError } from '../../../base/errors.ts'
 import type { AgreedState } from '../../../protocol/agreed-state.ts'
 import type { ClusterChange } from '../../../protocol/cluster/cluster-change.ts'
@@ -21,14 +21,14 @@ import { isCatalogKey } from '../../../protocol/indexes/catalog-record.ts'
 import type { DeclaredVersion } from '../../../protocol/indexes/declaration.ts'
 import type { PartitionHost } from '../../partitions/host.ts'
 import { loadCopy, saveCopy } from './copy.ts'
-import { CatalogLink, type CatalogReading, type RequestPaths } from './link.ts'
+import type { LeaderLink } from '../../peers/leader-link.ts'
+import { CatalogLink, type CatalogReading } from './link.ts'
 import { UseRecorder } from './use-recorder.ts'
 
 export interface CatalogFollowerComponents {
   readonly environment: Pick<Environment, 'clock' | 'log'>
-  readonly address: Address
   readonly host: Pick<PartitionHost, 'replica' | 'self'>
-  readonly paths: RequestPaths
+  readonly leaders: LeaderLink
   /** Where the indexes keep their files, unless the node has no file system. */
   readonly directory: string | undefined
   /** Makes the node maintain exactly these versions. */
@@ -67,9 +67,9 @@ export class CatalogFollower {
   #isStopped = false
 
   constructor(components: CatalogFollowerComponents) {
-    const { environment, address, paths } = components
+    const { environment, leaders } = components
     this.#components = components
-    this.#link = new CatalogLink({ clock: environment.clock, address, paths })
+    this.#link = new CatalogLink(leaders)
     this.#uses = new UseRecorder(environment, this.#link)
   }
 

@@ -7,7 +7,8 @@
 import { partitionOf } from '../../../../ring/index.ts'
 import type { StoreErrorCode } from '../../../base/errors.ts'
 import type { AgreedState } from '../../../protocol/agreed-state.ts'
-import { stepsBytes, type TransactionStep, WIRE_LIMITS } from '../../../protocol/client-messages.ts'
+import { isIncrement, stepsBytes, type TransactionStep, WIRE_LIMITS } from '../../../protocol/client-messages.ts'
+import { featureRefusal, INCREMENT_STEP_LEVEL } from '../../../protocol/cluster/levels.ts'
 import { isClockKey } from '../../../protocol/records/clock-record.ts'
 import { PART_BYTES_MAX, type SizedPart } from '../../../protocol/transaction-parts.ts'
 import { isRecordKey } from '../../../protocol/transaction-records.ts'
@@ -19,7 +20,7 @@ const NOT_FORMED: Rejection = ['NOT_READY', 'the cluster has not reached its exp
 const RECORD_KEY: Rejection = ['STORE_INVALID_KEY', 'a key is reserved for the records of transactions']
 const CLOCK_KEY: Rejection = ['STORE_INVALID_KEY', 'a key is reserved for the clock record of its partition']
 const WRITE_TOO_LARGE: Rejection = ['STORE_INVALID_VALUE', `a write has at most ${WIRE_LIMITS.writeBytesMax} bytes`]
-const PART_TOO_LARGE = 'a part of a transaction is too large: the home must be the partition with the most bytes'
+const PART_TOO_LARGE = 'a part of a transaction is too large: make the partition with the most bytes its home'
 
 const notInPartition = (partition: number): string => `a key of this request is not in partition ${partition}`
 
@@ -56,6 +57,10 @@ export function stateRejection(request: PartitionRequest, state: AgreedState): R
   if (steps === undefined) return undefined
   // The limits of a key and a value suffice for a single operation.
   if (kind === 'write' && steps.length > 1 && stepsBytes(steps) > WIRE_LIMITS.writeBytesMax) return WRITE_TOO_LARGE
+  if (kind === 'transaction' && state.controls.level < INCREMENT_STEP_LEVEL && steps.some(isIncrement)) {
+    const { code, message } = featureRefusal(state.controls, INCREMENT_STEP_LEVEL, 'an increment in a transaction')!
+    return [code, message]
+  }
   const required = kind === 'transaction' ? undefined : partition
   for (const step of steps) {
     // The bound of a range is not stored as a key, and may be longer.

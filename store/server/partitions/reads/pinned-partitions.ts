@@ -5,8 +5,9 @@
  * Owns nothing: the snapshot server closes the pin.
  */
 import { type BackupFilter, encodeBackupPage } from '../../../protocol/backup-page.ts'
-import { isWrite, type Operation, WIRE_LIMITS } from '../../../protocol/client-messages.ts'
+import { type IncrementStep, isWrite, type Operation, WIRE_LIMITS } from '../../../protocol/client-messages.ts'
 import { deadlineOf, type Skip } from '../../../protocol/records/clock-record.ts'
+import { incremented } from '../../../protocol/records/counter.ts'
 import { ephemeralExpiry } from '../../../protocol/records/ephemeral-records.ts'
 import { EVERYTHING } from '../../../protocol/records/key-range.ts'
 import type { ScanSpec } from '../../../protocol/scan-messages.ts'
@@ -62,11 +63,17 @@ export class PinnedPartitions {
       const { key } = operation
       if (!isOpen()) return
       if (operation.kind === 'del') this.pin.override(partition, { key, seq, value: null })
+      else if (operation.kind === 'increment') await this.#increment(partition, operation, seq)
       else {
         const expires = await this.#expiryOf(partition, operation)
         this.pin.override(partition, { key, seq, value: operation.value, expires })
       }
     }
+  }
+
+  async #increment(partition: number, { key, by }: IncrementStep, seq: number): Promise<void> {
+    const [before] = await this.pin.values([{ partition, key }], WIRE_LIMITS.readBytesMax, false)
+    this.pin.override(partition, { key, seq, value: incremented(before?.value, by), expires: before?.expires })
   }
 
   async #expiryOf(

@@ -8,7 +8,8 @@
  * A command runs outside the replica. It comes here for each of its reads, and once to write. Its changes and its
  * result become one entry if the keys that it read are unchanged at the end of the log, and the term is the same. The
  * term matters because the next leader reuses the indexes of uncommitted entries. Otherwise nothing is logged and the
- * command runs again. If the log already has the command's result, any of its requests gets that result.
+ * command runs again. If the log already has the command's result, any of its requests gets that result. A command that
+ * adds jobs writes as a transaction, whose decision is that entry.
  *
  * New data is rejected while a member's disk is nearly full (../state/disk-quotas.ts). That check comes last, so that a
  * retry of a logged write gets its original response.
@@ -26,7 +27,14 @@ import type { Conditions } from './guards/conditions.ts'
 import type { Expiry } from './guards/expiry.ts'
 import type { CommandReads } from './command-reads.ts'
 import { changedSinceRead } from './guards/stale-reads.ts'
-import { cancelled, conditionFailed, definiteError, indefiniteError, leadershipMoved } from '../state/rejections.ts'
+import {
+  cancelled,
+  commandConflict,
+  conditionFailed,
+  definiteError,
+  indefiniteError,
+  leadershipMoved
+} from '../state/rejections.ts'
 import { Access } from './guards/access.ts'
 import { type LockTable, plainClaim } from './guards/locks.ts'
 import type { Transactions } from './transactions/transactions.ts'
@@ -34,8 +42,7 @@ import type { Transactions } from './transactions/transactions.ts'
 /** A write, or a read by a command. */
 type OperationRequest = ReplicaWriteRequest | CommandReadRequest | TransactionRequest
 
-const isPlain = (request: OperationRequest): boolean =>
-  request.kind === 'write' ? request.command === undefined : request.kind === 'transaction'
+const isPlain = (request: OperationRequest): boolean => request.kind !== 'commandRead' && request.command === undefined
 
 const isUnconditional = (operation: Operation): boolean =>
   operation.ifVersion === undefined && (operation.kind === 'del' || operation.keepTtl === undefined)
@@ -127,7 +134,8 @@ export class Writes implements LeaderModule {
         `the write's outcome is unknown: it was first sent at index ${id.base}, and the log now ends at ${data.log.last}`
       )
     } else if (request.kind === 'transaction') {
-      this.#transactions.begin(request)
+      if (request.command === undefined || this.#isOfThisTerm(request.command)) this.#transactions.begin(request)
+      else this.#out.respond(ticket, commandConflict(this.#term))
     } else if (request.kind === 'commandRead') {
       this.#reading.add(request)
       this.#commandReads.read(request, () => {
@@ -230,11 +238,11 @@ export class Writes implements LeaderModule {
   }
 
   /** Logs a command's changes and result, unless a key or a range that it read has changed. */
-  #logCommand(request: ReplicaWriteRequest, { ballot, reads, ranges = [], outcome }: ExecutedCommand): void {
+  #logCommand(request: ReplicaWriteRequest, command: ExecutedCommand): void {
     const { ticket, id, operations } = request
-    const isOfThisTerm = reads.length + ranges.length === 0 || compareBallots(ballot, this.#term.ballot) === 0
+    const { reads, ranges = [], outcome } = command
     if (
-      isOfThisTerm &&
+      this.#isOfThisTerm(command) &&
       (this.#conditions.failed(reads) ?? changedSinceRead(this.#term.data.log, ranges)) === undefined
     ) {
       if (!this.#admit(ticket, operations)) return
@@ -245,7 +253,14 @@ export class Writes implements LeaderModule {
       this.respondOnCommit(seq, request)
       return
     }
-    this.#out.respond(ticket, definiteError(this.#term, 'CONDITION_FAILED', 'a key that the command read has changed'))
+    this.#out.respond(ticket, commandConflict(this.#term))
+  }
+
+  #isOfThisTerm({ ballot, reads, ranges = [], follows }: ExecutedCommand): boolean {
+    return (
+      reads.length + ranges.length + (follows?.reads.length ?? 0) === 0 ||
+      compareBallots(ballot, this.#term.ballot) === 0
+    )
   }
 
   /** Returns true if the members have disk space for these operations. Otherwise rejects the request. */
@@ -280,7 +295,7 @@ export class Writes implements LeaderModule {
     const outcome = write?.outcome
     const { ticket } = request
     if (write?.failed !== undefined) this.#out.respond(ticket, conditionFailed(this.#state, write.failed, seq))
-    else if (request.kind === 'transaction') this.#transactions.respond(request, seq)
+    else if (request.kind === 'transaction' && isPlain(request)) this.#transactions.respond(request, seq)
     else this.#out.respond(ticket, outcome === undefined ? { kind: 'written', seq } : { kind: 'ran', outcome, seq })
   }
 

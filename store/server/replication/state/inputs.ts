@@ -32,6 +32,11 @@ export interface ExecutedCommand {
   /** The ranges that it read. Absent if there are none. */
   readonly ranges?: readonly (TransactionStep & { readonly kind: 'checkRange' })[]
   readonly outcome: Uint8Array
+  /** Set if it ran before an earlier command was logged. It has then read these keys from the commands that wrote them. */
+  readonly follows?: {
+    readonly predecessor: OperationId
+    readonly reads: readonly { readonly key: Uint8Array; readonly writer: OperationId }[]
+  }
 }
 
 /**
@@ -81,6 +86,8 @@ export type Request =
       readonly rank?: number | undefined
       readonly local: TransactionPart
       readonly remote: readonly TransactionPart[]
+      /** Set for a command that adds jobs, or follows one. The steps include the checks of its `reads` and `ranges`. */
+      readonly command?: ExecutedCommand
       readonly isRenewal?: boolean
     }
   | { readonly kind: 'validate'; readonly ticket: Ticket; readonly steps: readonly TransactionStep[] }

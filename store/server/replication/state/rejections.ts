@@ -76,3 +76,7 @@ export function conditionFailed(state: ReplicaState, failed: FailedCondition, se
 export function cancelled(state: ReplicaState): ReplicaResponse {
   return definiteError(state, 'STORE_ABORTED', 'the request was cancelled')
 }
+
+/** The response to a command's writes if its reads are outdated. Nothing is logged, and the command runs again. */
+export const commandConflict = (origin: Origin): ReplicaErrorResponse =>
+  definiteError(origin, 'CONDITION_FAILED', 'a key that the command read has changed')

@@ -12,7 +12,7 @@
  * Owns the states. The simulation calls `update` after every event.
  */
 import { type EntryChange, type Entry, plainEntry } from '../../../../store/server/log/entries.ts'
-import { isWrite, type TransactionStep } from '../../../../store/protocol/client-messages.ts'
+import { isOperation, isWrite, type TransactionStep } from '../../../../store/protocol/client-messages.ts'
 import { isWithin } from '../../../../store/protocol/records/key-range.ts'
 import { isLockKey, type LockRecord } from '../../../../store/protocol/records/lock-records.ts'
 import {
@@ -139,7 +139,7 @@ export class TrueState {
   /** Checks the changes of the entry that removes a prepared record. The decision has applied them, except for expiry. */
   #finish({ record, isCommitted }: Prepared, changes: readonly EntryChange[], at: number): void {
     const expired: EntryChange[] = []
-    const writes = (isCommitted ? record.steps.filter(isWrite) : []).map((step, index): EntryChange => {
+    const writes = (isCommitted ? record.steps.filter(isOperation) : []).map((step, index): EntryChange => {
       const change = changes[index]
       if (step.kind !== 'put' || change?.kind !== 'del' || !this.lifetimes.isDeclared(text(step.key))) return step
       this.expiredPuts.push({ key: text(step.key), value: text(step.value), seq: at })
@@ -167,7 +167,7 @@ export class TrueState {
       if (part?.record.attempt !== attempt)
         throw new Error(`X4: ${attempt} has committed, but partition ${partition} has no record at ${seq}`)
       part.isCommitted = true
-      return part.record.steps.filter(isWrite)
+      return part.record.steps.filter(isOperation)
     })
   }
 

@@ -131,6 +131,14 @@ describe('POST /batch', () => {
       expect(text).toContain(`\ncoterie_transaction_${sample}\n`)
   })
 
+  test('increments counters, by 1 unless it says otherwise', async () => {
+    const increment = { type: 'increment', key: 'batch-counter' }
+    expect(await post({ operations: [increment, { ...increment, by: 41 }] })).toMatchObject({ status: 200 })
+    for (const by of ['1', 0.5])
+      expect(await post({ operations: [{ ...increment, by }] })).toMatchObject({ status: 400 })
+    expect(await call('GET', '/kv/batch-counter')).toMatchObject({ status: 200, text: '42' })
+  })
+
   test('rejects malformed batches', async () => {
     const valid = { type: 'put', key: 'never', value: 'v' }
     const operations = [

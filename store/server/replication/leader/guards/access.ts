@@ -1,5 +1,6 @@
 /**
- * The keys and ranges that a request reads and writes, and whether two requests conflict.
+ * The keys and ranges that a request reads and writes, and whether two requests conflict. An increment conflicts like a
+ * write, except with other increments (rule X17).
  *
  * Nearly all requests have a key or two in a partition, and are compared with a few others, with which they have no
  * key in common. So each key sets one bit of a mask, and only if two masks overlap are the keys compared: as bytes, or
@@ -8,7 +9,7 @@
  * Pure.
  */
 import { keyFingerprint } from '../../../log/fingerprint.ts'
-import type { TransactionStep } from '../../../../protocol/client-messages.ts'
+import type { IncrementStep, TransactionStep } from '../../../../protocol/client-messages.ts'
 import { isBelow, isWithin, type KeyRange, keyText } from '../../../../protocol/records/key-range.ts'
 
 /** A list of up to this many keys is searched without a set. */
@@ -59,10 +60,13 @@ function isSame(a: Uint8Array, b: Uint8Array): boolean {
 
 /** It keeps the keys that it is given, which must not change afterwards. */
 export class Access {
-  /** Invariant: each has the bits of its keys. A range sets all bits. */
+  /** The sum of the absolute values of its increments. */
+  addsAtMost = 0
+  /** Invariant: each has the bits of its keys, and counters count as written. A range sets all bits. */
   #writeMask = 0
   #readMask = 0
   #writes: KeyList | undefined
+  #counters: KeyList | undefined
   #reads: KeyList | undefined
   #ranges: KeyRange[] | undefined
 
@@ -71,6 +75,7 @@ export class Access {
     for (const step of steps) {
       if (step.kind === 'checkRange') access.readRange({ from: step.key, to: step.to })
       else if (step.kind === 'check') access.#read(step.key)
+      else if (step.kind === 'increment') access.#increment(step)
       else access.write(step.key)
     }
     return access
@@ -80,6 +85,13 @@ export class Access {
     this.#writeMask |= bitOf(key)
     if (this.#writes === undefined) this.#writes = new KeyList(key)
     else this.#writes.keys.push(key)
+  }
+
+  #increment({ key, by }: IncrementStep): void {
+    this.addsAtMost += Math.abs(by)
+    this.#writeMask |= bitOf(key)
+    if (this.#counters === undefined) this.#counters = new KeyList(key)
+    else this.#counters.keys.push(key)
   }
 
   #read(key: Uint8Array): void {
@@ -113,13 +125,18 @@ export class Access {
     if (((this.#writeMask & (other.#writeMask | other.#readMask)) | (this.#readMask & other.#writeMask)) === 0)
       return false
     if (this.#writes !== undefined && other.#writes?.intersects(this.#writes) === true) return true
-    return this.#writesIntoReads(other) || other.#writesIntoReads(this)
+    return this.#disturbs(other) || other.#disturbs(this)
   }
 
-  #writesIntoReads(other: Access): boolean {
-    const writes = this.#writes
-    if (writes === undefined) return false
-    if (other.#reads?.intersects(writes) === true) return true
-    return other.#ranges?.some(range => writes.keys.some(key => isWithin(key, range))) === true
+  /** True if it changes what the other reads, or increments what the other writes. */
+  #disturbs(other: Access): boolean {
+    if (this.#counters !== undefined && other.#writes?.intersects(this.#counters) === true) return true
+    return other.#readsAnyOf(this.#writes) || other.#readsAnyOf(this.#counters)
+  }
+
+  #readsAnyOf(list: KeyList | undefined): boolean {
+    if (list === undefined) return false
+    if (this.#reads?.intersects(list) === true) return true
+    return this.#ranges?.some(range => list.keys.some(key => isWithin(key, range))) === true
   }
 }

@@ -32,7 +32,7 @@ const CACHED_MAX = 8192
 /** Maximum number of versions that clients' reads may add to the cache after the last condition. */
 const CREDIT_MAX = 8
 
-/** A key that may have a condition, keep its TTL, or be deleted only if it is tied to a session. */
+/** A key that may have a condition, keep its TTL, be incremented, or be deleted only if it is tied to a session. */
 export type Conditional = Pick<Operation, 'key' | 'ifVersion' | 'session'> & {
   readonly kind?: string
   readonly keepTtl?: true
@@ -43,7 +43,8 @@ export const needsState = (operation: Conditional): boolean =>
   observesValue(operation) || (operation.session !== undefined && operation.kind === 'del')
 
 /** True if an operation must not meet an overdue value (expiry.ts). A blind write simply replaces one. */
-export const observesValue = ({ ifVersion, keepTtl }: Conditional): boolean => (ifVersion ?? keepTtl) !== undefined
+export const observesValue = ({ kind, ifVersion, keepTtl }: Conditional): boolean =>
+  (ifVersion ?? keepTtl) !== undefined || kind === 'increment'
 
 /** A key whose version is being read. Invariant: `readers >= 1`. */
 interface Reading {

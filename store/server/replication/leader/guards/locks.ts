@@ -1,9 +1,9 @@
 /**
  * The locks that prepared transactions hold in one partition, and the requests that wait for them (rules X2, X3, X10).
  *
- * A lock is exclusive on the keys that a transaction writes, and shared on the keys and ranges that it checked. Locks
- * live in the leader's memory only. A new leader rebuilds them from the transaction records (records.ts), and until
- * then everything counts as locked.
+ * A lock is exclusive on the keys that a transaction writes, and shared on the keys and ranges that it checked. The
+ * lock of a counter is shared with other increments only. Locks live in the leader's memory. A new leader rebuilds them
+ * from the transaction records (records.ts), and until then everything counts as locked.
  *
  * Deadlocks are avoided by wait-die (Rosenkrantz, Stearns and Lewis, TODS 1978): a transaction that may hold locks in
  * other partitions waits only for younger ones, and otherwise backs off. A request that holds no locks may always wait.
@@ -124,6 +124,13 @@ export class LockTable implements LeaderModule {
 
   get held(): TransactionLock[] {
     return [...this.#held.values()]
+  }
+
+  /** The most by which prepared transactions can still change any counter. */
+  get addsAtMost(): number {
+    let total = 0
+    for (const { access, isFinishing } of this.#held.values()) if (!isFinishing) total += access.addsAtMost
+    return total
   }
 
   markLoaded(): void {

@@ -8,7 +8,9 @@
  *
  * Open attempts exist only in this object, and end with the term. Only an open attempt can be committed, so an abort
  * needs no log entry (rule X4). A failed condition is logged with the client's operation id, like that of a plain
- * write, so that a retry gets the same response (rule X6).
+ * write, so that a retry gets the same response (rule X6). That of a command is not, because the command runs again.
+ *
+ * A command that follows another prepares at once, but is decided only after that one (rule Q22).
  *
  * Pure.
  */
@@ -17,7 +19,8 @@ import { backoff } from '../../../../../membership/base/index.ts'
 import type { FailedCondition, StoreErrorCode } from '../../../../base/errors.ts'
 import { operationName } from '../../../log/entries.ts'
 import { operationFingerprint } from '../../../log/fingerprint.ts'
-import { writesOf, type OpenPrepare } from '../../../../protocol/client-messages.ts'
+import type { PartitionLog } from '../../../log/log.ts'
+import type { OpenPrepare, TransactionStep } from '../../../../protocol/client-messages.ts'
 import {
   AGE_RANKS,
   ageOf,
@@ -27,8 +30,8 @@ import {
   weightOf
 } from '../../../../protocol/transaction-parts.ts'
 import type { ReplicaResponse } from '../../protocol/effects.ts'
-import type { TransactionRequest } from '../../state/inputs.ts'
-import { cancelled, definiteError } from '../../state/rejections.ts'
+import type { ExecutedCommand, TransactionRequest } from '../../state/inputs.ts'
+import { cancelled, commandConflict, definiteError } from '../../state/rejections.ts'
 import type { LeaderModule, Term } from '../../state/term.ts'
 import { Alarm } from './alarm.ts'
 import type { TransactionContext } from './context.ts'
@@ -81,6 +84,8 @@ interface OpenTransaction {
   attempt: CommitAttempt | undefined
   /** When the attempt times out, or when the next one starts. */
   dueAt: number
+  /** Continues the command that follows this one. */
+  resumeFollower: (() => void) | undefined
 }
 
 interface CommitAttempt {
@@ -167,7 +172,7 @@ export class Coordinator implements LeaderModule {
 
   /** Starts a transaction whose outcome is not in the log. */
   begin(request: TransactionRequest): void {
-    const { id, startedAt, rank, local, remote } = request
+    const { id, startedAt, rank, local, remote, command } = request
     const name = operationName(id)
     const open = this.#open.get(name)
     if (open !== undefined) return void open.requests.push(request)
@@ -181,8 +186,10 @@ export class Coordinator implements LeaderModule {
       timeoutMs,
       retries: 0,
       attempt: undefined,
-      dueAt: 0
+      dueAt: 0,
+      resumeFollower: undefined
     }
+    if (command?.follows !== undefined) transaction.access.read(command.follows.reads.map(({ key }) => key))
     this.#open.set(name, transaction)
     this.#startAttempt(transaction)
   }
@@ -194,26 +201,33 @@ export class Coordinator implements LeaderModule {
     transaction.attempt = attempt
     transaction.dueAt = state.now + transaction.timeoutMs
     this.#alarm.set(transaction.dueAt)
-    const { remote } = transaction.requests[0]
+    const { local, remote, command } = transaction.requests[0]
+    if (command?.follows !== undefined)
+      return remote.length === 0 ? this.#decide(transaction, attempt) : this.#prepare(transaction, attempt)
     // Waiting here is safe, because the attempt holds no locks yet. Most conflicts are found without a message.
-    this.#enterGate(transaction, attempt, () => {
+    this.#enterGate(transaction, attempt, local.steps, () => {
       if (remote.length === 0) this.#commit(transaction, attempt)
       else this.#prepare(transaction, attempt)
     })
   }
 
   /** Calls `granted` at a moment when the home's keys are unlocked and its conditions hold. */
-  #enterGate(transaction: OpenTransaction, attempt: CommitAttempt, granted: () => void): void {
+  #enterGate(
+    transaction: OpenTransaction,
+    attempt: CommitAttempt,
+    steps: readonly TransactionStep[],
+    granted: () => void
+  ): void {
     const { age, access, requests } = transaction
-    const { local, rank } = requests[0]
+    const { local, rank, command } = requests[0]
     const gateRequest = {
-      steps: local.steps,
+      steps,
       access,
       age,
       holdsLocks: attempt.asked.size > 0,
       locks: false,
       yields: rank !== undefined,
-      hasRead: rank !== undefined
+      hasRead: rank !== undefined || command !== undefined
     }
     attempt.entry = this.#context.gate.enter(gateRequest, (verdict: GateVerdict) => {
       const { state } = this.#context
@@ -252,7 +266,7 @@ export class Coordinator implements LeaderModule {
       }
     } else if (response.kind === 'done') {
       // `absorb` has recorded this vote, and found that it is the last.
-      this.#enterGate(transaction, attempt, () => this.#commit(transaction, attempt))
+      this.#decide(transaction, attempt)
     } else if (response.kind !== 'error') return false
     else if (!REFUSALS.has(response.code)) {
       if (state.now >= transaction.dueAt)
@@ -273,32 +287,51 @@ export class Coordinator implements LeaderModule {
     return true
   }
 
+  /** Commits an attempt that has all its votes, if the home's conditions hold. */
+  #decide(transaction: OpenTransaction, attempt: CommitAttempt): void {
+    const { local, command } = transaction.requests[0]
+    const commit = (): void => this.#commit(transaction, attempt)
+    if (command?.follows === undefined) return this.#enterGate(transaction, attempt, local.steps, commit)
+    const predecessor = this.#open.get(operationName(command.follows.predecessor))
+    if (predecessor !== undefined) {
+      predecessor.resumeFollower = () => void (transaction.attempt === attempt && this.#decide(transaction, attempt))
+      return
+    }
+    const { term } = this.#context
+    const checks = checksOfFollower(term.data.log, command.follows)
+    if (checks === undefined) this.#reject(transaction, commandConflict(term))
+    else this.#enterGate(transaction, attempt, [...checks, ...local.steps], commit)
+  }
+
   /** Logs the commit point: the home's own writes, and the decision if there are participants. */
   #commit(transaction: OpenTransaction, attempt: CommitAttempt): void {
-    const { state, term, gate, records } = this.#context
-    const { id, local } = transaction.requests[0]
-    const operations = writesOf(gate.effective(local.steps))
+    const { state, term, out, gate, records } = this.#context
+    const { id, local, command } = transaction.requests[0]
+    const operations = gate.operationsOf(gate.effective(local.steps))
     const rejection = state.quotas.admit(term.group.members, operations)
     if (rejection !== undefined)
       return this.#reject(transaction, definiteError(term, rejection.code, rejection.message))
     const { votes } = attempt
+    const outcome = command?.outcome
+    // A command's client never hears of the finishes. Logged under its ID, they would expire its bases there (rule S9).
+    const operation = command === undefined ? transaction.name : `${transaction.name}/jobs`
     const seq =
       votes.size === 0
-        ? records.append({ id, operations })
-        : this.#decisions.log(id, operations, {
-            kind: 'decision',
-            attempt: attempt.id,
-            operation: transaction.name,
-            votes
-          })
+        ? records.append({ id, operations, outcome })
+        : this.#decisions.log({ id, operations, outcome }, { kind: 'decision', attempt: attempt.id, operation, votes })
     if (seq === undefined) return this.#retryLater(transaction)
     transaction.attempt = undefined
     this.#open.delete(transaction.name)
-    for (const request of transaction.requests) this.#respondOnCommit(seq, request)
+    for (const request of transaction.requests) {
+      if (command !== undefined) out.push({ kind: 'logged', ticket: request.ticket })
+      this.#respondOnCommit(seq, request)
+    }
+    transaction.resumeFollower?.()
   }
 
   #fail(transaction: OpenTransaction, { indexes }: TransactionPart, { operation, version }: FailedCondition): void {
     const { term, records } = this.#context
+    if (transaction.requests[0].command !== undefined) return this.#reject(transaction, commandConflict(term))
     if (term.phase !== 'serving') return this.#postpone(transaction)
     const failed = { operation: indexes[operation] ?? 0, version }
     const seq = records.append({ id: transaction.requests[0].id, failed })
@@ -323,10 +356,12 @@ export class Coordinator implements LeaderModule {
 
   #reject(transaction: OpenTransaction, response: ReplicaResponse): void {
     for (const { ticket } of this.#close(transaction)) this.#context.out.respond(ticket, response)
+    transaction.resumeFollower?.()
   }
 
   #postpone(transaction: OpenTransaction): void {
     for (const request of this.#close(transaction)) this.#context.term.wait(request)
+    transaction.resumeFollower?.()
   }
 
   /** Ends a transaction that has not committed. @returns its requests */
@@ -379,6 +414,21 @@ export class Coordinator implements LeaderModule {
   takeRetryable(): TransactionRequest[] {
     return [...this.#open.values()].flatMap(transaction => this.#close(transaction))
   }
+}
+
+/** Returns the checks of what a command has read from earlier ones, or undefined if one of them is not in the log. */
+function checksOfFollower(
+  log: PartitionLog,
+  { predecessor, reads }: NonNullable<ExecutedCommand['follows']>
+): TransactionStep[] | undefined {
+  if (log.findOperation(predecessor) === undefined) return undefined
+  const checks: TransactionStep[] = []
+  for (const { key, writer } of reads) {
+    const ifVersion = log.findOperation(writer)
+    if (ifVersion === undefined) return undefined
+    checks.push({ kind: 'check', key, ifVersion })
+  }
+  return checks
 }
 
 /** The start of the names of a term's attempts. */

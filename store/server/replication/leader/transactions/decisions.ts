@@ -10,13 +10,7 @@
  */
 import { ShortMap } from '../../../../base/short-map.ts'
 import { operationName } from '../../../log/entries.ts'
-import {
-  isWrite,
-  type Operation,
-  type OperationId,
-  type TwoPhaseMessage,
-  WIRE_LIMITS
-} from '../../../../protocol/client-messages.ts'
+import { isWrite, type TwoPhaseMessage, WIRE_LIMITS } from '../../../../protocol/client-messages.ts'
 import type { DecidedPart } from '../../../../protocol/snapshot-messages.ts'
 import { isLargeTransaction } from '../../../../protocol/transaction-parts.ts'
 import type { CommitRecord } from '../../../../protocol/transaction-records.ts'
@@ -28,6 +22,7 @@ import { type Calls, TwoPhaseCall } from './calls.ts'
 import { whenDurable } from './commits.ts'
 import { Alarm } from './alarm.ts'
 import type { TransactionContext } from './context.ts'
+import type { ClientEntry } from './records.ts'
 import { mark } from '../../protocol/marks.ts'
 
 /** A finished record is erased after this long, unless another record has overwritten it. That saves a log entry. */
@@ -121,11 +116,11 @@ export class Decisions implements LeaderModule {
   }
 
   /** Logs a decision together with the home's writes. @returns its log index, or undefined if no slot is free */
-  log(id: OperationId, operations: readonly Operation[], record: CommitRecord): number | undefined {
+  log({ id, operations, outcome }: ClientEntry, record: CommitRecord): number | undefined {
     const { records } = this.#context
     const slot = this.takeSlot()
     if (slot === undefined) return undefined
-    const seq = records.append({ id, operations, store: { slot, record } })
+    const seq = records.append({ id, operations, outcome, store: { slot, record } })
     this.#start(this.#add(record, slot, seq))
     return seq
   }

@@ -9,7 +9,14 @@
  * Pure.
  */
 import type { FailedCondition } from '../../../../base/errors.ts'
-import { isWrite, type Operation, type TransactionStep } from '../../../../protocol/client-messages.ts'
+import {
+  isIncrement,
+  isOperation,
+  isWrite,
+  type Operation,
+  type TransactionStep
+} from '../../../../protocol/client-messages.ts'
+import { UNADDABLE_VERSION } from '../../../../protocol/records/counter.ts'
 import { ephemeralExpiry } from '../../../../protocol/records/ephemeral-records.ts'
 import { isInternalKey } from '../../../../protocol/records/internal-keys.ts'
 import { isLockKey } from '../../../../protocol/records/lock-records.ts'
@@ -20,6 +27,7 @@ import type { ReplicaErrorResponse } from '../../protocol/effects.ts'
 import type { Term } from '../../state/term.ts'
 import { Access } from '../guards/access.ts'
 import type { LockClaim, LockTable } from '../guards/locks.ts'
+import { Counters } from './counters.ts'
 import type { Reservations } from './reservations.ts'
 
 /** A leader remembers this many renewals. A check from before them fails, and its client commits again. */
@@ -52,7 +60,7 @@ interface GateRequest extends LockClaim {
 
 /**
  * Leaves out the steps that only stand for reads of users' keys (rule X16). A transaction that reads keys which keep
- * expiring would never commit if its reads were judged again. A put stays, because it would revive the key.
+ * expiring would never commit if its reads were judged again. A put or an increment stays, because it would revive the key.
  *
  * A client sends the checks of reads before the writes, and the conditions of writes after them.
  */
@@ -60,7 +68,9 @@ function withoutReads(steps: readonly TransactionStep[]): TransactionStep[] {
   const firstWrite = steps.findIndex(isWrite)
   const isCondition = ({ kind }: TransactionStep, index: number): boolean =>
     kind === 'check' && firstWrite >= 0 && index > firstWrite
-  return steps.filter((step, index) => step.kind === 'put' || isCondition(step, index) || isInternalKey(step.key))
+  return steps.filter(
+    (step, index) => step.kind === 'put' || isIncrement(step) || isCondition(step, index) || isInternalKey(step.key)
+  )
 }
 
 /** A part's passage through the gate. */
@@ -90,13 +100,14 @@ export class GateEntry {
 
 /** True for a write that depends neither on the state of its key nor on the clock. */
 const isBlind = (step: TransactionStep): boolean =>
-  isWrite(step) && !needsState(step) && (step.kind === 'del' || step.ttlMs === undefined)
+  isOperation(step) && !needsState(step) && (step.kind === 'del' || step.ttlMs === undefined)
 
 const isTiedDeletion = (step: TransactionStep): boolean => step.kind === 'del' && step.session !== undefined
 
 export class TransactionGate {
   readonly #term: Term
   readonly #conditions: Conditions
+  readonly #counters: Counters
   readonly #expiry: Expiry
   readonly #locks: LockTable
   readonly #reservations: Reservations
@@ -106,6 +117,7 @@ export class TransactionGate {
   constructor(term: Term, conditions: Conditions, expiry: Expiry, locks: LockTable, reservations: Reservations) {
     this.#term = term
     this.#conditions = conditions
+    this.#counters = new Counters(conditions)
     this.#expiry = expiry
     this.#locks = locks
     this.#reservations = reservations
@@ -153,7 +165,24 @@ export class TransactionGate {
     this.#expiry.tryRemove(overdue)
     const steps = this.#renewals.size === 0 ? request.steps : request.steps.map(step => this.#renewed(step))
     const failed = this.#conditions.failed(steps) ?? changedSinceRead(this.#term.data.log, this.#withinLog(steps))
+    if (failed === undefined && steps.some(isIncrement)) return this.#testSums(entry)
     entry.end(failed === undefined ? GRANTED : { kind: 'failed', failed })
+  }
+
+  /**
+   * A finish cannot fail, so the sums must stay safe whichever of the prepared increments commit. If that is not
+   * certain, the part needs its counters for itself.
+   */
+  #testSums(entry: GateEntry): void {
+    const { request } = entry
+    const sums = this.#counters.add(request.steps)
+    if (sums.kind === 'unaddable' || !Number.isSafeInteger(sums.largest + this.#locks.addsAtMost)) {
+      const access = new Access()
+      for (const step of request.steps) if (isIncrement(step)) access.write(step.key)
+      if (!this.#passesLocks(entry, { ...request, access }, false)) return
+    }
+    if (sums.kind === 'added') entry.end(GRANTED)
+    else entry.end({ kind: 'failed', failed: { operation: sums.step, version: UNADDABLE_VERSION } })
   }
 
   #overdueFor({ steps, hasRead }: GateRequest): readonly Operation[] {
@@ -186,15 +215,26 @@ export class TransactionGate {
     return { ...step, ifVersion }
   }
 
-  /** True if the versions and TTLs that the steps depend on are in memory. Otherwise reads them and calls `retry`. */
+  /**
+   * True if the versions, TTLs and counters that the steps depend on are in memory. Otherwise reads them and calls
+   * `retry`.
+   */
   hasVersions(steps: readonly TransactionStep[], retry: () => void): boolean {
-    if (this.#conditions.knows(steps)) return true
+    if (this.#conditions.knows(steps) && this.#counters.knows(steps)) return true
     // Reads the known keys too, which keeps their versions in memory until the disk has responded.
-    this.#conditions.readVersions(
-      steps.filter(needsState).map(({ key }) => key),
-      retry
-    )
+    const keys = steps.filter(needsState).map(({ key }) => key)
+    if (steps.some(isIncrement)) this.#counters.read(keys, retry)
+    else this.#conditions.readVersions(keys, retry)
     return false
+  }
+
+  /** Returns the puts and deletions to log for granted steps. Call it right after the grant, or after `hasVersions`. */
+  operationsOf(steps: readonly TransactionStep[]): readonly Operation[] {
+    if (steps.every(isOperation)) return steps
+    if (!steps.some(isIncrement)) return steps.filter(isOperation)
+    const sums = this.#counters.add(steps)
+    if (sums.kind === 'unaddable') throw new Error('invariant: a granted increment cannot be added')
+    return sums.operations
   }
 
   /**

@@ -15,9 +15,9 @@
 import { ShortMap, ShortSet } from '../../../../base/short-map.ts'
 import { eraOf, operationName } from '../../../log/entries.ts'
 import {
-  type Operation,
-  writesOf,
+  isIncrement,
   type OperationId,
+  type TransactionStep,
   type TwoPhaseMessage
 } from '../../../../protocol/client-messages.ts'
 import type { PreparedRecord } from '../../../../protocol/transaction-records.ts'
@@ -136,7 +136,7 @@ export class Participant implements LeaderModule {
     const { attempt, home, age } = message
     const steps = gate.effective(message.steps)
     // The writes are logged twice, and the finish cannot be refused.
-    const writes = writesOf(steps)
+    const writes = gate.operationsOf(steps)
     const rejection = state.quotas.admit(term.group.members, writes.concat(writes))
     if (rejection !== undefined) return this.#respond(request, definiteError(term, rejection.code, rejection.message))
     const slot = this.#slots.takeSlot()
@@ -168,13 +168,10 @@ export class Participant implements LeaderModule {
         mark('two-phase: a finish waits for a handover')
         return this.#postpone(request)
       }
-      const operations = writesOf(prepared.record.steps)
-      // The conditions were tested at the prepare. Only a kept TTL depends on the stored item.
-      if (
-        operations.some(keepsTtl) &&
-        !gate.hasVersions(operations.filter(keepsTtl), () => this.finish(request, message))
-      )
-        return
+      const { steps } = prepared.record
+      // The conditions were tested at the prepare. Only a kept TTL and a sum depend on the stored item.
+      if (steps.some(keepsTtl) && !gate.hasVersions(steps.filter(keepsTtl), () => this.finish(request, message))) return
+      const operations = gate.operationsOf(steps)
       prepared.isFinishing = true
       prepared.finishSeq = records.append({
         id: finishId(message),
@@ -315,7 +312,7 @@ export class Participant implements LeaderModule {
   }
 }
 
-const keepsTtl = (operation: Operation): boolean => 'keepTtl' in operation
+const keepsTtl = (step: TransactionStep): boolean => 'keepTtl' in step || isIncrement(step)
 
 /** The operation id that a finish is logged under: the client's, with the prepared record's index as its base. */
 function finishId({ operation, seq }: Message<'finish'>): OperationId | undefined {

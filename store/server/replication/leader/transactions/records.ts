@@ -31,12 +31,17 @@ interface LoadedRecord {
   readonly record: TransactionRecord
 }
 
+/** What an entry has for a client's operation, if it is its outcome or a finish. */
+export interface ClientEntry {
+  readonly id: OperationId | undefined
+  readonly operations: readonly Operation[]
+  /** The result of a command. */
+  readonly outcome: Uint8Array | undefined
+}
+
 /** The contents of one log entry. */
-interface TransactionEntry {
-  /** The client's operation, if the entry is its outcome or a finish. */
-  readonly id?: OperationId | undefined
+interface TransactionEntry extends Partial<ClientEntry> {
   readonly failed?: FailedCondition
-  readonly operations?: readonly Operation[]
   /** In a finish, the log index of the prepared record. */
   readonly preparedAt?: number
   readonly store?: { readonly slot: number; readonly record: TransactionRecord }
@@ -98,7 +103,7 @@ export class TransactionRecords {
   }
 
   /** Appends one entry to the log. @returns its index */
-  append({ id, failed, operations = [], preparedAt, store, erase = [] }: TransactionEntry): number {
+  append({ id, failed, outcome, operations = [], preparedAt, store, erase = [] }: TransactionEntry): number {
     const written = this.#expiry.changes(operations, preparedAt)
     const changes: EntryChange[] = written.operations.slice()
     let { time } = written
@@ -123,9 +128,12 @@ export class TransactionRecords {
     }
     id ??= ownOperation(this.#term.data.log.last + 1)
     const body = { kind: 'write', id, operations: changes } as const
-    const isOrdinary = failed === undefined && time === undefined
-    return this.#conditions.append(
-      isOrdinary ? body : { ...body, ...(failed !== undefined && { failed }), ...(time !== undefined && { time }) }
-    )
+    if (failed === undefined && outcome === undefined && time === undefined) return this.#conditions.append(body)
+    return this.#conditions.append({
+      ...body,
+      ...(failed !== undefined && { failed }),
+      ...(outcome !== undefined && { outcome }),
+      ...(time !== undefined && { time })
+    })
   }
 }

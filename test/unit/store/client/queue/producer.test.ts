@@ -1,6 +1,6 @@
 /** What `add` and `tx.enqueue` accept, and how they report a job that already has the ID. */
 import { describe, expect, test } from 'vitest'
-import { checkDelayMs } from '../../../../../store/client/base/job-options.ts'
+import { checkDelayMs } from '../../../../../store/protocol/queue/job-options.ts'
 import type { Client, DuplicateJob, JobOptions } from '../../../../../store/index.ts'
 import { inWorld, never } from './world.ts'
 

@@ -40,13 +40,14 @@ const TABLES: Readonly<Record<keyof OptionHolders, Tables>> = {
     elect: OPTIONS.lock
   },
   sublevel: LEVEL,
-  chainedBatch: { ...OPERATION, ...own('write') },
+  chainedBatch: { ...OPERATION, increment: OPTIONS['an increment'], ...own('write') },
   operation: OPERATION,
   typedOperation: OPERATION,
   transaction: {
     ...each(OPTIONS['a read in a transaction'], 'get', 'getMany', 'has'),
     ...each(OPTIONS['an operation'], 'put', 'del'),
     ...each(OPTIONS['a range in a transaction'], 'iterator', 'keys', 'values'),
+    increment: OPTIONS['an increment in a transaction'],
     ...own('enqueue')
   },
   queue: {
@@ -57,7 +58,8 @@ const TABLES: Readonly<Record<keyof OptionHolders, Tables>> = {
   command: {
     ...each(COMMAND_OPTIONS.get, 'get', 'getMany'),
     getRange: COMMAND_OPTIONS.getRange,
-    put: COMMAND_OPTIONS.put
+    put: COMMAND_OPTIONS.put,
+    enqueue: COMMAND_OPTIONS.enqueue
   }
 }
 

@@ -6,9 +6,9 @@
 import { describeValue } from '../../../membership/base/index.ts'
 import { optionChecks } from '../../base/validation.ts'
 import { StoreError } from '../../base/errors.ts'
-import { featureRefusal, JOB_REPLACEMENT_LEVEL } from '../../protocol/cluster/levels.ts'
-import { type NewJob, QUEUE_LIMITS } from '../../protocol/queue/queue-records.ts'
-import { encodeUserValue } from '../../protocol/records/user-values.ts'
+import { featureRefusal, JOB_REPLACEMENT_LEVEL } from '../cluster/levels.ts'
+import { type NewJob, QUEUE_LIMITS } from './queue-records.ts'
+import { encodeUserValue } from '../records/user-values.ts'
 
 /** The options of a new job. */
 export interface JobOptions {
@@ -129,4 +129,21 @@ export function replacementRefusal(queue: string, id: string, level: number): St
   const feature = `the job '${id}' of the queue '${queue}' exists with another value, and replacing it`
   const { code, message } = featureRefusal({ level }, JOB_REPLACEMENT_LEVEL, feature)!
   return new StoreError(code, message, { definite: true })
+}
+
+/**
+ * The same value as a dead letter's would never run, although its caller has no other sign of that.
+ * @throws {StoreError} CONDITION_FAILED; the error of `onDuplicate`
+ */
+export async function reportDuplicate(
+  queue: string,
+  existing: DuplicateJob,
+  options: JobOptions | undefined
+): Promise<void> {
+  if (options?.onDuplicate !== undefined) await options.onDuplicate(existing)
+  else if (existing.state === 'dead')
+    throw new StoreError(
+      'CONDITION_FAILED',
+      `the job '${existing.id}' was not added to the queue '${queue}', because a dead letter has its ID: retry or delete the dead letter`
+    )
 }

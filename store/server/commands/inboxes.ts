@@ -1,0 +1,104 @@
+/**
+ * A node's side of the queues to which its commands add jobs. It does for them what a client does for its transactions
+ * (../../client/queue/producer.ts): it sees to it that a queue is listed, and has the shards take the jobs from their
+ * inboxes (rules Q6 and Q12 of ../../docs/internals/queues.md).
+ *
+ * Each shard has at most one command in flight, and the jobs that commit meanwhile share the next one.
+ *
+ * Owns the jobs that wait for their shards.
+ */
+import type { Environment } from '../../../membership/environment/index.ts'
+import { StoreError } from '../../base/errors.ts'
+import { PATHS, QUEUE_COMMAND, QUEUE_LIMITS, type QueueInput } from '../../protocol/queue/queue-records.ts'
+import type { RemovalInput } from '../../protocol/queue/queue-removal.ts'
+import type { LeaderLink } from '../peers/leader-link.ts'
+
+export interface ShardAddress {
+  readonly prefix: string
+  readonly partition: number
+}
+
+interface CommittedJob {
+  readonly id: string
+  readonly resolve: () => void
+}
+
+const LISTED_MAX = 10_000
+
+export class Inboxes {
+  readonly leaders: Pick<LeaderLink, 'read' | 'run'>
+  readonly environment: Pick<Environment, 'clock' | 'random' | 'log'>
+  readonly epoch: () => number
+  /**
+   * By queue, the epoch in which its name was last written. It is then listed, unless its shards have been sealed since.
+   * A restore replaces the names of queues, and begins a new epoch.
+   */
+  readonly #listed = new Map<string, number>()
+  /** By prefix. Invariant: a shard is here exactly while `#drain` runs for it. */
+  readonly #committed = new Map<string, CommittedJob[]>()
+
+  constructor(environment: Inboxes['environment'], leaders: Inboxes['leaders'], epoch: () => number) {
+    this.environment = environment
+    this.leaders = leaders
+    this.epoch = epoch
+  }
+
+  /** True if a transaction that adds jobs to the queue need only check that their shards have no seal. */
+  isListed(queue: string): boolean {
+    return this.#listed.get(queue) === this.epoch()
+  }
+
+  /** Called when a transaction has written the name of a queue. @param epoch when it began */
+  named(queue: string, epoch: number): void {
+    if (this.#listed.size >= LISTED_MAX) this.#listed.clear()
+    this.#listed.set(queue, epoch)
+  }
+
+  /** Called when a transaction has failed a check, which may be that of a seal. */
+  doubt(queue: string): void {
+    this.#listed.delete(queue)
+  }
+
+  /** Resolves when a committed job is in its shard's lists, or is left for a worker to find. */
+  list(shard: ShardAddress, id: string): Promise<void> {
+    return new Promise(resolve => {
+      const jobs = this.#committed.get(shard.prefix)
+      if (jobs === undefined) void this.#drain(shard, [{ id, resolve }])
+      else jobs.push({ id, resolve })
+    })
+  }
+
+  async #drain(shard: ShardAddress, jobs: CommittedJob[]): Promise<void> {
+    this.#committed.set(shard.prefix, jobs)
+    do {
+      // The caller may be handling an input of a replica, and may have more jobs.
+      await Promise.resolve()
+      const batch = jobs.splice(0, QUEUE_LIMITS.batchMax)
+      const inbox = batch.map(({ id }) => id)
+      try {
+        await this.run(shard, inbox.map(PATHS.inbox), { inbox })
+      } catch (error) {
+        if (!(error instanceof StoreError)) throw error
+        this.environment.log.debug({ error, partition: shard.partition }, 'jobs stay in the inbox of their queue')
+        // The others would each meet the same failure in turn.
+        for (const job of jobs.splice(0)) batch.push(job)
+      }
+      for (const { resolve } of batch) resolve()
+    } while (jobs.length > 0)
+    this.#committed.delete(shard.prefix)
+  }
+
+  /**
+   * Runs a shard's command once no transaction locks these records. It would otherwise run twice.
+   * @throws {StoreError} as `LeaderLink.run`
+   */
+  async run(
+    { prefix, partition }: ShardAddress,
+    paths: readonly string[],
+    input: QueueInput | RemovalInput
+  ): Promise<void> {
+    const keys = paths.map(path => Buffer.from(prefix + path))
+    const { seq } = await this.leaders.read(partition, keys)
+    await this.leaders.run(partition, seq, { command: QUEUE_COMMAND, tag: Buffer.from(prefix), input })
+  }
+}
