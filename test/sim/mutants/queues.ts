@@ -109,15 +109,15 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   ),
   schedules(
     'Q18',
-    'the leader trusts its own clock',
+    'the later of two clocks decides',
     SCHEDULE_TIME,
     'medianNear(clocks, plannedAt)',
-    'medianNear(clocks.slice(0, 1), plannedAt)',
+    'medianNear(clocks, Infinity + plannedAt)',
     SCHEDULED
   ),
   schedules(
     'Q18',
-    'a new leader does not wait for the other clocks',
+    'a leader does not wait for the other clocks',
     ALARM,
     'const readings = read()',
     'const readings = read().filter(Boolean)',

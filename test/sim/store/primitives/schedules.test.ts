@@ -186,10 +186,7 @@ test.each([YEAR_MS, -YEAR_MS])('a leader whose clock is off by %i ms is outvoted
   const scene = await Scene.start()
   const leader = scene.leaderOf('a')
   scene.setClock(leader, errorMs)
-  // It has not asked for the other clocks yet.
   await scene.declare('a')
-  const [{ nextRunAt }] = (await scene.withClient(db => db.queue('jobs').schedules())) as [never]
-  expect(Math.abs(nextRunAt - scene.now)).toBeLessThanOrEqual(PERIOD_MS)
   await scene.work()
   await scene.checkHealthy(['a'])
   scene.cluster.crash((leader + 1) % 3)
@@ -198,16 +195,43 @@ test.each([YEAR_MS, -YEAR_MS])('a leader whose clock is off by %i ms is outvoted
   expect(scene.runs.filter(run => Math.abs(run.startedAt - run.scheduledAt) > MINUTE_MS)).toEqual([])
 })
 
-test('a new leader with a wrong clock waits for the others', async () => {
-  const scene = await Scene.start()
-  await scene.declare('a')
-  for (const index of scene.all) scene.cluster.crash(index)
-  await scene.restart(scene.all)
-  scene.setClock(scene.leaderOf('a'), YEAR_MS)
+/**
+ * A leader asks for the other clocks when its term starts, so it lacks those of the nodes that join later.
+ * @param before runs while the leader is alone
+ * @returns the ID of a schedule in a shard that it still leads
+ */
+async function withLateNodes(before: (scene: Scene) => Promise<void>): Promise<[Scene, string]> {
+  const scene = await Scene.start({ size: 1, replicas: 1 })
+  await before(scene)
+  for (const index of [1, 2]) scene.cluster.start(index, { seeds: [scene.cluster.addressOf(0)] })
+  await scene.cluster.simulation.settle(Promise.all(scene.cluster.starts.values()))
+  await scene.cluster.rest()
+  // The other clocks then arrive later than the leader's own command would read them.
+  scene.cluster.simulation.network.faults.setEverywhere({ latencyMs: 20 })
+  scene.setClock(0, YEAR_MS)
+  return [scene, IDS.find(id => scene.leaderOf(id) === 0)!]
+}
+
+test('a declaration waits for the other clocks if the leader disagrees with the caller', async () => {
+  const [scene, id] = await withLateNodes(() => Promise.resolve())
+  await scene.declare(id)
+  const [schedule] = await scene.withClient(db => db.queue('jobs').schedules())
+  expect(Math.abs(schedule!.nextRunAt - scene.now)).toBeLessThanOrEqual(PERIOD_MS)
+})
+
+test('a leader waits for the other clocks, and replaces a waiting job before it wakes a worker', async () => {
+  const [scene, id] = await withLateNodes(async scene => {
+    for (const id of IDS) await scene.declare(id)
+    const { db, host } = await scene.connect()
+    await scene.cluster.simulation.settle(db.queue('jobs').add('long'))
+    void db.queue('jobs').work(() => new Promise(() => {}))
+    await scene.sleep(PERIOD_MS + START_MS)
+    host.crash()
+  })
+  await scene.sleep(2 * PERIOD_MS - (scene.now % PERIOD_MS) + 1000)
   await scene.work()
-  await scene.sleep(3000)
-  await scene.checkHealthy(['a'])
-  expect(scene.timesOf('a', scene.now)).toEqual([])
+  await scene.sleep(5000)
+  expect(scene.timesOf(id)).toEqual([scene.now - (scene.now % PERIOD_MS)])
 })
 
 test('schedules continue once the only clock is corrected, and repeat no occurrence', async () => {
@@ -230,23 +254,6 @@ test('schedules continue once the only clock is corrected, and repeat no occurre
   await scene.sleep(4 * MINUTE_MS)
   scene.expectNoRepeats()
   expect(scene.timesOf(ids[0]!, since, scene.now - START_MS)).toEqual(occurrences(since, scene.now - START_MS))
-})
-
-test('a job that was waiting before an outage becomes one with the missed ones', async () => {
-  const scene = await Scene.start()
-  await scene.declare('a')
-  const { db, host } = await scene.connect()
-  await scene.cluster.simulation.settle(db.queue('jobs').add('', { id: 'long' }))
-  void db.queue('jobs').work(() => new Promise(() => {}))
-  await scene.sleep(PERIOD_MS + START_MS)
-  host.crash()
-  for (const index of scene.all) scene.cluster.crash(index)
-  await scene.sleep(HOUR_MS)
-  await scene.restart(scene.all)
-  await scene.sleep(PERIOD_MS - (scene.now % PERIOD_MS) + 1000)
-  await scene.work()
-  await scene.sleep(5000)
-  expect(scene.timesOf('a')).toEqual([scene.now - (scene.now % PERIOD_MS)])
 })
 
 test('an idle schedule writes nothing, and its occurrence may be years away', async () => {
