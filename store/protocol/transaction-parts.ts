@@ -6,6 +6,7 @@
  */
 import { partitionOf } from '../../ring/index.ts'
 import { isIncrement, isWrite, stepBytes, stepsBytes, type TransactionStep, WIRE_LIMITS } from './client-messages.ts'
+import { isLockKey } from './records/lock-records.ts'
 
 /** Maximum bytes of a participant's part, whose record must fit into one value. Only the largest part can exceed it. */
 export const PART_BYTES_MAX: number = WIRE_LIMITS.transactionBytesMax / 2
@@ -62,7 +63,7 @@ const largestFirst = (a: SizedPart, b: SizedPart): number => b.bytes - a.bytes
  * Returns the parts, the home's first. The home is the partition with the most bytes, because its part is logged once
  * and the other parts twice. The partition of a counter comes before that, because the home's keys are never locked.
  *
- * A small write under a lock thus has its home at the lock. The written partition would be a faster home (rule X7), but
+ * A small write under a lock has its home at the lock. The written partition would be a faster home (rule X7), but
  * if it failed, the lock could not pass to its next holder.
  */
 export function splitTransaction(steps: readonly TransactionStep[], partitions: number): SizedPart[] {
@@ -87,7 +88,8 @@ export function splitTransaction(steps: readonly TransactionStep[], partitions: 
     if (isIncrement(step)) counting ??= part
   }
   parts.sort(largestFirst)
-  if (counting === undefined || parts[0]!.bytes > PART_BYTES_MAX) return parts
+  if (counting === undefined || parts[0]!.bytes > PART_BYTES_MAX || steps.some(({ key }) => isLockKey(key)))
+    return parts
   return [counting, ...parts.filter(part => part !== counting)]
 }
 

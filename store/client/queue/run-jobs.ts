@@ -12,7 +12,7 @@ export function jobTransaction(runner: Runner, run: TransactionRun, level: numbe
   return {
     level,
     wallNow: () => runner.clock.wallNow(),
-    read: keys => run.read(keys, true),
+    read: (_prefix, keys) => run.read(keys, true),
     write: operations => run.writeRecords(operations),
     currentState(prefix, id) {
       const { deadlineMs, signal } = run.callOptions()

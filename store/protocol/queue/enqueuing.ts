@@ -27,7 +27,7 @@ export interface JobTransaction {
   readonly level: number
   wallNow(): number
   /** Reads records of one shard as the transaction sees them. Its commit checks them. */
-  read(keys: readonly Buffer[]): Promise<(Buffer | undefined)[]>
+  read(prefix: string, keys: readonly Buffer[]): Promise<(Buffer | undefined)[]>
   write(operations: readonly Operation[]): void
   /** Returns the state of a job, which its record may not show yet. Undefined if the job has ended. */
   currentState(prefix: string, id: string, job: JobRecord): Promise<ReportedState | undefined>
@@ -112,7 +112,10 @@ export class Enqueuing {
   }
 
   #read(paths: readonly string[]): Promise<(Buffer | undefined)[]> {
-    return this.#transaction.read(paths.map(path => this.#key(path)))
+    return this.#transaction.read(
+      this.prefix,
+      paths.map(path => this.#key(path))
+    )
   }
 
   #key(path: string): Buffer {

@@ -37,7 +37,7 @@ export const WIRE_LIMITS = Object.freeze({
   commandWriteBytesMax: 16 * 1024 * 1024,
   /** Maximum number of jobs that a command adds. */
   commandJobsMax: 1000,
-  /** Maximum bytes of their records. With their checks, they fit into one part of a transaction. */
+  /** Maximum bytes of their records and checks, which must fit into one part of a transaction. */
   commandJobBytesMax: 5 * 1024 * 1024,
   /** Maximum bytes of a command's result, which the log stores for retries. */
   commandOutcomeBytesMax: 64 * 1024,

@@ -7,11 +7,11 @@
 import { asBuffer } from '../../../membership/base/index.ts'
 import { partitionOf } from '../../../ring/index.ts'
 import { StoreError } from '../../base/errors.ts'
-import { type Operation, stepsBytes, type TransactionStep, WIRE_LIMITS } from '../../protocol/client-messages.ts'
+import { type Operation, operationBytes, type TransactionStep, WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import { Enqueuing, type JobTransaction } from '../../protocol/queue/enqueuing.ts'
 import { type JobOptions, newJob, queueName, reportDuplicate } from '../../protocol/queue/job-options.ts'
 import { type ReportedState, reportedState } from '../../protocol/queue/queue-duplicates.ts'
-import { type JobRecord, PATHS } from '../../protocol/queue/queue-records.ts'
+import { type JobRecord, PATHS, shardOfJob, shardPrefix, SHARDS } from '../../protocol/queue/queue-records.ts'
 import { SEAL_PATH, unsealWrites } from '../../protocol/queue/queue-removal.ts'
 import { keyText } from '../../protocol/records/key-range.ts'
 import type { Inboxes, ShardAddress } from './inboxes.ts'
@@ -39,6 +39,8 @@ interface ReadRecord {
   readonly version: number
 }
 
+export const SILENT_SHARD = 'the shard of its job does not respond'
+
 export class RunJobs implements JobTransaction {
   readonly level: number
   readonly #components: RunJobsComponents
@@ -48,6 +50,7 @@ export class RunJobs implements JobTransaction {
   readonly #written: { readonly queue: string; readonly prefix: string; readonly id: string }[] = []
   /** The queues whose names its steps write, with the epoch. */
   readonly #named = new Map<string, number>()
+  readonly #queues = new Set<string>()
   #calls = 0
   #bytes = 0
   #lastPlaced: Promise<unknown> = Promise.resolve()
@@ -63,7 +66,8 @@ export class RunJobs implements JobTransaction {
     COMMAND_OPTIONS.enqueue.check(options)
     if (++this.#calls > WIRE_LIMITS.commandJobsMax)
       throw new StoreError('STORE_INVALID_VALUE', `a command adds at most ${WIRE_LIMITS.commandJobsMax} jobs`)
-    const job = newJob(value, options, this.level, () => this.#components.inboxes.environment.random.id())
+    const job = newJob(value, options, this.level, () => this.#newId(queue))
+    this.#queues.add(queue)
     const enqueuing = new Enqueuing(this, queue, job)
     const write = (id: string): void => {
       enqueuing.write(id)
@@ -90,14 +94,24 @@ export class RunJobs implements JobTransaction {
     return { id: job.id, place }
   }
 
+  /** An ID determines its shard, so a generated one can avoid those that are silent. */
+  #newId(queue: string): string {
+    const { inboxes } = this.#components
+    for (let draws = 1; ; draws++) {
+      const id = inboxes.environment.random.id()
+      if (draws === SHARDS || !inboxes.isSilent(this.#shardOf(shardPrefix(queue, shardOfJob(id))))) return id
+    }
+  }
+
   wallNow(): number {
     return this.#components.inboxes.environment.clock.wallNow()
   }
 
-  async read(keys: readonly Buffer[]): Promise<(Buffer | undefined)[]> {
+  async read(prefix: string, keys: readonly Buffer[]): Promise<(Buffer | undefined)[]> {
     const missing = keys.filter(key => !this.#writes.has(keyText(key)) && !this.#reads.has(keyText(key)))
+    for (const key of missing) this.#count(key, key.length)
     if (missing.length > 0)
-      for (const record of await this.#fetch(missing)) this.#reads.set(keyText(record.key), record)
+      for (const record of await this.#fetch(prefix, missing)) this.#reads.set(keyText(record.key), record)
     return keys.map(key => {
       const write = this.#writes.get(keyText(key))
       if (write === undefined) return this.#reads.get(keyText(key))!.value
@@ -105,25 +119,32 @@ export class RunJobs implements JobTransaction {
     })
   }
 
-  async #fetch(keys: readonly Buffer[]): Promise<ReadRecord[]> {
-    const { inboxes, scope, atShard } = this.#components
-    for (const key of keys) this.#checkKey(key)
-    const partition = partitionOf(keys[0]!, scope.partitions)
-    const { values, versions } = await atShard(() => inboxes.leaders.read(partition, keys))
+  async #fetch(prefix: string, keys: readonly Buffer[]): Promise<ReadRecord[]> {
+    const shard = this.#shardOf(prefix)
+    const { leaders } = this.#components.inboxes
+    const { values, versions } = await this.#ask(shard, () => leaders.read(shard.partition, keys))
     return keys.map((key, index) => {
       const value = values[index]
       return { key, value: value == null ? undefined : asBuffer(value), version: versions[index]! }
     })
   }
 
+  #ask<Result>(shard: ShardAddress, requests: () => Promise<Result>): Promise<Result> {
+    const { inboxes, atShard } = this.#components
+    return atShard(async () => {
+      if (inboxes.isSilent(shard)) throw new StoreError('NOT_READY', SILENT_SHARD)
+      try {
+        return await requests()
+      } catch (error) {
+        this.stalled()
+        throw error
+      }
+    })
+  }
+
   write(operations: readonly Operation[]): void {
-    const { commandJobBytesMax } = WIRE_LIMITS
-    const bytes = stepsBytes(operations)
-    if ((this.#bytes += bytes) > commandJobBytesMax)
-      throw new StoreError('STORE_INVALID_VALUE', `the jobs of a command have at most ${commandJobBytesMax} bytes`)
-    this.#components.run.addBytes(bytes)
     for (const operation of operations) {
-      this.#checkKey(operation.key)
+      this.#count(operation.key, operationBytes(operation))
       this.#writes.set(keyText(operation.key), operation)
     }
   }
@@ -135,22 +156,53 @@ export class RunJobs implements JobTransaction {
   async currentState(prefix: string, id: string, job: JobRecord): Promise<ReportedState | undefined> {
     const key = Buffer.from(prefix + PATHS.job(id))
     if (this.#writes.has(keyText(key))) return reportedState(job)
-    const { inboxes, atShard } = this.#components
-    const input = job.state === 'running' ? ({ removal: { kind: 'expire' } } as const) : { inbox: [id] }
-    await atShard(() => inboxes.run(this.#shardOf(prefix), [PATHS.job(id)], input))
-    const { value } = (await this.#fetch([key]))[0]!
+    const shard = this.#shardOf(prefix)
+    await this.#ask(shard, () =>
+      this.#components.inboxes.refresh(shard, id, job.state === 'running' ? 'leases' : 'delays')
+    )
+    const { value } = (await this.#fetch(prefix, [key]))[0]!
     return value && reportedState(JSON.parse(value.toString()) as JobRecord)
   }
 
-  #checkKey({ length }: Uint8Array): void {
-    const { keyBytesMax } = this.#components.scope
-    if (length <= keyBytesMax) return
-    const message = `the queue's name and the job's ID make a key of ${length} bytes, and the limit is ${keyBytesMax}`
-    throw new StoreError('STORE_INVALID_KEY', message)
+  /** Checks a record that the commit writes or checks against the limits. */
+  #count({ length }: Uint8Array, bytes: number): void {
+    const { scope, run } = this.#components
+    const { commandJobBytesMax } = WIRE_LIMITS
+    if (length > scope.keyBytesMax) {
+      const message = `the queue's name and the job's ID make a key of ${length} bytes, and the limit is ${scope.keyBytesMax}`
+      throw new StoreError('STORE_INVALID_KEY', message)
+    }
+    if ((this.#bytes += bytes) > commandJobBytesMax)
+      throw new StoreError('STORE_INVALID_VALUE', `the jobs of a command have at most ${commandJobBytesMax} bytes`)
+    run.addBytes(bytes)
   }
 
   #shardOf(prefix: string): ShardAddress {
     return { prefix, partition: partitionOf(Buffer.from(prefix), this.#components.scope.partitions) }
+  }
+
+  /** Called if the command has failed. Its error may still rest on what it has read. Returns false if that is nothing. */
+  discardWrites(): boolean {
+    this.#writes.clear()
+    this.#written.length = 0
+    return this.#reads.size > 0
+  }
+
+  /** True if a job is for a shard that does not respond. */
+  get needsSilentShard(): boolean {
+    return this.#written.some(({ prefix }) => this.#components.inboxes.isSilent(this.#shardOf(prefix)))
+  }
+
+  /** True if its steps write the name of a queue, which the commands of all tags contend for. */
+  get writesNames(): boolean {
+    return this.#written.some(({ queue }) => !this.#components.inboxes.isListed(queue))
+  }
+
+  /** Called if a shard has not responded in time. Its node may lead other shards too. */
+  stalled(): void {
+    for (const queue of this.#queues)
+      for (let shard = 0; shard < SHARDS; shard++)
+        this.#components.inboxes.suspect(this.#shardOf(shardPrefix(queue, shard)))
   }
 
   /** The checks and writes to commit. A job that has prevented an add must still be there. */

@@ -45,7 +45,7 @@ import type { Inboxes } from './inboxes.ts'
 import { decodedBytesOf, InputBudget } from './input-budget.ts'
 import { LongRuns } from './long-runs.ts'
 import { CommandRun, type CommandScope } from './run.ts'
-import { RunJobs } from './run-jobs.ts'
+import { RunJobs, SILENT_SHARD } from './run-jobs.ts'
 import { CpuMeter } from './time-limit.ts'
 import { TurnBudget } from './turn-budget.ts'
 
@@ -358,8 +358,12 @@ export class CommandRunner {
         job.rerunsEndAt = this.#components.clock.now() + RERUN_MS
         return this.#rerun(job)
       }
-      const [writes, added] = failed ? [NO_WRITES, undefined] : [run, jobs]
-      if (added !== undefined && chain?.contends(added.steps()) === true) await follower?.caughtUp()
+      const writes = failed ? NO_WRITES : run
+      const added = failed && jobs?.discardWrites() !== true ? undefined : jobs
+      if (added?.needsSilentShard === true)
+        throw this.#rejection('NOT_READY', `the command waits for a queue: ${SILENT_SHARD}`)
+      if (follower !== undefined && added !== undefined && (added.writesNames || chain!.contends(added.steps())))
+        await follower.caughtUp()
       const result = run.result(outcome)
       if (result === undefined || follower?.isOutdated === true) this.#rerun(job)
       else if (follower === undefined && added === undefined) this.#write(job, writes, result)
@@ -447,7 +451,7 @@ export class CommandRunner {
       return await execution.untimed(() => uncontained(requests))
     } catch (error) {
       if (!(error instanceof StoreError)) throw error
-      const interruption = this.#rejection('NOT_READY', `the command waits for the queue of its job: ${error.message}`)
+      const interruption = this.#rejection('NOT_READY', `the command waits for a queue: ${error.message}`)
       execution.interrupt(interruption)
       throw interruption
     }
@@ -547,11 +551,14 @@ export class CommandRunner {
       },
       onResponse: response => {
         this.#bytes -= bytes
-        if (leave(false)) order.delayed(job)
+        const wasLogged = !leave(false)
+        if (!wasLogged) order.delayed(job)
+        if (response.kind === 'error' && response.code === 'NOT_READY') jobs?.stalled()
         if (isConflict(response)) {
           jobs?.conflicted()
           this.#rerun(job)
-        } else if (jobs !== undefined && response.kind === 'ran') void this.#finishAfterListing(job, jobs, response)
+        } else if (jobs !== undefined && wasLogged && response.kind === 'ran')
+          void this.#finishAfterListing(job, jobs, response)
         else this.#finish(job, response)
         this.#advance(lane)
       }
@@ -605,6 +612,7 @@ export class CommandRunner {
   stop(): void {
     this.#stopped = true
     this.#inputs.stop()
+    this.#components.inboxes.stop()
     for (const execution of this.#executions) execution.abandon(new StoreError('STORE_CLOSED', 'the node has stopped'))
     this.#executions.clear()
     this.#replicaRequests.clear()

@@ -6,6 +6,7 @@ const INCREMENTS = 'test/unit/store/client/transactions/increments.test.ts'
 const JOBS = 'test/unit/store/server/commands/enqueue.test.ts'
 const ACCESS = 'store/server/replication/leader/guards/access.ts'
 const COORDINATOR = 'store/server/replication/leader/transactions/coordinator.ts'
+const LOCKS = 'store/server/replication/leader/guards/locks.ts'
 const RUNNER = 'store/server/commands/runner.ts'
 
 const of =
@@ -22,12 +23,12 @@ const [x17, q22] = [of('X17'), of('Q22')]
 
 export const COUNTER_MUTANTS: readonly Mutant[] = [
   x17('increments take turns', ACCESS, 'access.#increment(step)', 'access.write(step.key)', LOAD),
-  x17('a read passes a prepared increment', ACCESS, ' || other.#readsAnyOf(this.#counters)', '', LOAD),
+  x17('a read passes a prepared increment', ACCESS, ' || other.#readsAnyOf(counters)', '', LOAD),
   x17(
     'a put passes a prepared increment',
     ACCESS,
-    'other.#writes?.intersects(this.#counters) === true',
-    'other.#writes === this.#counters',
+    'other.#writes?.intersects(counters) === true',
+    'other.#writes === counters',
     INCREMENTS
   ),
   x17(
@@ -35,6 +36,20 @@ export const COUNTER_MUTANTS: readonly Mutant[] = [
     'store/server/replication/leader/transactions/gate.ts',
     'sums.largest + this.#locks.addsAtMost',
     'sums.largest',
+    INCREMENTS
+  ),
+  x17(
+    'new increments keep a command from its counter',
+    LOCKS,
+    'meetsIncrements ? keepPlace',
+    'meetsIncrements && access.addsAtMost < 0 ? keepPlace',
+    INCREMENTS
+  ),
+  x17(
+    'new increments keep a read waiting for an old lock',
+    LOCKS,
+    ' && !access.incrementsKeyOf(waiting)',
+    '',
     INCREMENTS
   ),
   x17(

@@ -206,7 +206,8 @@ export class Writes implements LeaderModule {
     const access = Access.of([...writes, ...overdue, ...ranges]).read(reads.map(({ key }) => key))
     if (!this.#locks.blocks(access)) return false
     this.#reading.add(request)
-    this.#locks.wait(plainClaim(access), timeout => {
+    const command = request.command && operationName(request.id)
+    this.#locks.wait({ ...plainClaim(access), command }, timeout => {
       this.#reading.delete(request)
       if (timeout === undefined) this.#resume(request)
       else this.#out.respond(request.ticket, timeout)
@@ -281,6 +282,7 @@ export class Writes implements LeaderModule {
     }
     // The next leader decides whether the entry commits.
     term.whenCommitted(seq, committed, () => this.#out.respond(request.ticket, leadershipMoved(term)))
+    if (this.#locks.hasReruns) this.#locks.endRerun(operationName(request.id))
   }
 
   /** Only a command needs anything from an entry that is kept as bytes: its outcome. */

@@ -113,6 +113,12 @@ export class Access {
     return this
   }
 
+  /** True if it increments a key that the other reads or writes. */
+  incrementsKeyOf(other: Access): boolean {
+    const counters = this.#counters
+    return counters !== undefined && (other.#writes?.intersects(counters) === true || other.#readsAnyOf(counters))
+  }
+
   /** True if it reads the key or the whole range of a check. */
   covers(step: TransactionStep): boolean {
     if (step.kind !== 'checkRange') return this.#reads?.has(step.key) === true
@@ -130,8 +136,7 @@ export class Access {
 
   /** True if it changes what the other reads, or increments what the other writes. */
   #disturbs(other: Access): boolean {
-    if (this.#counters !== undefined && other.#writes?.intersects(this.#counters) === true) return true
-    return other.#readsAnyOf(this.#writes) || other.#readsAnyOf(this.#counters)
+    return other.#readsAnyOf(this.#writes) || this.incrementsKeyOf(other)
   }
 
   #readsAnyOf(list: KeyList | undefined): boolean {

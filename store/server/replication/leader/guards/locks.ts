@@ -13,7 +13,7 @@
  *
  * Pure.
  */
-import { ShortSet } from '../../../../base/short-map.ts'
+import { ShortMap, ShortSet } from '../../../../base/short-map.ts'
 import type { KeyVisitor } from '../../../log/entry-list.ts'
 import type { ReplicaData } from '../../../log/replica-data.ts'
 import type { TransactionStep } from '../../../../protocol/client-messages.ts'
@@ -47,6 +47,8 @@ export interface LockClaim {
   readonly holdsLocks: boolean
   /** True if read locks do not hold it back. */
   readonly passesReaders?: true
+  /** The name of the operation, if the request is a command, which runs again if the wait changes what it has read. */
+  readonly command?: string | undefined
 }
 
 /** The claim of a read, a write, a command or an expiry. */
@@ -98,6 +100,11 @@ export class LockTable implements LeaderModule {
   readonly #readLocks = new ShortSet<ReadLock>()
   readonly #waiters = new ShortSet<LockWaiter>()
   readonly #cordons = new ShortSet<ScanCordon>()
+  /**
+   * The keys of the requests that have waited for increments and will come again: commands, by name, and requests that
+   * have timed out. New increments would otherwise always come first.
+   */
+  readonly #reruns = new ShortMap<string | LockClaim, { readonly access: Access; readonly until: number }>()
   /** True if a cordon was removed since the last tick. */
   #mustResume = false
   #isLoaded = false
@@ -221,17 +228,20 @@ export class LockTable implements LeaderModule {
         this.#held.some(lock => lock.age <= age && !lock.isFinishing && lock.access.conflictsWith(access))
         ? 'backOff'
         : 'wait'
-    if (locks && this.#cordons.size + this.#waiters.size > 0 && this.#isAwaited(access, age))
+    if (locks && this.#cordons.size + this.#waiters.size + this.#reruns.size > 0 && this.#isAwaited(access, age))
       return holdsLocks ? 'backOff' : 'wait'
     return 'proceed'
   }
 
   /** True if a scan or an older request is waiting for some of these keys. */
   #isAwaited(access: Access, age: number): boolean {
+    // Increments that joined a stuck lock would get old in turn.
+    const isExcused = (waiting: Access): boolean => this.isStuck(waiting) && !access.incrementsKeyOf(waiting)
     return (
+      this.#reruns.some(rerun => access.incrementsKeyOf(rerun.access)) ||
       this.#cordons.some(cordon => cordon.access.conflictsWith(access)) ||
       this.#waiters.some(
-        ({ claim }) => claim.age < age && claim.access.conflictsWith(access) && !this.isStuck(claim.access)
+        ({ claim }) => claim.age < age && claim.access.conflictsWith(access) && !isExcused(claim.access)
       )
     )
   }
@@ -254,11 +264,27 @@ export class LockTable implements LeaderModule {
 
   /** Calls `resume` once, when the claim may have become grantable. @returns a function that cancels the wait */
   wait(claim: LockClaim, resume: Resume): () => void {
-    const waiter = { claim, since: this.#state.now, resume }
+    const { access, command } = claim
+    const meetsIncrements = this.#held.some(lock => lock.access.incrementsKeyOf(access))
+    const keepPlace: Resume = timeout => {
+      const name = timeout === undefined ? command : (command ?? claim)
+      if (name !== undefined) this.#reruns.set(name, { access, until: this.#state.now + STUCK_MS })
+      resume(timeout)
+    }
+    const waiter = { claim, since: this.#state.now, resume: meetsIncrements ? keepPlace : resume }
     this.#waiters.add(waiter)
     return () => {
       if (this.#waiters.delete(waiter)) this.#resumeWaiters()
     }
+  }
+
+  get hasReruns(): boolean {
+    return this.#reruns.size > 0
+  }
+
+  /** Called when a command is in the log, or a request has not come again in time. */
+  endRerun(name: string | LockClaim): void {
+    if (this.#reruns.delete(name)) this.#resumeWaiters()
   }
 
   /** Resumes the oldest first. Waiters that hold locks are always resumed, because they may have to back off now. */
@@ -273,12 +299,13 @@ export class LockTable implements LeaderModule {
   }
 
   get canDeferTick(): boolean {
-    return this.#waiters.size === 0
+    return this.#waiters.size + this.#reruns.size === 0
   }
 
   tick(now: number): void {
     const mustResume = this.#mustResume
     this.#mustResume = false
+    if (this.hasReruns) for (const [name, { until }] of [...this.#reruns]) if (now >= until) this.endRerun(name)
     if (this.#waiters.size === 0) return
     const late = [...this.#waiters.values()].filter(({ since }) => now - since >= LOCK_WAIT_MS_MAX)
     for (const waiter of late) if (this.#waiters.delete(waiter)) waiter.resume(this.#timeout(waiter.claim))

@@ -29,7 +29,7 @@ import {
   type TransactionPart,
   weightOf
 } from '../../../../protocol/transaction-parts.ts'
-import type { ReplicaResponse } from '../../protocol/effects.ts'
+import type { ReplicaErrorResponse, ReplicaResponse } from '../../protocol/effects.ts'
 import type { ExecutedCommand, TransactionRequest } from '../../state/inputs.ts'
 import { cancelled, commandConflict, definiteError } from '../../state/rejections.ts'
 import type { LeaderModule, Term } from '../../state/term.ts'
@@ -47,6 +47,8 @@ const ATTEMPT_MS = 1000
 const PARTICIPANT_MS = 4
 /** After this long the home stops trying, in case the client has given up. A client that has not sends it again. */
 const TRANSACTION_MS_MAX = 5000
+/** The same for a command, which holds up the others of its tag. It allows a second attempt. */
+const COMMAND_MS_MAX = 1500
 /** No attempt is overdue for longer, even if its transaction is never cancelled. */
 const OVERDUE_MS_MAX = 600_000
 /** Other traffic can pass for progress, so the size of a transaction also limits how long it is overdue. */
@@ -182,7 +184,7 @@ export class Coordinator implements LeaderModule {
       requests: [request],
       age: ageOf(startedAt, rank ?? operationFingerprint(id) % AGE_RANKS),
       access: Access.of(local.steps),
-      giveUpAt: this.#context.state.now + TRANSACTION_MS_MAX + timeoutMs,
+      giveUpAt: this.#context.state.now + (command === undefined ? TRANSACTION_MS_MAX : COMMAND_MS_MAX) + timeoutMs,
       timeoutMs,
       retries: 0,
       attempt: undefined,
@@ -227,7 +229,8 @@ export class Coordinator implements LeaderModule {
       holdsLocks: attempt.asked.size > 0,
       locks: false,
       yields: rank !== undefined,
-      hasRead: rank !== undefined || command !== undefined
+      hasRead: rank !== undefined || command !== undefined,
+      command: command && transaction.name
     }
     attempt.entry = this.#context.gate.enter(gateRequest, (verdict: GateVerdict) => {
       const { state } = this.#context
@@ -277,12 +280,7 @@ export class Coordinator implements LeaderModule {
       if (response.code !== 'PARTITION_UNAVAILABLE') attempt.asked.delete(partition)
       if (response.failed !== undefined) this.#fail(transaction, part, response.failed)
       else if (response.code === 'TRANSACTION_CONFLICT') this.#retryLater(transaction)
-      else
-        this.#reject(transaction, {
-          ...response,
-          message: `partition ${partition}: ${response.message}`,
-          definite: true
-        })
+      else this.#reject(transaction, refusalOf(transaction.requests[0], partition, response))
     }
     return true
   }
@@ -414,6 +412,12 @@ export class Coordinator implements LeaderModule {
   takeRetryable(): TransactionRequest[] {
     return [...this.#open.values()].flatMap(transaction => this.#close(transaction))
   }
+}
+
+/** With PARTITION_UNAVAILABLE, a command would lose its place among those of its client, although its home works. */
+function refusalOf({ command }: TransactionRequest, partition: number, error: ReplicaErrorResponse): ReplicaResponse {
+  const code = command !== undefined && error.code === 'PARTITION_UNAVAILABLE' ? 'NOT_READY' : error.code
+  return { ...error, code, message: `partition ${partition}: ${error.message}`, definite: true }
 }
 
 /** Returns the checks of what a command has read from earlier ones, or undefined if one of them is not in the log. */

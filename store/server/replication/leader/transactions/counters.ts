@@ -7,7 +7,7 @@
 import { isIncrement, isOperation, type Operation, type TransactionStep } from '../../../../protocol/client-messages.ts'
 import { type Count, countIn, storedCount, sumOf } from '../../../../protocol/records/counter.ts'
 import { keyText } from '../../../../protocol/records/key-range.ts'
-import type { Conditions } from '../guards/conditions.ts'
+import { type Conditions, needsState } from '../guards/conditions.ts'
 
 export type Sums =
   /** `largest` is the largest absolute value that a counter reaches. */
@@ -17,12 +17,15 @@ export type Sums =
 
 interface StoredCounter {
   readonly version: number
-  readonly value: Uint8Array | undefined
+  readonly count: Count
 }
+
+/** A key that is no counter after all may have a large value. */
+const KEYS_PER_READ = 16
 
 export class Counters {
   readonly #conditions: Conditions
-  /** By key, what the disk has just returned. Set only while `read` calls back. */
+  /** By key, what the disk has returned. Set only while `read` calls back. */
   #stored: ReadonlyMap<string, StoredCounter> | undefined
 
   constructor(conditions: Conditions) {
@@ -34,16 +37,36 @@ export class Counters {
     return steps.every(step => !isIncrement(step) || this.#countOf(step.key) !== undefined)
   }
 
-  /** Reads keys from disk, and calls `then`. Unless they have changed meanwhile, they are known during that call. */
-  read(keys: readonly Uint8Array[], then: () => void): void {
-    this.#conditions.read(keys, found => {
-      const entries = found.map((item, index): [string, StoredCounter] => [
-        keyText(keys[index]!),
-        { version: item?.seq ?? 0, value: item?.value }
-      ])
-      this.#stored = new Map(entries)
-      then()
+  /** Reads what the steps depend on from disk. During the call of `then`, their versions and counters are known. */
+  read(steps: readonly TransactionStep[], then: () => void): void {
+    const stored = new Map<string, StoredCounter>()
+    let unread = this.#unknown(steps)
+    const advance = (): void => {
+      this.#stored = stored
+      const hasVersions = unread.length === 0 && this.#conditions.knows(steps)
+      if (hasVersions) unread = this.#unknown(steps)
+      if (unread.length > 0) this.#readCounters(unread.splice(0, KEYS_PER_READ), stored, advance)
+      else if (hasVersions) then()
+      else
+        this.#conditions.readVersions(
+          steps.filter(needsState).map(({ key }) => key),
+          advance
+        )
       this.#stored = undefined
+    }
+    advance()
+  }
+
+  #unknown(steps: readonly TransactionStep[]): Uint8Array[] {
+    const unknown = steps.filter(step => isIncrement(step) && this.#countOf(step.key) === undefined)
+    return [...new Map(unknown.map(({ key }) => [keyText(key), key])).values()]
+  }
+
+  #readCounters(keys: readonly Uint8Array[], stored: Map<string, StoredCounter>, then: () => void): void {
+    this.#conditions.read(keys, found => {
+      for (const [index, item] of found.entries())
+        stored.set(keyText(keys[index]!), { version: item?.seq ?? 0, count: countIn(item?.value) })
+      then()
     })
   }
 
@@ -54,7 +77,7 @@ export class Counters {
     const version = this.#conditions.stateOf(key)?.version
     if (version === 0) return null
     const stored = this.#stored?.get(keyText(key))
-    return stored !== undefined && stored.version === version ? countIn(stored.value) : undefined
+    return stored !== undefined && stored.version === version ? stored.count : undefined
   }
 
   /** Returns the writes of steps whose counters are known. Each increment sees the writes before it. */

@@ -221,10 +221,13 @@ export class TransactionGate {
    */
   hasVersions(steps: readonly TransactionStep[], retry: () => void): boolean {
     if (this.#conditions.knows(steps) && this.#counters.knows(steps)) return true
+    if (steps.some(isIncrement)) this.#counters.read(steps, retry)
     // Reads the known keys too, which keeps their versions in memory until the disk has responded.
-    const keys = steps.filter(needsState).map(({ key }) => key)
-    if (steps.some(isIncrement)) this.#counters.read(keys, retry)
-    else this.#conditions.readVersions(keys, retry)
+    else
+      this.#conditions.readVersions(
+        steps.filter(needsState).map(({ key }) => key),
+        retry
+      )
     return false
   }
 

@@ -2,7 +2,7 @@
 import { silentLog } from '../../../../../membership/environment/index.ts'
 import { partitionOf } from '../../../../../ring/index.ts'
 import type { Client, Commands, Job, JobInfo, JobState, Queue, WorkOptions } from '../../../../../store/index.ts'
-import { createTestWorld, type TestWorld } from '../../../../../store/testing/index.ts'
+import { createTestWorld, type TestWorld, type TestWorldOptions } from '../../../../../store/testing/index.ts'
 
 export interface Scene {
   readonly world: TestWorld
@@ -37,10 +37,11 @@ export async function inWorld(
   {
     nodes = ['a'],
     commands = {},
+    disk,
     replicas = Math.min(3, nodes.length)
-  }: { nodes?: string[]; commands?: Commands; replicas?: number } = {}
+  }: { nodes?: string[]; commands?: Commands; replicas?: number; disk?: TestWorldOptions['disk'] } = {}
 ): Promise<void> {
-  const world = createTestWorld(1)
+  const world = createTestWorld(1, { disk })
   const warnings: string[] = []
   const connect = (): Promise<Client> =>
     world.connect({ log: { ...silentLog, warn: (_, text) => warnings.push(text) } })

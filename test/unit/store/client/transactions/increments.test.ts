@@ -1,9 +1,10 @@
 /** `tx.increment`, and the increments of batches (rule X17). */
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/index.ts'
 import { partitionOf } from '../../../../../ring/index.ts'
 import { INTERNALS } from '../../../../../store/client/internals.ts'
 import type { Client, StoreError } from '../../../../../store/index.ts'
+import { Conditions } from '../../../../../store/server/replication/leader/guards/conditions.ts'
 import { NEW, UpgradingCluster } from '../../../../sim/store/scenarios/upgrading.ts'
 import { inWorld, range } from '../queue/world.ts'
 
@@ -143,6 +144,41 @@ test('a put of the counter waits for the prepared increments, which then cannot 
       expect(await other.get('full')).toBe('text')
     }
   }, NODES))
+
+test.each([
+  ['db.increment', 5, (db: Client) => db.increment('full')],
+  ['a get', 200, (db: Client) => db.get('full')],
+  ['a put', 200, (db: Client) => db.put('full', '0')]
+])('%s finishes beside a steady stream of increments, with syncs of %i ms', (_, syncMs, call) =>
+  inWorld(
+    async ({ db, world, connect }) => {
+      const other = await connect()
+      const batches: Promise<string>[] = []
+      let isDone = false
+      const stream = async (): Promise<void> => {
+        for (; !isDone; await world.sleep(syncMs))
+          batches.push(codeOf(db.batch().increment('home').increment('full').write()))
+      }
+      const streaming = stream()
+      await world.sleep(15 * syncMs)
+      const code = await codeOf(call(other))
+      isDone = true
+      await streaming
+      expect(new Set([code, ...(await Promise.all(batches))])).toEqual(new Set(['ok']))
+    },
+    { ...NODES, disk: { syncMs } }
+  )
+)
+
+test('an increment does not make the leader load the values that its batch only checks', () =>
+  inWorld(async ({ db, world }) => {
+    const ifVersion = await db.putEntry('{t}large', 'x'.repeat(2 ** 20))
+    await db.put('{t}n', '1')
+    await world.sleep(15_000)
+    using keysRead = vi.spyOn(Conditions.prototype, 'keysRead')
+    await db.batch().check('{t}large', { ifVersion }).increment('{t}n').write()
+    expect(Math.max(...keysRead.mock.calls.flatMap(([, found]) => found.map(item => item!.value.length)))).toBe(1)
+  }))
 
 test('a counter that has expired starts again from 0, and an ephemeral one stays ephemeral', () =>
   inWorld(async ({ db, world, connect }) => {

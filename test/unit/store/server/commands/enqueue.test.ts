@@ -3,26 +3,11 @@ import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/index.ts'
 import { partitionOf } from '../../../../../ring/index.ts'
 import { shardOfJob, shardPrefix } from '../../../../../store/protocol/queue/queue-records.ts'
-import type { Client, CommandStore, DuplicateJob, JobOptions, StoreError } from '../../../../../store/index.ts'
-import { inWorld, list, never, range, type Scene } from '../../client/queue/world.ts'
+import type { Client, DuplicateJob, JobOptions } from '../../../../../store/index.ts'
+import { list, never, range } from '../../client/queue/world.ts'
+import { type Body, causeOf, withCommands } from './command-world.ts'
 
 const KEYS = ['{t}key 1', '{t}key 2', '{t}key 3']
-
-type Body = (store: CommandStore) => unknown
-type Run = (body: Body, tag?: string, client?: Client) => Promise<unknown>
-
-/** The nodes share the test's process, so a command can call any function of the test. */
-function withCommands(test: (scene: Scene, run: Run) => Promise<void>, replicas = 3): Promise<void> {
-  const bodies: Body[] = []
-  const commands = { call: (store: CommandStore, index: number) => bodies[index]!(store) }
-  return inWorld(
-    scene => test(scene, (body, tag = 't', client = scene.db) => client.run('call', bodies.push(body) - 1, { tag })),
-    { nodes: ['a', 'b', 'c'], replicas, commands }
-  )
-}
-
-const causeOf = (call: Promise<unknown>): Promise<unknown> =>
-  call.catch(({ code, cause }: StoreError) => `${code} ${(cause as StoreError | undefined)?.code}`)
 
 const valuesOf = async (db: Client, state: 'waiting' | 'delayed' = 'waiting'): Promise<unknown[]> =>
   (await list(db.queue('jobs'), state)).map(({ value }) => value).sort()
@@ -60,6 +45,15 @@ test('a job that cannot be added fails the command, even if it ignores or catche
       [store => store.enqueue('jobs', 1, { delay: 1 } as JobOptions), 'STORE_INVALID_OPTIONS'],
       [store => store.enqueue('jobs', 1, { attempts: 0 }).catch(() => {}), 'STORE_INVALID_OPTIONS'],
       [store => Promise.all(range(1001).map(() => store.enqueue('jobs', 1))), 'STORE_INVALID_VALUE'],
+      [
+        store =>
+          Promise.all(
+            range(1000).map(index =>
+              store.enqueue('jobs', large.subarray(0, 3000), { id: `{o}${index}`.padEnd(200, '語') })
+            )
+          ),
+        'STORE_INVALID_VALUE'
+      ],
       [store => Promise.all(['a', 'b'].map(id => store.enqueue('jobs', large, { id }))), 'STORE_INVALID_VALUE']
     ]
     for (const [call, code] of calls) {
@@ -191,17 +185,20 @@ test('Q12: a command lists a queue again after its removal', () =>
   }))
 
 test("a pause of the job's shard does not count toward the command's time limit", () =>
-  withCommands(async ({ db, world, holderOf }, run) => {
-    const holder = holderOf(shardPrefix('jobs', shardOfJob('a')))
-    const tag = range(50)
-      .map(String)
-      .find(tag => holderOf(tag) !== holder)!
-    world.pause(holder)
-    const command = run(store => store.enqueue('jobs', 'late', { id: 'a' }), tag)
-    await world.sleep(1800)
-    world.resume(holder)
-    expect([await command, await valuesOf(db)]).toEqual(['a', ['late']])
-  }, 1))
+  withCommands(
+    async ({ db, world, holderOf }, run) => {
+      const holder = holderOf(shardPrefix('jobs', shardOfJob('a')))
+      const tag = range(50)
+        .map(String)
+        .find(tag => holderOf(tag) !== holder)!
+      world.pause(holder)
+      const command = run(store => store.enqueue('jobs', 'late', { id: 'a' }), tag)
+      await world.sleep(1800)
+      world.resume(holder)
+      expect([await command, await valuesOf(db)]).toEqual(['a', ['late']])
+    },
+    { replicas: 1 }
+  ))
 
 test("S9: a command's job does not expire its client's base in the partition of the shard", () =>
   withCommands(async ({ db, connect }, run) => {

@@ -20,7 +20,7 @@ test('commands with many values in their inputs wait for memory in order, and ot
       clock: createSystemClock(),
       log: silentLog,
       order: new ClientOrder(createSystemClock()),
-      inboxes: {} as never,
+      inboxes: { stop: () => {} } as never,
       apply: (_partition, { kind, ticket }) => {
         if (kind === 'commandRead') runner.onReadResult(ticket, { ballot: NO_BALLOT, values: [], versions: [] })
         return kind === 'write'

@@ -53,7 +53,7 @@ function runnerWith(command: (value: string | undefined) => unknown, clock: Part
       clock: { now: () => time.now, setTimer: () => () => {}, ...clock } as unknown as Clock,
       log: silentLog,
       order: new ClientOrder({ setTimer: () => () => {} }),
-      inboxes: {} as never,
+      inboxes: { stop: () => {} } as never,
       apply: (_partition, request) => {
         asked.push(request)
         return true
@@ -177,7 +177,7 @@ test('an endless loop that may have blocked the previous leader is interrupted, 
       clock,
       log: silentLog,
       order: new ClientOrder({ setTimer: () => () => {} }),
-      inboxes: {} as never,
+      inboxes: { stop: () => {} } as never,
       apply: (_, request) => {
         asked.push(request)
         return true

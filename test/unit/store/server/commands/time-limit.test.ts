@@ -79,7 +79,7 @@ async function run(
       clock: process.clock,
       log: silentLog,
       order: new ClientOrder(process.clock),
-      inboxes: {} as never,
+      inboxes: { stop: () => {} } as never,
       apply: (_, request) => {
         if (request.kind === 'write') {
           const index = Number(request.id.client)
