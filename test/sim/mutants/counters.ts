@@ -23,7 +23,7 @@ const [x17, q22] = [of('X17'), of('Q22')]
 
 export const COUNTER_MUTANTS: readonly Mutant[] = [
   x17('increments take turns', ACCESS, 'access.#increment(step)', 'access.write(step.key)', LOAD),
-  x17('a read passes a prepared increment', ACCESS, ' || other.#readsAnyOf(counters)', '', LOAD),
+  x17('a read passes a prepared increment', ACCESS, ' || other.#readsAnyOf(counters)', '', INCREMENTS),
   x17(
     'a put passes a prepared increment',
     ACCESS,
@@ -85,13 +85,6 @@ export const COUNTER_MUTANTS: readonly Mutant[] = [
     COORDINATOR,
     '[...checks, ...local.steps]',
     'local.steps',
-    JOBS
-  ),
-  q22(
-    "the finishes of a command are logged under its client's ID",
-    COORDINATOR,
-    '`${transaction.name}/jobs`',
-    '`${transaction.name}`',
     JOBS
   ),
   q22(

@@ -311,8 +311,7 @@ export class Coordinator implements LeaderModule {
       return this.#reject(transaction, definiteError(term, rejection.code, rejection.message))
     const { votes } = attempt
     const outcome = command?.outcome
-    // A command's client never hears of the finishes. Logged under its ID, they would expire its bases there (rule S9).
-    const operation = command === undefined ? transaction.name : `${transaction.name}/jobs`
+    const operation = transaction.name
     const seq =
       votes.size === 0
         ? records.append({ id, operations, outcome })

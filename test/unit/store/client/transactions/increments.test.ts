@@ -132,6 +132,20 @@ test('prepared increments cannot add up to an unsafe integer, and all that fit s
     expect(await db.getMany(['home', 'full'])).toEqual(['5', String(MAX)])
   }, NODES))
 
+test('a read waits for a prepared increment, which may be visible elsewhere already', () =>
+  inWorld(
+    async ({ db, connect }) => {
+      const other = await connect()
+      for (const count of range(5).map(index => String(index + 1))) {
+        const adding = db.batch().increment('home').increment('full').write()
+        while ((await other.get('home')) !== count);
+        expect(await other.get('full')).toBe(count)
+        await adding
+      }
+    },
+    { ...NODES, disk: { syncMs: 20 } }
+  ))
+
 test('a put of the counter waits for the prepared increments, which then cannot fail', () =>
   inWorld(async ({ db, world, connect }) => {
     const other = await connect()

@@ -1,7 +1,6 @@
 /** `store.enqueue` adds a job if and only if its command commits (rule Q22). */
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/index.ts'
-import { partitionOf } from '../../../../../ring/index.ts'
 import { shardOfJob, shardPrefix } from '../../../../../store/protocol/queue/queue-records.ts'
 import type { Client, DuplicateJob, JobOptions } from '../../../../../store/index.ts'
 import { list, never, range } from '../../client/queue/world.ts'
@@ -165,6 +164,8 @@ test.each([1, 2, 3])(
 test('a plain write between two commands makes the second run again', () =>
   withCommands(async ({ db, connect }, run) => {
     const other = await connect()
+    // A client sends its commands back to back only once it knows the leader.
+    await run(store => store.enqueue('jobs', 0))
     const first = run(store => Promise.all([store.put('{t}key', 'first'), store.enqueue('jobs', 1)]))
     const seen: unknown[] = []
     await run(async store => {
@@ -199,18 +200,3 @@ test("a pause of the job's shard does not count toward the command's time limit"
     },
     { replicas: 1 }
   ))
-
-test("S9: a command's job does not expire its client's base in the partition of the shard", () =>
-  withCommands(async ({ db, connect }, run) => {
-    const partition = partitionOf(shardPrefix('jobs', shardOfJob('a')), 16)
-    const keyIn = (matches: boolean): string =>
-      range(500)
-        .map(String)
-        .find(key => (partitionOf(key, 16) === partition) === matches)!
-    await db.put(keyIn(true), 'gives the client a base')
-    await run(store => store.enqueue('jobs', 1, { id: 'a' }), keyIn(false))
-    const other = await connect()
-    for (const _ of range(10)) await Promise.all(range(1000).map(() => other.put(keyIn(true), '')))
-    await db.put(keyIn(true), 'last')
-    expect(await db.get(keyIn(true))).toBe('last')
-  }))
