@@ -12,7 +12,8 @@ const EXAMPLES: Readonly<Record<string, () => Promise<unknown>>> = {
   'observe-rebalance': () => import('./observe-rebalance.ts'),
   search: () => import('./search/main.ts'),
   shop: () => import('./shop/main.ts'),
-  'storage-engines': () => import('./storage-engines.ts')
+  'storage-engines': () => import('./storage-engines.ts'),
+  tracing: () => import('./tracing/main.ts')
 }
 
 const name = process.argv[2]

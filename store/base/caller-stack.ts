@@ -67,6 +67,17 @@ export async function publicCall<Result>(body: () => Promise<Result>, options?: 
   }
 }
 
+/** Keeps the frames that tracing adds from crowding the caller out of the stack of an error that `call` creates. */
+export function withMoreFrames<Result>(call: () => Result): Result {
+  const { stackTraceLimit } = Error
+  Reflect.set(Error, 'stackTraceLimit', stackTraceLimit * 3)
+  try {
+    return call()
+  } finally {
+    Reflect.set(Error, 'stackTraceLimit', stackTraceLimit)
+  }
+}
+
 /** Makes `forCaller` append to the stack of this error, whose own frames matter, instead of copying it. */
 export function keepFrames(error: Error): void {
   if (!kept.has(error)) kept.set(error, String(error.stack))

@@ -7,6 +7,7 @@ import { bindContext, withListenerContexts } from '../../membership/environment/
 import type { EventEmitter } from 'node:events'
 import { type Encoding, wrappersOf } from './base/encodings.ts'
 import { callListeners } from './base/level-errors.ts'
+import { continued } from './requests/level-call.ts'
 import { TransactionRun } from './transactions/run.ts'
 
 interface Hooks extends EventEmitter {
@@ -35,7 +36,7 @@ function extend<Class extends typeof AbstractLevel | typeof AbstractSublevel>(Ba
     }
 
     override deferAsync(operation: unknown, options: unknown): Promise<unknown> {
-      return super.deferAsync(bindContext(operation), options)
+      return super.deferAsync(bindContext(continued(operation)), options)
     }
 
     /** Holds back the `write` events of a transaction until it has committed. */

@@ -75,7 +75,7 @@ export class Build {
   /** Resolves once every partition has answered, or with undefined if the nodes do not have the version. */
   async #report(): Promise<IndexReport | undefined> {
     try {
-      return await new IndexHandle(this.#version, connectionTo(this.#internals, this.#version)).status(this.#call)
+      return await new IndexHandle(this.#version, connectionTo(this.#internals, this.#version)).report(this.#call)
     } catch (error) {
       if (error instanceof StoreError && error.code === 'INDEX_UNKNOWN') return undefined
       throw error

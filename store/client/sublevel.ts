@@ -31,7 +31,7 @@ import { forParent, namesSublevel } from './requests/call-arguments.ts'
 import { isBuiltIn } from './base/encodings.ts'
 import { OPTIONS, refuseCallOptions } from './requests/method-options.ts'
 import { BaseSublevel } from './base-classes.ts'
-import { levelCall, syncLevelCall } from './requests/level-call.ts'
+import { levelCall, passOn, syncLevelCall } from './requests/level-call.ts'
 import { withCompleteErrors } from './base/level-errors.ts'
 import type { ClientBatchOperation, CountOptions, IncrementOptions, TouchOptions } from './base/options.ts'
 import type { CounterEntry } from './writes/increments.ts'
@@ -177,30 +177,34 @@ export class WatchableSublevel<Parent, K = string, V = string> extends BaseSuble
   }
 
   override get<V2 = V>(key: unknown, options?: object): Promise<V2 | undefined> {
-    return levelCall(this, OPTIONS.get, [key, options], (key, options) => super.get(key, options!))
+    return levelCall(this, 'get', OPTIONS.get, [key, options], (key, options) => super.get(key, options!))
   }
 
   override getMany<V2 = V>(keys: unknown[], options?: object): Promise<(V2 | undefined)[]> {
-    return levelCall(this, OPTIONS.getMany, [keys, options], (keys, options) => super.getMany(keys, options!))
+    return levelCall(this, 'getMany', OPTIONS.getMany, [keys, options], (keys, options) =>
+      super.getMany(keys, options!)
+    )
   }
 
   override has(key: unknown, options?: object): Promise<boolean> {
-    return levelCall(this, OPTIONS.has, [key, options], (key, options) => super.has(key, options!))
+    return levelCall(this, 'has', OPTIONS.has, [key, options], (key, options) => super.has(key, options!))
   }
 
   override hasMany(keys: unknown[], options?: object): Promise<boolean[]> {
-    return levelCall(this, OPTIONS.hasMany, [keys, options], (keys, options) => super.hasMany(keys, options!))
+    return levelCall(this, 'hasMany', OPTIONS.hasMany, [keys, options], (keys, options) =>
+      super.hasMany(keys, options!)
+    )
   }
 
   override put(key: unknown, value: unknown, options?: object): Promise<void> {
-    return levelCall(this, OPTIONS.put, [key, value, options], (key, value, options) => {
+    return levelCall(this, 'put', OPTIONS.put, [key, value, options], (key, value, options) => {
       if (namesSublevel(options)) return this.batch([{ type: 'put', key, value }], options)
       return super.put(key, value, options!)
     })
   }
 
   override del(key: unknown, options?: object): Promise<void> {
-    return levelCall(this, OPTIONS.del, [key, options], (key, options) => {
+    return levelCall(this, 'del', OPTIONS.del, [key, options], (key, options) => {
       if (namesSublevel(options)) return this.batch([{ type: 'del', key }], options)
       return super.del(key, options!)
     })
@@ -222,7 +226,7 @@ export class WatchableSublevel<Parent, K = string, V = string> extends BaseSuble
   }
 
   override clear(options?: AbstractClearOptions<K>): Promise<void> {
-    return levelCall(this, undefined, [options], options => super.clear(clearOptions(this, options)))
+    return levelCall(this, 'clear', undefined, [options], options => super.clear(clearOptions(this, options)))
   }
 
   /** @internal */
@@ -243,25 +247,27 @@ export class WatchableSublevel<Parent, K = string, V = string> extends BaseSuble
   }
 
   count(options?: CountOptions<K>): Promise<number> {
-    return levelCall(this, undefined, [options], options => this.#client().count(encodeCountOptions(this, options)))
+    return levelCall(this, 'count', undefined, [options], options =>
+      this.#client().count(encodeCountOptions(this, options))
+    )
   }
 
   increment(key: K, by?: number, options?: IncrementOptions<K>): Promise<number> {
-    return levelCall(this, OPTIONS.increment, [key, by, options], async (key, by, options) => {
+    return levelCall(this, 'increment', OPTIONS.increment, [key, by, options], async (key, by, options) => {
       if (this.status === 'opening') return await this.deferAsync(() => this.increment(key, by, options))
       return await this.#client().increment(this.#storedKey(key, options), by, { ...options, keyEncoding: 'view' })
     })
   }
 
   incrementEntry(key: K, by?: number, options?: IncrementOptions<K>): Promise<CounterEntry> {
-    return levelCall(this, OPTIONS.increment, [key, by, options], async (key, by, options) => {
+    return levelCall(this, 'incrementEntry', OPTIONS.increment, [key, by, options], async (key, by, options) => {
       if (this.status === 'opening') return await this.deferAsync(() => this.incrementEntry(key, by, options))
       return await this.#client().incrementEntry(this.#storedKey(key, options), by, { ...options, keyEncoding: 'view' })
     })
   }
 
   touch(key: K, options: TouchOptions<K>): Promise<boolean> {
-    return levelCall(this, OPTIONS.touch, [key, options], async (key, options) => {
+    return levelCall(this, 'touch', OPTIONS.touch, [key, options], async (key, options) => {
       if (this.status === 'opening') return await this.deferAsync(() => this.touch(key, options))
       return await this.#client().touch(this.#storedKey(key, options), { ...options, keyEncoding: 'view' })
     })
@@ -284,7 +290,7 @@ export class WatchableSublevel<Parent, K = string, V = string> extends BaseSuble
     const batch = super.batch.bind(this) as (...args: unknown[]) => ChainedBatch<this, K, V> & Promise<void>
     // abstract-level creates a chained batch only if there are no arguments.
     if (args.length === 0) return syncLevelCall(batch)
-    return levelCall(this, OPTIONS.batch, [args[0], args[1]], (operations, options) =>
+    return levelCall(this, 'batch', OPTIONS.batch, [args[0], args[1]], (operations, options) =>
       hasExtras(operations, options)
         ? batchWithExtras(this, operations, options ?? undefined, batch)
         : batch(operations, options)
@@ -303,6 +309,7 @@ export class WatchableSublevel<Parent, K = string, V = string> extends BaseSuble
   getEntry(key: K, options?: AbstractGetOptions<K, V>): Promise<VersionedEntry<V> | undefined> {
     return levelCall(
       this,
+      'getEntry',
       OPTIONS.get,
       [key, options],
       async (key, options) => (await readEntries<V>(this, [key], options))[0]
@@ -310,18 +317,20 @@ export class WatchableSublevel<Parent, K = string, V = string> extends BaseSuble
   }
 
   getEntries(keys: K[], options?: AbstractGetManyOptions<K, V>): Promise<(VersionedEntry<V> | undefined)[]> {
-    return levelCall(this, OPTIONS.getMany, [keys, options], (keys, options) => readEntries<V>(this, keys, options))
+    return levelCall(this, 'getEntries', OPTIONS.getMany, [keys, options], (keys, options) =>
+      readEntries<V>(this, keys, options)
+    )
   }
 
   putEntry(key: K, value: V, options?: AbstractPutOptions<K, V>): Promise<number> {
-    return levelCall(this, OPTIONS.put, [key, value, options], async (key, value, options) => {
+    return levelCall(this, 'putEntry', OPTIONS.put, [key, value, options], async (key, value, options) => {
       const [version] = await writeEntries(given => this.put(key, value, given), 1, options)
       return version!
     })
   }
 
   delEntry(key: K, options?: AbstractDelOptions<K>): Promise<number> {
-    return levelCall(this, OPTIONS.del, [key, options], async (key, options) => {
+    return levelCall(this, 'delEntry', OPTIONS.del, [key, options], async (key, options) => {
       const [version] = await writeEntries(given => this.del(key, given), 1, options)
       return version!
     })
@@ -331,7 +340,7 @@ export class WatchableSublevel<Parent, K = string, V = string> extends BaseSuble
     operations: Array<ClientBatchOperation<this, K, V>>,
     options?: AbstractBatchOptions<K, V>
   ): Promise<number[]> {
-    return levelCall(this, OPTIONS.batch, [operations, options], (operations, options) =>
+    return levelCall(this, 'batchEntries', OPTIONS.batch, [operations, options], (operations, options) =>
       writeEntries(given => this.batch(operations as never[], given), lengthOf(operations), options)
     )
   }
@@ -346,10 +355,8 @@ export class WatchableSublevel<Parent, K = string, V = string> extends BaseSuble
 
   /** The parent would copy the options into every operation, including those that a hook of this sublevel added. */
   async _batch(operations: readonly object[], options: object): Promise<void> {
-    await (this.parent as { batch(operations: readonly object[], options: object): Promise<void> }).batch(
-      operations,
-      batchOptions(forParent(this, options))
-    )
+    const parent = this.parent as { batch(operations: readonly object[], options: object): Promise<void> }
+    await passOn(() => parent.batch(operations, batchOptions(forParent(this, options))))
   }
 
   override sublevel(name: string | string[], options?: AbstractSublevelOptions<unknown, unknown>): never {

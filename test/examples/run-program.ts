@@ -53,7 +53,7 @@ export async function copyExamples(project: string): Promise<void> {
   await mkdir(join(project, 'node_modules'))
   await symlink(resolve('.'), join(project, 'node_modules/coterie'))
   // RocksDB is optional, and its link may dangle.
-  for (const name of ['abstract-level', 'memory-level', '@nxtedition'])
+  for (const name of ['abstract-level', 'memory-level', '@nxtedition', '@opentelemetry'])
     await symlink(resolve('node_modules', name), join(project, 'node_modules', name))
 }
 

@@ -58,6 +58,14 @@ const EXAMPLES: Readonly<Record<string, readonly (string | RegExp)[]>> = {
     /60 orders have 60 invoices; [1-9]\d* jobs were delivered again/,
     /ordered for ([1-9]\d*) and were charged \1\n/
   ],
+  'tracing/main': [
+    /^POST \/orders: .*\n {2}transaction: \S+ ms\n {4}get: .*\n {4}send invoices: .*\n {2}send mail: .*\n\S/m,
+    /^POST \/orders again: .*\n {2}transaction: .*, failed with CONDITION_FAILED\n {4}get: /m,
+    /^process invoices: .*, added by POST \/orders > transaction > send invoices\n {2}job.transaction: .*\n {4}get: /m,
+    /^process mail: .*, attempt 1, failed with RangeError, added by POST \/orders > send mail\n\S/m,
+    /^process mail: .*, attempt 2, added by POST \/orders > send mail\n {2}get: /m,
+    /^(?:.*\n){15}$/
+  ],
   'counters/main': [
     'd has joined: a owns 16',
     /b hangs: a owns \d+, c owns/,

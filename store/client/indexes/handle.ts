@@ -29,6 +29,7 @@ import {
 } from '../../protocol/indexes/query.ts'
 import { searchWords } from '../../protocol/indexes/words.ts'
 import type { CallOptions } from '../base/options.ts'
+import { QUERIES, traced } from '../base/tracing.ts'
 import type {
   AggregateOptions,
   FindOptions,
@@ -97,9 +98,11 @@ export class IndexHandle<T = unknown> implements Index<T> {
     return this.#declaration
   }
 
-  async find(options: FindOptions<T>): Promise<IndexPage<T>> {
-    const { entries, cursor, examined } = await this.findText(options, Infinity)
-    return { entries: entries.map(entryOf<T>), cursor, examined }
+  find(options: FindOptions<T>): Promise<IndexPage<T>> {
+    return this.#traced('index.find', async () => {
+      const { entries, cursor, examined } = await this.findText(options, Infinity)
+      return { entries: entries.map(entryOf<T>), cursor, examined }
+    })
   }
 
   /**
@@ -115,8 +118,11 @@ export class IndexHandle<T = unknown> implements Index<T> {
     const entries: PartEntry[] = []
     let examined = 0
     let length = 0
+    const remainingMs = this.#connection.countdown(options)
+    const ask = (request: QueryInput): Promise<Uint8Array[]> =>
+      this.#ask(request, { ...listing.scope, deadlineMs: remainingMs() })
     // One more entry shows that this page is not the last.
-    for await (const round of this.#rounds(listing, limit + 1, this.#connection.countdown(options))) {
+    for await (const round of this.#rounds(listing, limit + 1, ask)) {
       examined += round.examined
       for (const entry of round.entries) {
         if (entries.length === limit || length >= lengthMax)
@@ -132,7 +138,9 @@ export class IndexHandle<T = unknown> implements Index<T> {
     const listing = this.#listing(options)
     const limit = options.limit === undefined ? Infinity : optionChecks.limit(options.limit, 'limit', 1)
     const { deadlineMs } = options
-    for await (const { entries } of this.#rounds(listing, limit, () => deadlineMs)) {
+    const ask = (request: QueryInput): Promise<Uint8Array[]> =>
+      this.#traced('index.iterate', () => this.#ask(request, { ...listing.scope, deadlineMs }))
+    for await (const { entries } of this.#rounds(listing, limit, ask)) {
       for (const entry of entries) {
         listing.scope.signal?.throwIfAborted()
         yield entryOf(entry)
@@ -140,14 +148,22 @@ export class IndexHandle<T = unknown> implements Index<T> {
     }
   }
 
-  async count(options: IndexFilter<T> = {}): Promise<number> {
-    names(options, FILTER_NAMES)
-    const [group] = await this.aggregate(options)
-    return group!.count
+  count(options: IndexFilter<T> = {}): Promise<number> {
+    return this.#traced('index.count', async () => {
+      names(options, FILTER_NAMES)
+      const [group] = await this.#aggregate(options)
+      return group!.count
+    })
   }
 
-  async aggregate<G extends string, S extends string>(
+  aggregate<G extends string, S extends string>(
     options: AggregateOptions<T, G, S> = {}
+  ): Promise<IndexGroup<T, G, S>[]> {
+    return this.#traced('index.aggregate', () => this.#aggregate(options))
+  }
+
+  async #aggregate<G extends string, S extends string>(
+    options: AggregateOptions<T, G, S>
   ): Promise<IndexGroup<T, G, S>[]> {
     names(options, AGGREGATE_NAMES)
     const scope = this.#scope(options)
@@ -170,7 +186,12 @@ export class IndexHandle<T = unknown> implements Index<T> {
     })) as IndexGroup<T, G, S>[]
   }
 
-  async status(options: CallOptions = {}): Promise<IndexReport> {
+  status(options: CallOptions = {}): Promise<IndexReport> {
+    return this.#traced('index.status', () => this.report(options))
+  }
+
+  /** Like `status`, without a trace, for the build. */
+  async report(options: CallOptions): Promise<IndexReport> {
     names(options, CALL_NAMES)
     const call = { signal: callSignal(options), deadlineMs: options.deadlineMs }
     const parts = (await this.#ask({ kind: 'status' }, call)).map(decodePart<StatusPart>)
@@ -194,21 +215,25 @@ export class IndexHandle<T = unknown> implements Index<T> {
 
   /** Yields the first `count` entries of a listing, as many at a time as one round of requests settles. */
   async *#rounds(
-    { input, scope, after }: Listing,
+    { input, after }: Listing,
     count: number,
-    deadlineMs: () => number | undefined
+    ask: (request: QueryInput) => Promise<Uint8Array[]>
   ): AsyncGenerator<FindPart, void> {
     // A node also counts the records of partitions that it was not asked for. If those are outdated, a round settles
     // few entries or none, so each round reaches twice as far as the one before.
     for (let reach = count; count > 0; reach *= 2) {
       const request = { ...input, limit: Math.min(reach, PART_ENTRIES_MAX), after }
-      const answers = await this.#ask(request, { ...scope, deadlineMs: deadlineMs() })
+      const answers = await ask(request)
       const merged = mergeParts(answers.map(decodeFindPart))
       yield { ...merged, entries: merged.entries.slice(0, count) }
       if (merged.edge === undefined) return
       count -= merged.entries.length
       after = merged.edge
     }
+  }
+
+  #traced<Result>(operation: string, query: () => Promise<Result>): Promise<Result> {
+    return traced(QUERIES, { operation, name: this.name }, query)
   }
 
   #ask(input: QueryInput, options: AskOptions): Promise<Uint8Array[]> {

@@ -18,6 +18,7 @@ import { wasAborted, watchfulSignal } from '../../base/watchful-signal.ts'
 import { deliberate } from '../calls/blame.ts'
 import { BACKGROUND, PURPOSE } from '../calls/call.ts'
 import { isTransient, LEASE_FRACTION, RETRY_MS, startLease } from '../base/outages.ts'
+import { OPERATIONS, traced } from '../base/tracing.ts'
 import type { CoordinationComponents } from './coordination.ts'
 import { createLockFence, FENCE, type LockFence } from '../requests/lock-fence.ts'
 import type { Lock } from '../base/lock-types.ts'
@@ -58,6 +59,7 @@ export class HeldLock implements Lock {
   readonly [FENCE]: LockFence
   readonly #components: CoordinationComponents
   readonly #grant: Grant
+  readonly #name: string
   readonly #ending = new BoundAbortController()
   readonly #unlisten: readonly (() => void)[]
   #leftMs: () => number
@@ -66,7 +68,8 @@ export class HeldLock implements Lock {
   #awaitsCause = false
 
   /** The client must not be closing yet. */
-  constructor(components: CoordinationComponents, grant: Grant) {
+  constructor(components: CoordinationComponents, grant: Grant, name: string) {
+    this.#name = name
     this.#components = components
     this.#grant = grant
     this.#leftMs = grant.leftMs
@@ -156,7 +159,9 @@ export class HeldLock implements Lock {
   async release(): Promise<void> {
     if (this.signal.aborted) return
     this.#end(deliberate(aborted('the lock was released')))
-    await release(this.#components, this.#grant)
+    await traced(OPERATIONS, { operation: 'lock.release', name: this.#name }, () =>
+      release(this.#components, this.#grant)
+    )
   }
 
   readonly [Symbol.asyncDispose] = (): Promise<void> => this.release()

@@ -37,6 +37,7 @@ export interface ClientLocks {
 }
 
 interface LockRequest {
+  readonly name: string
   readonly key: string
   /** Describes the lock in error messages. */
   readonly description: string
@@ -64,6 +65,7 @@ export async function takeLock(
   if (waitMs !== Infinity) optionChecks.integer(waitMs, 'waitMs', 0, Number.MAX_SAFE_INTEGER)
   optionChecks.text(value, 'value', 1000)
   const request = {
+    name,
     key,
     description: `${kind === 'lock' ? 'lock' : 'leadership of'} '${name}'`,
     ttlMs,
@@ -146,7 +148,7 @@ class LockCall {
       this.#checkCancelled()
       const grant = await this.#acquire()
       this.#checkCancelled()
-      return new HeldLock(this.#components, grant)
+      return new HeldLock(this.#components, grant, this.#request.name)
     } catch (error) {
       this.#giveUp()
       throw error

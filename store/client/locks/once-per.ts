@@ -15,6 +15,7 @@ import {
   type ClaimResult
 } from '../../protocol/records/built-in-inputs.ts'
 import { isTransient, RETRY_MS } from '../base/outages.ts'
+import { JOBS, traced } from '../base/tracing.ts'
 import { BACKGROUND } from '../calls/call.ts'
 import { type CoordinationComponents, coordinationKey, type OnceOptions, type JobContext } from './coordination.ts'
 import { OPTIONS } from '../requests/method-options.ts'
@@ -52,7 +53,9 @@ export async function runOnce(
   if (isCancelled()) return
   const ending = new BoundAbortController()
   const { signal } = ending
-  const runJob = bindContext(job)
+  const runJob = bindContext((context: JobContext) =>
+    traced(JOBS, { operation: 'oncePer', name }, async () => await job(context))
+  )
   const id = random.id()
   let hasWarned = false
 

@@ -185,7 +185,7 @@ export class ShardReader {
    * Returns the jobs in the order of their list. Those in the inbox come last. The inbox is read before the list, so that
    * a job that moves from one to the other is not missed.
    */
-  async *list(list: JobState, steps: ListingSteps): AsyncGenerator<JobInfo, void> {
+  async *list(list: JobState, steps: ListingSteps): AsyncGenerator<Iterable<JobInfo>, void> {
     const hasInbox = list === 'waiting' || list === 'delayed'
     const state = await this.state(hasInbox ? Infinity : 0)
     const inbox = hasInbox ? state.inbox : []
@@ -195,9 +195,9 @@ export class ShardReader {
     for await (const listed of this.#listedIds(list, { ...state, inbox }, expired)) {
       const ids = listed.filter(id => !isSuccessor(id) && !replaced.has(id))
       for await (const [step, found] of steps.read(ids, this.#window, (...args) => this.#readJobs(...args)))
-        yield* decodeJobs(step, found, outlook, list)
+        yield decodeJobs(step, found, outlook, list)
     }
-    for (const id of replaced) yield* (await this.#jobsWithId(id)).filter(job => job.state === list)
+    for (const id of replaced) yield (await this.#jobsWithId(id)).filter(job => job.state === list)
   }
 
   async *#listedIds(

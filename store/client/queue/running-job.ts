@@ -15,6 +15,7 @@ import { guardedSignal, wasAborted } from '../../base/watchful-signal.ts'
 import type { Fence, FenceCheck } from '../requests/fence.ts'
 import type { CallOptions } from '../base/options.ts'
 import { isTransient } from '../base/outages.ts'
+import { tracedTransaction } from '../base/tracing.ts'
 import { readRecord } from '../requests/records.ts'
 import type { Runner } from '../calls/runner.ts'
 import type { Companion } from '../transactions/retry-loop.ts'
@@ -55,6 +56,7 @@ export class RunningJob implements Fence {
   readonly id: string
   readonly attempt: number
   readonly scheduledAt: number | undefined
+  readonly traceContext: string | undefined
   readonly kind: DeliveryKind
   /** The lease that the job needs. */
   readonly leaseMs: number
@@ -94,12 +96,13 @@ export class RunningJob implements Fence {
   #isOver = false
 
   constructor(delivery: Delivery, claim: Claim) {
-    const [token, id, attempt, kind, value, [lost, overruns, spare] = [0, 0, 0], scheduledAt] = delivery
+    const [token, id, attempt, kind, value, [lost, overruns, spare] = [0, 0, 0], scheduledAt, traceContext] = delivery
     const doubledMs = (times: number): number => backoff(Math.max(0, times), claim.leaseMs, LOCK_TTL_MS_MAX)
     this.token = token
     this.id = id
     this.attempt = attempt
-    this.scheduledAt = scheduledAt
+    this.scheduledAt = scheduledAt ?? undefined
+    this.traceContext = traceContext
     this.kind = kind
     this.value = value ?? undefined
     this.leaseMs = doubledMs(overruns - OVERRUNS_TOLERATED)
@@ -173,7 +176,11 @@ export class RunningJob implements Fence {
     )
   }
 
-  /** Calls the handler, and also waits for a transaction that it has not awaited. @throws the error of the attempt */
+  /**
+   * Calls the handler, and also waits for a transaction that it has not awaited.
+   * @param inContext for the listeners of the job's signal
+   * @throws the error of the attempt
+   */
   async run(handler: (job: Job) => unknown, value: unknown, transact: Transact, inContext: InContext): Promise<void> {
     const signal = (): AbortSignal => this.#signal(inContext)
     const job: Job = {
@@ -185,13 +192,14 @@ export class RunningJob implements Fence {
         return signal()
       },
       transaction: (body, options) => {
-        const result = this.#transact(transact, body, options).finally(() => this.#transactions.delete(result))
+        const committed = tracedTransaction('job.transaction', body, body => this.#transact(transact, body, options))
+        const result = committed.finally(() => this.#transactions.delete(result))
         this.#transactions.add(result)
         return result
       }
     }
     try {
-      await inContext(() => handler(job))
+      await handler(job)
       if (this.#transactions.size > 0) await Promise.all(this.#transactions)
       // A handler that has noticed the loss of its job may have returned without doing the work.
       if (this.interruption !== undefined) throw this.interruption

@@ -6,11 +6,12 @@
  * one. It may or may not see a write that is acknowledged while it is open, and it may see the later of two such writes
  * without the earlier one.
  */
-import { AbstractIterator } from '#abstract-level'
+import type { AbstractIterator } from '#abstract-level'
 import { StoreError } from '../../base/errors.ts'
 import type { FetchOptions, ScanComponents } from '../requests/page-fetcher.ts'
 import { pagesFor } from '../snapshot/snapshot.ts'
 import { MergedScan } from './scan.ts'
+import { TracedIterator } from './traced-iterator.ts'
 import { OPTIONS } from '../requests/method-options.ts'
 
 /** The options that abstract-level passes to `_iterator`, with encoded bounds. */
@@ -37,7 +38,7 @@ class AbortError extends Error {
 type Entry<K, V> = [key: K, value: V]
 type Options<Database, K, V> = ConstructorParameters<typeof AbstractIterator<Database, K, V>>[1]
 
-export class ClientIterator<Database, K, V> extends AbstractIterator<Database, K, V> {
+export class ClientIterator<Database, K, V> extends TracedIterator<Database, K, V> {
   readonly #components: () => ScanComponents
   readonly #options: IteratorOptions
   #scan: MergedScan | undefined
@@ -46,6 +47,15 @@ export class ClientIterator<Database, K, V> extends AbstractIterator<Database, K
     super(database, options as Options<Database, K, V>)
     this.#components = components
     this.#options = options
+  }
+
+  /** Only a watch has this option, for its initial keys. */
+  protected get isTraced(): boolean {
+    return this.#options.waitsWhileArriving !== true
+  }
+
+  protected get hasReadAhead(): boolean {
+    return this.#scan?.needsRound === false
   }
 
   /**

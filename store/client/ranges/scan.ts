@@ -116,6 +116,11 @@ export class MergedScan {
     return this.#buffer.reduce((sum, { item }) => sum + bytesOf(item), 0)
   }
 
+  /** True if `take` must first make requests. */
+  get needsRound(): boolean {
+    return this.#taken === this.#ready && this.#sources.length > 0
+  }
+
   /** Continues at a key. If the key is outside the range, the scan ends. */
   seek(target: Uint8Array): void {
     const hadSkipped = this.#hasSkipped === true
@@ -151,7 +156,7 @@ export class MergedScan {
    * @throws {StoreError} the error of a page that could not be read
    */
   async take(size: number): Promise<ScanItem[]> {
-    while (this.#taken === this.#ready && this.#sources.length > 0) await this.#fetchRound(size)
+    while (this.needsRound) await this.#fetchRound(size)
     const taken = this.#buffer.slice(this.#taken, Math.min(this.#ready, this.#taken + size))
     this.#taken += taken.length
     this.#left -= taken.length

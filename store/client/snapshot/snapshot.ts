@@ -12,7 +12,8 @@ import { checkKey } from '../requests/requests.ts'
 import type { Runner } from '../calls/runner.ts'
 import { SnapshotPages, type SnapshotSource } from './reads.ts'
 import type { SharedSnapshot, SnapshotQueue } from './shared-snapshot.ts'
-import { forCaller } from '../../base/caller-stack.ts'
+import { OPERATIONS, traced } from '../base/tracing.ts'
+import { clientCall } from '../requests/level-call.ts'
 import { OPTIONS } from '../requests/method-options.ts'
 
 /** The options of `snapshot`. */
@@ -76,15 +77,11 @@ export class ClientSnapshot extends LevelSnapshot implements Snapshot {
   }
 
   async ready(): Promise<void> {
-    try {
-      await this.#shared.taken
-    } catch (error) {
-      throw forCaller(error)
-    }
+    await clientCall({ operation: 'snapshot.ready' }, undefined, () => this.#shared.taken)
   }
 
   _close(): Promise<void> {
-    return this.#shared.leave()
+    return traced(OPERATIONS, { operation: 'snapshot.close' }, () => this.#shared.leave())
   }
 }
 

@@ -7,7 +7,7 @@
  *
  * Owns nothing: the runner makes the calls.
  */
-import { AbstractIterator } from '#abstract-level'
+import type { AbstractIterator } from '#abstract-level'
 import { StoreError } from '../../base/errors.ts'
 import type { WriteStep } from '../../protocol/client-messages.ts'
 import {
@@ -24,6 +24,7 @@ import {
 } from '../../protocol/records/key-range.ts'
 import type { Page } from '../../protocol/scan-messages.ts'
 import type { IteratorOptions } from '../ranges/iterator.ts'
+import { TracedIterator } from '../ranges/traced-iterator.ts'
 import type { ConsumedRange, KnownKey } from './read-set.ts'
 import { type TransactionRun, valueAfter } from './run.ts'
 
@@ -40,7 +41,7 @@ interface MergedPage extends ConsumedRange {
 
 type Options<Database, K, V> = ConstructorParameters<typeof AbstractIterator<Database, K, V>>[1]
 
-export class RunIterator<Database, K, V> extends AbstractIterator<Database, K, V> {
+export class RunIterator<Database, K, V> extends TracedIterator<Database, K, V> {
   readonly #run: TransactionRun
   readonly #options: IteratorOptions
   readonly #writes: ReadonlyMap<string, WriteStep>
@@ -56,6 +57,18 @@ export class RunIterator<Database, K, V> extends AbstractIterator<Database, K, V
     this.#run = run
     this.#options = options
     this.#writes = run.snapshotWrites()
+  }
+
+  protected get isTraced(): boolean {
+    return true
+  }
+
+  protected get hasReadAhead(): boolean {
+    const exists = ({ key, value }: KnownKey): boolean => {
+      const write = this.#writes.get(keyText(key))
+      return write === undefined ? value !== undefined : write.kind !== 'del'
+    }
+    return this.#unread === null || this.#page?.items.some(exists) === true
   }
 
   /** Not called by the constructor, because abstract-level cannot close an iterator whose constructor threw. */

@@ -11,6 +11,7 @@ import { StoreError } from '../../base/errors.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
 import { keepAlive } from '../base/detachable-clock.ts'
 import { callDeadlineMs } from '../base/options.ts'
+import { OPERATIONS, traced } from '../base/tracing.ts'
 import type { CursorMark } from './cursor.ts'
 import type { ChangeEvent, SyncEvent, SyncWatchOptions } from './events.ts'
 import type { SourceEvent, WatchSource, WatchSourceOptions } from './source.ts'
@@ -82,7 +83,7 @@ export class Watcher<K, V, Event = ChangeEvent<K, V>> implements AsyncIterableIt
    */
   async ready(): Promise<this> {
     try {
-      await (this.#starting ??= this.#start())
+      await (this.#starting ??= traced(OPERATIONS, { operation: 'watch.ready' }, () => this.#start()))
       return this
     } catch (error) {
       throw forCaller(error)

@@ -5,6 +5,7 @@ import type { NodeReport } from '../../health/cluster-health.ts'
 import { type ClusterReport, reportCluster, STATUS_TIMEOUT_MS } from '../../health/cluster-report.ts'
 import { statusesIn } from '../../health/member-states.ts'
 import { type NodeStatus, RECENT_ONLY, statusRequest } from '../../health/status.ts'
+import { REPORTING } from '../../client/calls/call.ts'
 import { INTERNALS } from '../../client/internals.ts'
 import type { ClusterView } from '../../protocol/client-messages.ts'
 import type { ByteClient } from '../data/keys.ts'
@@ -50,7 +51,7 @@ export async function fetchClusterReport(
   })
   const report = await reportOn(client.view!)
   if (statusesIn(report.nodes).every(({ epoch }) => epoch <= report.view.epoch)) return report
-  const view = await client.refresh({ deadlineMs: STATUS_TIMEOUT_MS }).catch((error: unknown) => {
+  const view = await client.refresh({ deadlineMs: STATUS_TIMEOUT_MS, ...REPORTING }).catch((error: unknown) => {
     // The nodes have stopped responding since, which the next report will show.
     if (error instanceof StoreError && error.code === 'STORE_DEADLINE_EXCEEDED') return report.view
     throw error

@@ -11,6 +11,7 @@
  */
 import { Semaphore } from '../../../membership/base/index.ts'
 import type { Clock, Log } from '../../../membership/environment/index.ts'
+import { REPORTING } from '../../client/calls/call.ts'
 import { INTERNALS } from '../../client/internals.ts'
 import type { QueueCounts } from '../../client/queue/job-info.ts'
 import { occupiedQueues } from '../../client/queue/occupancy.ts'
@@ -26,7 +27,7 @@ const QUEUES_PER_PROBE = 1000
 /** A probe misses jobs that have stayed in the inbox, so each report also counts this many other queues, in turn. */
 const SAMPLED_QUEUES = 20
 const CONCURRENT_QUEUES_MAX = 8
-const SCAN_OPTIONS = Object.freeze({ deadlineMs: 3000 })
+const SCAN_OPTIONS = Object.freeze({ deadlineMs: 3000, ...REPORTING })
 /** The pause between two reports grows with the number of queues, which limits a node to about 8 queues a second. */
 const PAUSE_MS_MIN = 5000
 const PAUSE_MS_PER_QUEUE = 150

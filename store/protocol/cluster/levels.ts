@@ -58,6 +58,9 @@ export const JOB_REPLACEMENT_LEVEL = 7
 /** The level from which a queue can have schedules (rule Q17). */
 export const SCHEDULE_LEVEL = 7
 
+/** The level from which a job can carry a trace context. */
+export const JOB_TRACE_LEVEL = 7
+
 /** The level from which expiry times are not rounded, and a key has one record in the expiry index (rule S41). */
 export const EXACT_EXPIRY_LEVEL = 7
 

@@ -15,6 +15,7 @@ import {
   type InboxItem,
   type JobRecord,
   type NewJob,
+  newRecord,
   PATHS,
   shardOfJob,
   shardPrefix,
@@ -97,8 +98,8 @@ export class Enqueuing {
   /** The caller must also see to the shard's seal (queue-removal.ts). */
   write(id: string): void {
     const transaction = this.#transaction
-    const { value, delayMs, attempts, backoffMs } = this.#job
-    const record: JobRecord = { delayMs, attempts, backoffMs, state: 'new', attempt: 0, bytes: value.length }
+    const { value, delayMs } = this.#job
+    const record = newRecord(this.#job)
     const since = Math.floor(transaction.wallNow())
     const hasTimer = delayMs > 0 && transaction.level >= DELAY_CLOCK_LEVEL
     const item: InboxItem = hasTimer ? [delayMs, since, true] : [delayMs, since]

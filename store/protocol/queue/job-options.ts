@@ -6,7 +6,7 @@
 import { describeValue } from '../../../membership/base/index.ts'
 import { optionChecks } from '../../base/validation.ts'
 import { StoreError } from '../../base/errors.ts'
-import { featureRefusal, JOB_REPLACEMENT_LEVEL } from '../cluster/levels.ts'
+import { featureRefusal, JOB_REPLACEMENT_LEVEL, JOB_TRACE_LEVEL } from '../cluster/levels.ts'
 import { type NewJob, QUEUE_LIMITS } from './queue-records.ts'
 import { encodeUserValue } from '../records/user-values.ts'
 
@@ -99,7 +99,8 @@ export function newJob(
   value: unknown,
   options: JobOptions | undefined,
   level: number,
-  newId: (bytes: number) => string
+  newId: (bytes: number) => string,
+  traceContext?: string
 ): NewJob {
   const { delayMsMax, attemptsMax, valueBytesMax } = QUEUE_LIMITS
   const setting = (name: keyof typeof JOB_DEFAULTS, min: number, max: number): number =>
@@ -118,7 +119,8 @@ export function newJob(
     delayMs: checkDelayMs(options?.delayMs ?? JOB_DEFAULTS.delayMs, 'delayMs'),
     attempts: setting('attempts', 1, attemptsMax),
     backoffMs: setting('backoffMs', 0, delayMsMax),
-    value: encodeUserValue(value, 'the value of the job', valueBytesMax, level)
+    value: encodeUserValue(value, 'the value of the job', valueBytesMax, level),
+    ...(traceContext !== undefined && level >= JOB_TRACE_LEVEL && { traceContext })
   }
   if (id === undefined) return { id: newId(job.value.length), ...job }
   return { id, ...job, ...(options?.onDuplicate === undefined && level >= JOB_REPLACEMENT_LEVEL && { replaces: true }) }

@@ -45,6 +45,8 @@ export const SHARDS: number = QUEUE_SHARDS
 export const QUEUE_LIMITS = Object.freeze({
   nameLengthMax: 128,
   idLengthMax: 200,
+  /** A W3C `traceparent` has 55 characters. */
+  traceContextLengthMax: 128,
   valueBytesMax: 4 * 1024 * 1024,
   /** Five years. The clock of a shard is a TTL, and must outlast the delay. */
   delayMsMax: 5 * 365 * 24 * 3_600_000,
@@ -53,7 +55,7 @@ export const QUEUE_LIMITS = Object.freeze({
   backoffMsMax: 3_600_000,
   /** The most jobs that one command adds, takes from the inbox or promotes, and that one worker holds in a shard. */
   batchMax: 256,
-  /** A claim has room for this many jobs even if they have the longest IDs. With short IDs it has `batchMax`. */
+  /** A claim has room for this many jobs even if they have the longest IDs, but no trace contexts. */
   claimedAtLeast: 64
 })
 
@@ -207,7 +209,13 @@ export interface JobSettings {
   readonly delayMs: number
   readonly attempts: number
   readonly backoffMs: number
+  /** What a subscriber has supplied for tracing. It is no part of the value, and only workers look at it. */
+  readonly traceContext?: string
 }
+
+/** Printable ASCII takes one byte per character, and is safe in logs and headers. */
+export const isTraceContext = (given: unknown): given is string =>
+  typeof given === 'string' && given.length <= QUEUE_LIMITS.traceContextLengthMax && /^[ -~]+$/.test(given)
 
 /** Why an attempt failed. */
 export interface JobError {
@@ -319,6 +327,12 @@ export interface NewJob extends JobSettings {
   readonly replaces?: true
 }
 
+/** The record of a job that is in no list yet. */
+export function newRecord({ value, delayMs, attempts, backoffMs, traceContext }: NewJob): JobRecord {
+  const record: JobRecord = { state: 'new', attempt: 0, bytes: value.length, delayMs, attempts, backoffMs }
+  return traceContext === undefined ? record : { ...record, traceContext }
+}
+
 /**
  * How a handler ended. An error of null completes the job. `manner` marks an error that is no ordinary failure: the
  * handler gave up, lost its lease, met an outage of the store, missed a deadline for an unknown reason, or asked
@@ -389,7 +403,8 @@ export type Delivery = readonly [
   kind: DeliveryKind,
   value: Uint8Array | null,
   past?: readonly [lost: number, overruns: number, spareAttempts: number],
-  scheduledAt?: number
+  scheduledAt?: number | null,
+  traceContext?: string
 ]
 
 export interface QueueResult {

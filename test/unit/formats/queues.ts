@@ -64,6 +64,8 @@ const REPLACEMENTS: Script = [
   { inbox: [successorOf('a')] }
 ]
 
+const TRACED: Script = [{ add: [{ ...add('a'), traceContext: 't' }] }, round('w', 1, { limit: 1 })]
+
 const id = [...'abcdefghijklmnopqrstuvwxyz0123456789'].find(each => shardOfSchedule(each) === 1)!
 const settings = { cron: '* * * * *', timeZone: 'UTC', attempts: 3, backoffMs: 7 }
 
@@ -125,5 +127,6 @@ export const QUEUES: Readonly<Record<string, Sample>> = {
     transcript(7, [{}, 1500, { inbox: ['a'] }, 600, {}], TIMED_INBOX)
   ),
   'queue transcript with replaced values': computed(() => transcript(7, REPLACEMENTS)),
-  'queue transcript with a schedule': computed(() => transcript(7, SCHEDULES))
+  'queue transcript with a schedule': computed(() => transcript(7, SCHEDULES)),
+  'queue transcript with a trace context': computed(() => transcript(7, TRACED))
 }

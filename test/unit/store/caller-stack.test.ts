@@ -1,4 +1,5 @@
 /** The stack of every rejected call names the function that awaited it, and no other caller. */
+import { tracingChannel } from 'node:diagnostics_channel'
 import { EventEmitter } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -222,25 +223,37 @@ const WAYS = [
   'opening'
 ] as const
 
-test.each(WAYS)('every call names its caller: %s', way =>
-  inWorld(async (open, world) => {
-    world.crash('a')
-    const { transport, clock, random, log } = world.environment('b')
-    const db = way === 'opening' ? new Client({ transport, clock, random, log }, { seeds: ['a:7000'] }) : open
-    const stop = new AbortController()
-    const key = way === 'null key' ? (null as never) : 'k'.repeat(way === 'long key' ? 100_000 : 1)
-    const calls = clientCalls(db, key, { signal: stop.signal, deadlineMs: way === 'bad option' ? -1 : 500 })
-    if (way !== 'opening') await world.sleep(1)
-    if (way === 'aborted') stop.abort()
-    if (way === 'closed') await db.close()
-    const checked = check(calls)
-    await world.sleep(100)
-    if (way === 'abort') stop.abort()
-    // Workers, watches and periodic jobs outlast an outage.
-    if (way !== 'close') await world.sleep(30_000)
-    await db.close()
-    expect(await checked).toEqual([])
-  })
+/** Tracing adds frames, and promises between the call and its caller. */
+function subscribe(): void {
+  for (const name of ['operation', 'transaction', 'query']) {
+    const [channel, subscribers] = [tracingChannel(`coterie:${name}`), { start: (): void => {} }]
+    channel.subscribe(subscribers)
+    onTestFinished(() => void channel.unsubscribe(subscribers))
+  }
+}
+
+test.each(WAYS.flatMap(way => [[way, 'untraced'] as const, [way, 'traced'] as const]))(
+  'every call names its caller: %s, %s',
+  (way, tracing) =>
+    inWorld(async (open, world) => {
+      if (tracing === 'traced') subscribe()
+      world.crash('a')
+      const { transport, clock, random, log } = world.environment('b')
+      const db = way === 'opening' ? new Client({ transport, clock, random, log }, { seeds: ['a:7000'] }) : open
+      const stop = new AbortController()
+      const key = way === 'null key' ? (null as never) : 'k'.repeat(way === 'long key' ? 100_000 : 1)
+      const calls = clientCalls(db, key, { signal: stop.signal, deadlineMs: way === 'bad option' ? -1 : 500 })
+      if (way !== 'opening') await world.sleep(1)
+      if (way === 'aborted') stop.abort()
+      if (way === 'closed') await db.close()
+      const checked = check(calls)
+      await world.sleep(100)
+      if (way === 'abort') stop.abort()
+      // Workers, watches and periodic jobs outlast an outage.
+      if (way !== 'close') await world.sleep(30_000)
+      await db.close()
+      expect(await checked).toEqual([])
+    })
 )
 
 test('refusals, locks, jobs and services', () =>

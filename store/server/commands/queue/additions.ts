@@ -6,6 +6,7 @@
  *
  * Pure, given the command's store.
  */
+import { StoreError } from '../../../base/errors.ts'
 import { lost, withHistory } from '../../../protocol/queue/job-attempts.ts'
 import {
   isDue,
@@ -18,8 +19,10 @@ import {
 } from '../../../protocol/queue/queue-duplicates.ts'
 import {
   holderOf,
+  isTraceContext,
   type JobRecord,
   type NewJob,
+  newRecord,
   PATHS,
   QUEUE_LIMITS,
   TIMER_SLACK_MS,
@@ -57,14 +60,19 @@ export async function takeFromInbox(shard: Shard, inbox: readonly InboxJob[]): P
   }
 }
 
-/** Returns for each job null if it was added, and otherwise the state of the job that has its ID. */
+/**
+ * Returns for each job null if it was added, and otherwise the state of the job that has its ID.
+ * @throws {StoreError} STORE_INVALID_MESSAGE, for a trace context that no client would send
+ */
 export async function add(shard: Shard, added: readonly NewJob[]): Promise<(ReportedState | null)[]> {
+  if (added.some(({ traceContext }) => traceContext !== undefined && !isTraceContext(traceContext)))
+    throw new StoreError('STORE_INVALID_MESSAGE', 'the trace context of a job is invalid')
   // The store keeps what it has read, so this is the only read for IDs that are free.
   await shard.jobs(added.flatMap(({ id, isUnique }) => (isUnique ? [] : [id, successorOf(id)])))
   const existing: (ReportedState | null)[] = []
   const written = new Set<string>()
   for (const job of added) {
-    if (job.isUnique) replace(shard, job.id, undefined, recordOf(job), job.value, job.delayMs)
+    if (job.isUnique) replace(shard, job.id, undefined, newRecord(job), job.value, job.delayMs)
     existing.push(job.isUnique ? null : await addWithId(shard, job, written))
   }
   return existing
@@ -79,20 +87,16 @@ async function addWithId(shard: Shard, added: NewJob, written: Set<string>): Pro
   if (latest !== undefined && (replaces !== true || (await hasValue(shard, latestId, latest, value))))
     return written.has(latestId) ? reportedState(latest) : await currentState(shard, latestId, latest)
   if (successor !== undefined) shard.discard(next, successor)
-  if (job?.state !== 'running') replace(shard, id, job, recordOf(added), value, delayMs)
+  if (job?.state !== 'running') replace(shard, id, job, newRecord(added), value, delayMs)
   else {
     written.add(next)
     shard.head.hasSuccessors = true
-    shard.put(PATHS.job(next), recordOf(added))
+    shard.put(PATHS.job(next), newRecord(added))
     shard.putValue(next, value)
     shard.putInInbox(next, delayMs > 0 ? [delayMs, shard.wallNow, true] : [0, shard.wallNow])
     if (delayMs > 0) shard.put(PATHS.timer(next), '', delayMs + TIMER_SLACK_MS)
   }
   return null
-}
-
-function recordOf({ value, delayMs, attempts, backoffMs }: NewJob): JobRecord {
-  return { state: 'new', attempt: 0, bytes: value.length, delayMs, attempts, backoffMs }
 }
 
 const hasValue = async (shard: Shard, id: string, { bytes }: JobRecord, value: Uint8Array): Promise<boolean> =>

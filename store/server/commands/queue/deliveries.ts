@@ -11,10 +11,10 @@ import { failed, handedBack, kindOf, spareAttempts } from '../../../protocol/que
 import {
   type Delivery,
   type HeldJob,
+  isTraceContext,
   type JobError,
   type JobRecord,
   type LapsedRecord,
-  type ListItem,
   type Notice,
   PATHS,
   QUEUE_LIMITS,
@@ -39,9 +39,13 @@ const INLINE = Object.freeze({ jobs: 4, bytes: 2048 })
 /** The same size in total, for `wantsValues`. It fits into a result beside `DELIVERIES_BYTES_MAX`. */
 const INLINE_BYTES_MAX = INLINE.jobs * INLINE.bytes
 
-/** An upper bound for the size of a delivery in a result, without its value. */
+/** An upper bound for the size of a delivery in a result, without its value and its trace context. */
 const deliveryBytes = (idLength: number): number => 3 * idLength + 64
 const DELIVERIES_BYTES_MAX = QUEUE_LIMITS.claimedAtLeast * deliveryBytes(QUEUE_LIMITS.idLengthMax)
+
+/** A transaction writes the record of its job unchecked, and too large a result would fail every claim of the shard. */
+const traceContextOf = ({ traceContext }: JobRecord): string | undefined =>
+  isTraceContext(traceContext) ? traceContext : undefined
 
 /** It has a `due` if the shard is not due for this worker, although jobs are waiting. */
 type Claim = Pick<QueueResult, 'deliveries'> & Partial<Pick<QueueResult, 'due'>>
@@ -113,8 +117,12 @@ function atStage(held: HeldJob, stage: Stage): HeldJob {
 /** Delivers the first waiting jobs, and adds them to `jobs`. */
 async function claim(shard: Shard, input: WorkRound, jobs: Record<string, HeldJob>): Promise<Claim> {
   const { worker, round, limit, ahead, held } = input
-  const items = fittingResult(await shard.firstWaiting(Math.min(limit + ahead, QUEUE_LIMITS.batchMax - held.length)))
-  const waiting = await shard.jobs(items.map(([id]) => id))
+  const listed = await shard.firstWaiting(Math.min(limit + ahead, QUEUE_LIMITS.batchMax - held.length))
+  const items = fittingResult(listed, ([id]) => deliveryBytes(id.length))
+  const waiting = fittingResult(
+    await shard.jobs(items.map(([id]) => id)),
+    (job, index) => deliveryBytes(items[index]![0].length) + (traceContextOf(job!)?.length ?? 0)
+  )
   const waitMs = waiting.length > 0 ? withheldMs(shard, waiting[0]!, input) : 0
   if (waitMs > 0) return { deliveries: [], due: shard.withhold(waitMs) }
   const first = waiting.map((job, index) => asRunning(job!, `${worker}/${round}-${index}`))
@@ -141,6 +149,8 @@ async function claim(shard: Shard, input: WorkRound, jobs: Record<string, HeldJo
     const delivery = [token, id, job.attempt, kind, values[index] ?? null] as const
     const { history, scheduledAt } = job
     const past = history && ([history.lost, history.overruns, spareAttempts(job)] as const)
+    const traceContext = traceContextOf(job)
+    if (traceContext !== undefined) return [...delivery, past ?? [0, 0, 0], scheduledAt ?? null, traceContext]
     if (scheduledAt !== undefined) return [...delivery, past ?? [0, 0, 0], scheduledAt]
     return past === undefined ? delivery : [...delivery, past]
   })
@@ -148,11 +158,9 @@ async function claim(shard: Shard, input: WorkRound, jobs: Record<string, HeldJo
 }
 
 /** Returns the first items, as far as the result of a command has room for their deliveries. */
-function fittingResult(items: readonly ListItem[]): readonly ListItem[] {
+function fittingResult<Item>(items: readonly Item[], bytesOf: (item: Item, index: number) => number): readonly Item[] {
   let bytes = 0
-  const excess = items.findIndex(
-    ([id], index) => (bytes += deliveryBytes(id.length)) > DELIVERIES_BYTES_MAX && index > 0
-  )
+  const excess = items.findIndex((item, index) => (bytes += bytesOf(item, index)) > DELIVERIES_BYTES_MAX && index > 0)
   return excess < 0 ? items : items.slice(0, excess)
 }
 
