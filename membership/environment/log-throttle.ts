@@ -26,7 +26,12 @@ export class LogThrottle {
   }
 
   /** @param topic the message by default */
-  write(level: 'warn' | 'error', fields: Readonly<Record<string, unknown>>, message: string, topic = message): void {
+  write(
+    level: 'info' | 'warn' | 'error',
+    fields: Readonly<Record<string, unknown>>,
+    message: string,
+    topic = message
+  ): void {
     const allowance = this.#allowanceOf(topic, this.#components.clock.now())
     if (allowance.lines === LINES_PER_WINDOW) {
       allowance.suppressed++

@@ -47,6 +47,7 @@ import { rebalanceCommand } from './commands/rebalance.ts'
 import { replicasCommand } from './commands/replicas.ts'
 import { runCommand } from './commands/run.ts'
 import { forceCommand } from './commands/force.ts'
+import { slowCommand } from './commands/slow.ts'
 import { startCommand } from './commands/start.ts'
 import { adviceIfUnavailable, statusCommand } from './commands/status.ts'
 import { type CommandGroup, commandHelp, generalHelp } from './base/help.ts'
@@ -60,7 +61,7 @@ import { backupCommand, restoreCommand } from './commands/backup.ts'
 export const COMMAND_GROUPS: readonly CommandGroup[] = [
   {
     title: 'Run and inspect a cluster',
-    commands: [startCommand, configCommand, statusCommand, membersCommand, ringCommand, explainCommand]
+    commands: [startCommand, configCommand, statusCommand, slowCommand, membersCommand, ringCommand, explainCommand]
   },
   {
     title: 'Read and write data',

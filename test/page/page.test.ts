@@ -138,6 +138,26 @@ describe.skipIf(CHROMIUM === undefined)('the dashboard', () => {
     await restore()
   })
 
+  test('lists slow requests, whose keys stay text', async () => {
+    const request = { node: 'a:1', agoMs: 8000, ms: 1412, kind: 'write', partition: 3, waitedFor: 'lock' }
+    const requests = [
+      { ...request, key: '<img src=x>\u202e' },
+      { ...request, key: '/wA=', keyEncoding: 'base64' }
+    ]
+    await page.route('**/slow', route => route.fulfill({ json: { requests, unreachable: ['b:1'], olderNodes: [] } }))
+    await shows('#slow').toContain('No response from b:1.')
+    expect(await texts('#slow tbody tr:first-child td:not(.key)')).toEqual([
+      '8 s ago',
+      '1,412 ms',
+      'lock',
+      'write in 3',
+      '',
+      'a:1'
+    ])
+    expect(await texts('#slow td.key')).toEqual(['<img src=x>\\xe2\\x80\\xae', '\\xff\\x00'])
+    await page.unroute('**/slow')
+  })
+
   test('lists the hottest key and its partition, and opens the key in the browser', async () => {
     await Promise.all(Array.from({ length: 20 }, () => db.put('hot', '{"id":12345678901234567890,"tags":[]}')))
     const version = await db.putEntry('hot', '{"id":12345678901234567890,"tags":[]}', { ttlMs: 3 * 3_600_000 })

@@ -269,6 +269,7 @@ describe('imports', () => {
     // The dashboard runs in a browser, which cannot load the rest of membership/base.
     expect(inward.filter(({ to }) => !MEMBERSHIP_ENTRIES.includes(to)).map(({ from, to }) => `${from} ${to}`)).toEqual([
       'store/health/change-words.ts membership/base/words.ts',
+      'store/health/slow-words.ts membership/base/words.ts',
       'store/http/page/format.ts membership/base/words.ts'
     ])
   })

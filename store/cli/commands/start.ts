@@ -363,6 +363,12 @@ export const startCommand: CliCommand = {
       time: 'seconds',
       help: 'time limit for a server-side command (default 1s)'
     },
+    'slow-request': {
+      type: 'string',
+      value: 'time',
+      time: 'seconds',
+      help: 'log and list the requests that take longer (default 100ms)'
+    },
     'leave-on-stop': {
       type: 'boolean',
       help: 'on SIGTERM or SIGINT, hand over the data and leave the cluster, for deploys in which the directory ends with the process. A node that cannot leave safely closes and keeps its data. A second signal closes at once'

@@ -66,6 +66,7 @@ function read(given: Arguments): StartOptions {
         | 'durability'
         | 'whenSlow'
         | 'commandTimeoutMs'
+        | 'slowRequestMs'
         | 'connectionsMax'
         | 'secretFile'
         | 'anonymous'
@@ -84,6 +85,7 @@ function read(given: Arguments): StartOptions {
       durability: given.text('durability') as 'sync' | undefined,
       whenSlow: given.text('when-slow') as 'yield' | undefined,
       commandTimeoutMs: given.time('command-timeout'),
+      slowRequestMs: given.time('slow-request'),
       connectionsMax: given.integer('connections-max'),
       secretFile: given.text('secret-file'),
       anonymous: given.text('anonymous') as 'none' | undefined,

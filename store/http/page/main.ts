@@ -1,5 +1,6 @@
 /** The dashboard's entry point: polls the node while the tab is visible, and passes the results to the panels. */
 import { html, nothing } from 'lit-html'
+import type { SlowReport } from '../../health/slow-report.ts'
 import type { HotKeyList } from '../reports/hot-keys.ts'
 import type { Overview } from '../reports/overview.ts'
 import { getJson, poll, RequestError, session } from './api.ts'
@@ -18,12 +19,14 @@ import { queuesPanel } from './queues.ts'
 import { rebalancePanel } from './rebalance.ts'
 import { servicesPanel } from './services.ts'
 import { askForToken, failureNotice } from './sign-in.ts'
+import { slowRequestsPanel } from './slow-requests.ts'
 import { summaryPanel } from './summary.ts'
 import { TrafficCharts } from './traffic.ts'
 import { WhatIfPanel } from './what-if.ts'
 
 const OVERVIEW_POLL_MS = 1000
 const HOT_KEYS_POLL_MS = 3000
+const SLOW_POLL_MS = 3000
 const KEYS_POLL_MS = 3000
 
 const element = (id: string): HTMLElement => document.getElementById(id)!
@@ -117,27 +120,41 @@ function showHotKeys(result: HotKeyList | RequestError | undefined): void {
   render(panel, element('hot-keys'))
 }
 
-async function refreshHotKeys(): Promise<unknown> {
+function showSlowRequests(result: SlowReport | RequestError | undefined): void {
+  render(slowRequestsPanel(result), element('slow'))
+}
+
+/** Empties the panels that name keys, which another token may not be allowed to read. */
+function forgetKeys(): void {
+  showHotKeys(undefined)
+  showSlowRequests(undefined)
+}
+
+async function refreshPanel<Result>(
+  path: string,
+  showResult: (result: Result | RequestError) => void
+): Promise<unknown> {
   // A node that has not joined has no cluster to query.
   if (currentView() !== 'overview' || overview?.epoch === 0) return undefined
-  const result = await getJson<HotKeyList>('hot-keys', { isOptional: true })
-  showHotKeys(result)
+  const result = await getJson<Result>(path, { isOptional: true })
+  showResult(result)
   return result
 }
 
 addEventListener('hashchange', showView)
 session.addEventListener('refusal', () => {
   askForToken()
-  showHotKeys(undefined)
+  forgetKeys()
   showView()
 })
 session.addEventListener('token', () => {
-  showHotKeys(undefined)
+  forgetKeys()
   showView()
 })
 showView()
-showHotKeys(undefined)
+forgetKeys()
 poll(OVERVIEW_POLL_MS, refreshOverview)
-poll(HOT_KEYS_POLL_MS, refreshHotKeys)
+poll(HOT_KEYS_POLL_MS, () => refreshPanel<HotKeyList>('hot-keys', showHotKeys))
+poll(SLOW_POLL_MS, () => refreshPanel<SlowReport>('slow', showSlowRequests))
 poll(KEYS_POLL_MS, () => keys.refresh(overview === undefined))
 showControls()

@@ -31,6 +31,7 @@ export const HTTP_ROUTES = Object.freeze({
   '/overview': 'monitor',
   '/forecast': 'monitor',
   '/metrics': 'monitor',
+  '/slow': 'monitor',
   '/hot-keys': 'keys',
   '/keys': 'keys',
   '/entry': 'keys',

@@ -31,6 +31,7 @@ import type { CommandReadResult, ReplicaResponse, Ticket } from '../replication/
 import { operationName } from '../log/entries.ts'
 import { BUILT_IN } from '../../protocol/records/built-in-inputs.ts'
 import type { ClientRequest, Operation, OperationId } from '../../protocol/client-messages.ts'
+import type { Wait } from '../../protocol/slow-requests.ts'
 import { describeThrown } from '../../protocol/command-outcome.ts'
 import { CATALOG_COMMAND } from '../../protocol/indexes/catalog-record.ts'
 import { QUEUE_COMMAND } from '../../protocol/queue/queue-records.ts'
@@ -70,6 +71,8 @@ interface CommandRunnerComponents {
   readonly nodeClocks: (partition: number) => readonly number[]
   /** Called right before the function of a user's command. */
   readonly onUserCode?: (partition: number) => void
+  /** Called wherever a user's command may just have run, or is about to. */
+  readonly aroundUserCode?: () => void
   readonly workersOf?: (partition: number, tag: Uint8Array) => ShardWorkers | undefined
 }
 
@@ -116,9 +119,20 @@ interface CommandJob {
   /** True if an earlier attempt got no response, which could mean that the command blocked that node's event loop. */
   readonly isSuspect: boolean
   readonly isRenewal: boolean
+  /** The number of its pending requests to other partitions. */
+  remoteCalls: number
 }
 
 const isAbandoned = ({ tickets, cancelled }: CommandJob): boolean => cancelled.size === tickets.size
+
+async function remotely<Result>(job: CommandJob, call: Promise<Result>): Promise<Result> {
+  job.remoteCalls++
+  try {
+    return await call
+  } finally {
+    job.remoteCalls--
+  }
+}
 
 /** The queue of the commands with one tag. */
 interface Lane {
@@ -171,6 +185,7 @@ type WriteSet = Pick<CommandRun, 'operations' | 'bytes'>
 const NO_WRITES: WriteSet = Object.freeze({ operations: [], bytes: 0 })
 
 interface ReplicaRequest {
+  readonly job: CommandJob
   readonly onResponse: (response: ReplicaResponse) => void
   readonly onReadResult: (result: CommandReadResult) => void
   readonly onLogged?: () => void
@@ -195,7 +210,7 @@ export class CommandRunner {
   readonly #replicaRequests = new Map<Ticket, ReplicaRequest>()
   readonly #inputs: InputBudget
   readonly #cpu: CpuMeter
-  readonly #executions = new Set<Execution>()
+  readonly #executions = new Map<Execution, CommandJob>()
   /** When a late error was last logged, by command name. */
   readonly #reportedAt = new Map<string, number>()
   #lastTicket = 0
@@ -259,7 +274,8 @@ export class CommandRunner {
       rerunsEndAt: undefined,
       wasExcused: false,
       isSuspect: request.resent === true,
-      isRenewal
+      isRenewal,
+      remoteCalls: 0
     }
     this.#jobs.set(name, job)
     this.#jobsByTicket.set(ticket, job)
@@ -275,6 +291,25 @@ export class CommandRunner {
     job.cancelled.add(ticket)
     job.lane.isOverloaded = true
     if (isAbandoned(job) && queueOf(job).delete(job)) this.#finish(job, this.#cancellation().response)
+  }
+
+  /** By the ticket of each command: what it waits for, or the ticket of its pending request to the replica. */
+  waits(): Map<Ticket, Wait | Ticket> {
+    const running = new Set(this.#executions.values())
+    const atReplica = new Map(this.#replicaRequests.entries().map(([ticket, { job }]) => [job, ticket]))
+    const waitOf = (job: CommandJob): Wait => {
+      if (job.remoteCalls > 0) return { cause: 'partition' }
+      if (running.has(job)) return { cause: 'command' }
+      // The only command of a lane can wait only for a turn of the event loop.
+      return { cause: job.lane.jobs > 1 ? 'tag' : 'event-loop' }
+    }
+    return new Map(this.#jobsByTicket.entries().map(([ticket, job]) => [ticket, atReplica.get(job) ?? waitOf(job)]))
+  }
+
+  /** The names of the users' commands that are being executed. */
+  runningCommands(): Set<string> {
+    const names = this.#executions.values().map(({ command }) => command)
+    return new Set(names.filter(name => !name.startsWith(BUILT_IN)))
   }
 
   #cancellation(): Interruption {
@@ -387,6 +422,7 @@ export class CommandRunner {
       { tag: job.tag, ...job.scope },
       INTERNAL_COMMANDS.includes(job.command),
       async (keys, range) => {
+        if (isUserCode) this.#components.aroundUserCode?.()
         try {
           if (follower !== undefined && range !== undefined) await execution.untimed(() => follower.caughtUp())
           const read = (keys: readonly Uint8Array[]): Promise<CommandReadResult> =>
@@ -405,7 +441,10 @@ export class CommandRunner {
       })
     }
     const commitNow = async (writes: readonly Operation[]): Promise<void> => {
-      const response = await uncontained(() => this.#components.commit(job.scope.partition, writes))
+      const response = await remotely(
+        job,
+        uncontained(() => this.#components.commit(job.scope.partition, writes))
+      )
       if (response.kind !== 'error') return
       const message = `the command waits for a write to another partition: ${response.message}`
       const interruption = this.#rejection('STORE_OVERLOADED', message)
@@ -413,7 +452,8 @@ export class CommandRunner {
       throw interruption
     }
     const { inboxes } = this.#components
-    const atShard = <Result>(requests: () => Promise<Result>): Promise<Result> => this.#atShard(execution, requests)
+    const atShard = <Result>(requests: () => Promise<Result>): Promise<Result> =>
+      remotely(job, this.#atShard(execution, requests))
     let jobs: RunJobs | undefined
     const execution: Execution = new Execution(
       {
@@ -434,13 +474,15 @@ export class CommandRunner {
         hasWatchdog: isUserCode && job.isSuspect
       }
     )
-    this.#executions.add(execution)
+    if (isUserCode) this.#components.aroundUserCode?.()
+    this.#executions.set(execution, job)
     try {
       if (isUserCode) this.#components.onUserCode?.(job.scope.partition)
       execution.start(command, job.input, job.tag)
       const outcome = await execution.outcome
       return { run, jobs, ...outcome }
     } finally {
+      if (isUserCode) this.#components.aroundUserCode?.()
       this.#executions.delete(execution)
     }
   }
@@ -478,14 +520,12 @@ export class CommandRunner {
   }
 
   /** @throws {Interruption} if the command already has a result, or if this node does not lead the partition */
-  #read(
-    { scope, id, isRenewal }: CommandJob,
-    keys: readonly Uint8Array[],
-    range?: PageSpec
-  ): Promise<CommandReadResult> {
+  #read(job: CommandJob, keys: readonly Uint8Array[], range?: PageSpec): Promise<CommandReadResult> {
+    const { scope, id, isRenewal } = job
     return new Promise((resolve, reject) => {
       const ticket = --this.#lastTicket
       this.#replicaRequests.set(ticket, {
+        job,
         onReadResult: resolve,
         onResponse: response => {
           reject(new Interruption(response))
@@ -520,6 +560,7 @@ export class CommandRunner {
     const { apply, order } = this.#components
     const ticket = --this.#lastTicket
     this.#replicaRequests.set(ticket, {
+      job,
       onReadResult: () => {},
       onLogged: () => order.logged(job),
       onResponse: response => {
@@ -544,6 +585,7 @@ export class CommandRunner {
     const leave = (lane.chain ??= new CommandChain()).add(id, operations, jobSteps)
     const ticket = --this.#lastTicket
     this.#replicaRequests.set(ticket, {
+      job,
       onReadResult: () => {},
       onLogged: () => {
         leave(true)
@@ -571,7 +613,7 @@ export class CommandRunner {
   }
 
   async #finishAfterListing(job: CommandJob, jobs: RunJobs, response: ReplicaResponse): Promise<void> {
-    await jobs.committed()
+    await remotely(job, jobs.committed())
     if (!this.#stopped) this.#finish(job, response)
   }
 
@@ -613,7 +655,8 @@ export class CommandRunner {
     this.#stopped = true
     this.#inputs.stop()
     this.#components.inboxes.stop()
-    for (const execution of this.#executions) execution.abandon(new StoreError('STORE_CLOSED', 'the node has stopped'))
+    for (const execution of this.#executions.keys())
+      execution.abandon(new StoreError('STORE_CLOSED', 'the node has stopped'))
     this.#executions.clear()
     this.#replicaRequests.clear()
   }

@@ -4,6 +4,7 @@
  * Pure: time is an argument.
  */
 import type { QueryFailure, QueryOutcome, QueryWaits } from '../../protocol/index-messages.ts'
+import type { QueryShape } from './calls.ts'
 import type { PartitionFeed } from './partition-feed.ts'
 
 export interface Query {
@@ -20,6 +21,8 @@ export interface Query {
   readonly token: string | undefined
   /** Aborted when the caller has given up. */
   readonly signal: AbortSignal
+  /** Called when the store gets it, with a function that describes it. */
+  readonly started: (shape: () => QueryShape | undefined) => void
   /** Only its first call counts. */
   readonly resolve: (outcome: QueryOutcome) => void
 }

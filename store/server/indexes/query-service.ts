@@ -6,6 +6,7 @@ import type { IndexPrefix } from '../../protocol/indexes/prefix.ts'
 import { isInternalKey } from '../../protocol/records/internal-keys.ts'
 import { NOT_COVERED } from '../../protocol/scan-messages.ts'
 import type { ReplicaResponse } from '../replication/protocol/effects.ts'
+import type { QueryShape } from './calls.ts'
 import { findFloors, type FloorsComponents } from './floors.ts'
 import { IndexRunner } from './index-runner.ts'
 
@@ -16,12 +17,20 @@ export interface QueryServiceComponents extends Omit<FloorsComponents, 'local'> 
   readonly find: () => Promise<QueryTarget>
 }
 
+/** How far a query has got. `serveQuery` keeps it current. */
+export interface QueryProgress {
+  stage: 'confirming' | 'queued' | 'running'
+  /** Describes a query of a declared index, once it runs. */
+  shape?: (() => QueryShape | undefined) | undefined
+  /** Aborted when the request is cancelled, and at its deadline. */
+  readonly cancelling: AbortController
+}
+
 export interface QueryCaller {
   readonly anchor: number
   /** The name of its token. */
   readonly token: string | undefined
-  /** Aborted when the request is cancelled, and at its deadline. */
-  readonly cancelling: AbortController
+  readonly progress: QueryProgress
   readonly calls: Pick<FloorsComponents, 'local'>
 }
 
@@ -31,16 +40,18 @@ const UNSTATED_WAITS = Object.freeze({ catchUpMs: 100, callMs: 1000 })
 export async function serveQuery(
   components: QueryServiceComponents,
   query: IndexQuery,
-  { anchor, token, cancelling, calls }: QueryCaller
+  { anchor, token, progress, calls }: QueryCaller
 ): Promise<ReplicaResponse> {
   const { clock, host, find } = components
   const { partitions, input, tag, remainingMs, waits = UNSTATED_WAITS } = query
+  const { cancelling } = progress
   const { signal } = cancelling
   const leavesAt = clock.now() + (remainingMs ?? Infinity) / 2
   const cancelTimer = remainingMs === undefined ? undefined : clock.setTimer(remainingMs, () => cancelling.abort())
   try {
     const target = await find()
     const prefix = target instanceof IndexRunner ? target.feed?.prefix : undefined
+    progress.stage = 'confirming'
     const logIndexes =
       query.floors ??
       (await findFloors(
@@ -48,6 +59,7 @@ export async function serveQuery(
         { anchor, partitions, signal, matters: key => matters(key, prefix, tag) }
       ))
     if ('kind' in logIndexes) return logIndexes
+    progress.stage = 'queued'
     const floors = new Map<number, number>()
     for (const [at, floor] of logIndexes.entries()) if (floor !== NOT_COVERED) floors.set(partitions[at]!, floor)
 
@@ -65,6 +77,10 @@ export async function serveQuery(
         leavesAt,
         token,
         signal,
+        started: shape => {
+          progress.stage = 'running'
+          progress.shape = shape
+        },
         resolve
       })
     })

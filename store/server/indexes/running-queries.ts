@@ -1,5 +1,4 @@
-/** Makes the calls of `query` of one open index, turns their results into outcomes, and logs the slow ones. */
-import type { LogThrottle } from '../../../membership/environment/index.ts'
+/** Makes the calls of `query` of one open index, and turns their results into outcomes. */
 import type { RunningQuery } from '../../protocol/cluster/index-status.ts'
 import { describeThrown } from '../../protocol/command-outcome.ts'
 import { type QueryFailure, type QueryOutcome, splitValue } from '../../protocol/index-messages.ts'
@@ -8,15 +7,11 @@ import type { Feed, FeedComponents } from './feed.ts'
 import type { PartitionFeed } from './partition-feed.ts'
 import { type DueQuery, indexFailure, type Query } from './query-queue.ts'
 
-export interface RunningQueriesComponents
-  extends Pick<FeedComponents, 'name' | 'clock' | 'counters' | 'runtime' | 'ending'> {
-  readonly lines: LogThrottle
+export interface RunningQueriesComponents extends Pick<FeedComponents, 'clock' | 'counters' | 'runtime' | 'ending'> {
   /** Defined for a declared index. */
   readonly shapeOf?: ((input: Uint8Array) => QueryShape) | undefined
 }
 
-/** A query that runs for longer is logged. */
-const SLOW_MS = 100
 /** Maximum number of queries that a concurrent store runs at once. */
 const CONCURRENT_MAX = 64
 
@@ -65,6 +60,7 @@ export class RunningQueries {
     const startedAt = clock.now()
     counters.queries++
     this.#running.set(query, startedAt)
+    query.started(() => shapeOf?.(query.input))
     try {
       const value = await runtime.calls.query(query.input, partitions, query)
       query.resolve({ ...others, answer: { partitions, version, fingerprint, rejected, ...splitValue(value) } })
@@ -72,7 +68,7 @@ export class RunningQueries {
       query.resolve(this.#outcomeOfThrow(thrown, partitions))
     }
     this.#running.delete(query)
-    this.#measure(query, clock.now() - startedAt)
+    counters.queryMs += clock.now() - startedAt
   }
 
   #outcomeOfThrow(thrown: unknown, partitions: readonly number[]): QueryOutcome {
@@ -94,15 +90,5 @@ export class RunningQueries {
     const place = isNamed ? `at the key ${describeKey(key)}` : `in partition ${feeds[0].partition}`
     const partitions = feeds.map(({ partition }) => partition)
     return indexFailure(partitions, `it cannot be updated ${place}: ${message}`)
-  }
-
-  #measure({ tag, token, input }: Query, ms: number): void {
-    const { counters, lines, name, shapeOf } = this.#components
-    counters.queryMs += ms
-    if (ms <= SLOW_MS) return
-    const { fields, by } = shapeOf?.(input) ?? {}
-    const next = by === undefined ? undefined : `add ${JSON.stringify(by)} to the declaration's by`
-    const details = { index: name, ms: Math.round(ms), tag, token, fields, next }
-    lines.write('warn', details, `a query of the index '${name}' was slow`)
   }
 }

@@ -504,6 +504,7 @@ export class RunningNode {
       scrub: job => this.scrubber.poll(job),
       survey: () => this.forcing.survey(),
       hotKeys: () => this.clients.data.hotKeys.hottest(environment.clock.wallNow()),
+      slowRequests: () => this.clients.data.slow.list(),
       queueCount: () => owner.queueCount(),
       drain: () => this.drain.start(),
       undrain: () => this.drain.cancel(),

@@ -26,6 +26,7 @@ export class Ticker {
   /** How many times in a row the timer has been late. */
   #lateRuns = 0
   #lateMs = 0
+  #dueMs = Infinity
   #cancel: CancelTimer = () => {}
   #stopped = false
 
@@ -44,6 +45,11 @@ export class Ticker {
   /** How late the timer last fired, in milliseconds, beyond its resolution. */
   get lateMs(): number {
     return this.#lateMs
+  }
+
+  /** The latest time at which the timer should fire. */
+  get dueMs(): number {
+    return this.#dueMs
   }
 
   /** The number of ticks that run at once while a replica is active. */
@@ -73,7 +79,7 @@ export class Ticker {
     this.#planned = ticks
     const slackMs = ticks === TICKS_AT_REST ? (ticks - 1) * this.#tickMs : 0
     const waitMs = this.#lastMs + ticks * this.#tickMs - slackMs - this.#clock.now()
-    const dueMs = this.#clock.now() + Math.max(0, waitMs) + slackMs
+    this.#dueMs = this.#clock.now() + Math.max(0, waitMs) + slackMs
     this.#cancel = this.#clock.setTimer(
       Math.max(0, waitMs),
       () => {
@@ -81,7 +87,8 @@ export class Ticker {
         const passed = Math.min(ticks, Math.max(1, Math.round((now - this.#lastMs) / this.#tickMs)))
         const behindMs = latenessBeyondResolution(this.#clock, now - this.#lastMs - ticks * this.#tickMs)
         this.#lateRuns = behindMs >= LATE_TICKS * this.#tickMs ? this.#lateRuns + 1 : 0
-        this.#lateMs = latenessBeyondResolution(this.#clock, now - dueMs)
+        this.#lateMs = latenessBeyondResolution(this.#clock, now - this.#dueMs)
+        this.#dueMs = Infinity
         this.#planned = 0
         this.#lastMs = now
         const isBusy = this.#work(passed)

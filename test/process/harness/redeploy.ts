@@ -33,7 +33,7 @@ export async function checkHttp(address: string): Promise<void> {
   }
   const assets = (await request('')).match(/assets\/[^"]+/g)!
   assert.equal(assets.length, 2)
-  for (const path of [...assets, 'status', 'metrics', 'overview', 'forecast?join=1', 'hot-keys', 'keys'])
+  for (const path of [...assets, 'status', 'metrics', 'overview', 'forecast?join=1', 'hot-keys', 'slow', 'keys'])
     await request(path)
   await request('absent', 404)
   await request('kv/absent', 412, { method: 'PUT', headers: { 'coterie-write': '1', 'if-match': '*' }, body: 'value' })

@@ -101,7 +101,6 @@ test('a concurrent store gets 64 queries at once, also during apply', async () =
     expect(cluster.status('a').running).toHaveLength(64)
     await queries
     expect(most).toBe(64)
-    expect(cluster.logged.join()).toMatch(/a query of the index 'search' was slow .*"tag":"ada"/)
   })
 })
 

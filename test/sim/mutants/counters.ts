@@ -90,7 +90,7 @@ export const COUNTER_MUTANTS: readonly Mutant[] = [
   q22(
     'a later add overtakes the job of a command',
     RUNNER,
-    'await jobs.committed()',
+    'await remotely(job, jobs.committed())',
     'await void jobs.committed()',
     JOBS
   ),

@@ -20,9 +20,9 @@ export const INDEX_TOOL_MUTANTS: readonly Mutant[] = [
   ),
   mutant(
     "a client's query is reported under the token that it names",
-    { ...ROUTES, file: 'store/server/node/handlers/data-handler.ts' },
-    "principal?.kind === 'token' ? principal.name : named",
-    "query.onBehalfOf ?? (principal?.kind === 'token' ? principal.name : named)"
+    { ...ROUTES, file: 'store/server/node/handlers/slow-request-meter.ts' },
+    'return principal.name',
+    "return (message.kind === 'query' ? message.query.onBehalfOf : undefined) ?? principal.name"
   ),
   mutant(
     'HTTP declares without the permission',

@@ -150,7 +150,7 @@ export const INDEX_MUTANTS: readonly Mutant[] = [
   mutant(
     'a query is not cancelled',
     at('I11', 'server/node/handlers/data-handler', SCHEDULING),
-    'this.#queries.get(ticket)?.cancelling.abort()',
+    'query?.cancelling.abort()',
     '{}'
   ),
   mutant(

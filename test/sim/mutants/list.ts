@@ -39,6 +39,7 @@ import { SCAN_MUTANTS } from './scans.ts'
 import { SCRUB_MUTANTS } from './scrub.ts'
 import { SERVICE_MUTANTS } from './service.ts'
 import { SICK_STORE_MUTANTS } from './sick-stores.ts'
+import { SLOW_REQUEST_MUTANTS } from './slow-requests.ts'
 import { SNAPSHOT_MUTANTS } from './snapshots.ts'
 import { STORAGE_MUTANTS } from './storage.ts'
 import { TRANSACTION_MUTANTS } from './transactions.ts'
@@ -88,6 +89,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...SCRUB_MUTANTS,
   ...SERVICE_MUTANTS,
   ...SICK_STORE_MUTANTS,
+  ...SLOW_REQUEST_MUTANTS,
   ...SNAPSHOT_MUTANTS,
   ...STORAGE_MUTANTS,
   ...TRANSACTION_MUTANTS,

@@ -1,6 +1,8 @@
 /** Handles the requests that concern the node itself: reports such as its status, and changes such as a drain. */
 import type { Log, Remote } from '../../../../membership/environment/index.ts'
 import type { Metadata } from '../../../../membership/model/index.ts'
+import { grantsOf } from '../../access/grants.ts'
+import { visibleSlowRequest } from '../../access/slow-view.ts'
 import { callerOf, logChange } from '../../admin/admin-log.ts'
 import type { Survey } from '../../../health/survey.ts'
 import type { HotKey } from '../../meters/hot-keys.ts'
@@ -9,6 +11,7 @@ import { StoreError } from '../../../base/errors.ts'
 import type { ClientRequest, LeaveMode, NodeChange } from '../../../protocol/client-messages.ts'
 import type { ClusterChange } from '../../../protocol/cluster/cluster-change.ts'
 import type { ForceOrder } from '../../../protocol/cluster/force-order.ts'
+import { encodeSlowRequests, type SlowRequest } from '../../../protocol/slow-requests.ts'
 import type { QueueCount } from '../../../protocol/queue/queue-count.ts'
 import type { ScrubJob, ScrubJobStatus } from '../../../protocol/scrub-messages.ts'
 import type { ReplicaResponse } from '../../replication/protocol/effects.ts'
@@ -26,6 +29,7 @@ export interface AdminActions {
   survey(): Survey
   scrub(job: ScrubJob): ScrubJobStatus
   hotKeys(): HotKey[]
+  slowRequests(): SlowRequest[]
   /** Returns undefined if the node does not count queues. */
   queueCount(): QueueCount | undefined
   drain(): Promise<void>
@@ -55,10 +59,17 @@ export class AdminHandler {
     this.#log = log
   }
 
-  status({ request, rebalancesSince, queueCount }: RequestOf<'status'>, remote: Remote): void {
+  status({ request, rebalancesSince, queueCount, slowRequests }: RequestOf<'status'>, remote: Remote): void {
+    if (slowRequests === true) return this.#slowRequests(request, remote)
     const count = queueCount === true ? this.#actions.queueCount() : undefined
     const status = count === undefined ? this.#actions.status(rebalancesSince) : { queueCount: count }
     this.#responder.send(remote, request, { kind: 'status', status })
+  }
+
+  #slowRequests(request: number, remote: Remote): void {
+    const grants = grantsOf(remote.principal)
+    const slowRequests = this.#actions.slowRequests().map(slow => visibleSlowRequest(grants, slow))
+    this.#responder.send(remote, request, { kind: 'status', status: encodeSlowRequests(slowRequests) })
   }
 
   explain({ request, epoch }: RequestOf<'explain'>, remote: Remote): void {

@@ -176,6 +176,12 @@ export class ScanServer {
     this.#refuse(scan, 'STORE_ABORTED', 'the scan was cancelled')
   }
 
+  /** A scan whose page is being read counts as `queued`. */
+  phaseOf(ticket: Ticket): Scan['phase'] {
+    const scan = this.#waiting.get(ticket) ?? this.#locked.values().find(scan => scan.ticket === ticket)
+    return scan?.phase ?? 'queued'
+  }
+
   #servingLeader(partition: number): Leader | undefined {
     const leader = this.#components.replica(partition)?.leader
     return leader?.serving === true && !leader.handover.mustYield ? leader : undefined

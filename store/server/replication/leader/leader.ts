@@ -17,7 +17,8 @@
 import { plainCount } from '../../../../membership/base/index.ts'
 import type { StoreId } from '../../../../membership/model/index.ts'
 import type { ReplicaData } from '../../log/replica-data.ts'
-import type { EffectQueue } from '../protocol/effects.ts'
+import type { Wait } from '../../../protocol/slow-requests.ts'
+import type { EffectQueue, Ticket } from '../protocol/effects.ts'
 import type { StoredValues } from '../../log/item-block.ts'
 import type { Ballot } from '../../../protocol/records/log-position.ts'
 import { compareBallots, type EntryBody, type Group, isStamp, sameMembers } from '../../log/entries.ts'
@@ -34,7 +35,7 @@ import { LeaderLane } from '../../plane/leader-lane.ts'
 import { cancelled, definiteError, leadershipMoved, unavailable } from '../state/rejections.ts'
 import { isUntouched, type PartitionView, type ReplicaState } from '../state/replica-state.ts'
 import { RetryTimer } from '../../plane/retry-timer.ts'
-import type { LeaderModule, Phase, Term } from '../state/term.ts'
+import type { LeaderModule, Phase, ReportWait, Term } from '../state/term.ts'
 import { ReplicaReleases } from '../transfer/replica-release.ts'
 import { Handover } from '../transfer/handover.ts'
 import type { ReplicaSlot } from '../transfer/replica-slot.ts'
@@ -55,6 +56,8 @@ import { mark } from '../protocol/marks.ts'
 
 /** The longest retry delay, as a multiple of `retryMs`. */
 const RETRY_FACTOR_MAX = 4
+
+const ELECTION: Wait = Object.freeze({ cause: 'election' })
 
 export class Leader implements Term {
   readonly ballot: Ballot
@@ -458,6 +461,25 @@ export class Leader implements Term {
   #rejectRetryable(waitingFor: readonly StoreId[] | undefined): void {
     if (waitingFor === undefined) return
     for (const { ticket } of this.#takeRetryable()) this.#out.respond(ticket, unavailable(this.#state, waitingFor))
+  }
+
+  /** What the requests wait for, except those that wait for a commit. */
+  waits(): Map<Ticket, Wait> {
+    const waits = new Map<Ticket, Wait>()
+    // Everything counts as locked until a new leader has loaded its locks.
+    const report: ReportWait = ({ ticket }, wait) => void waits.set(ticket, this.locks.isLoaded ? wait : ELECTION)
+    for (const module of this.#modules) module.reportWaits?.(report)
+    for (const request of this.#waiting) report(request, ELECTION)
+    return waits
+  }
+
+  /** What the oldest uncommitted entry waits for, if there is one. */
+  get commitWait(): Wait | undefined {
+    if (!this.hasServed) return ELECTION
+    const { commit, log } = this.data
+    if (commit === log.last) return undefined
+    if (this.barrier.stopsCommits) return { cause: 'snapshot' }
+    return { cause: this.lane.durable > commit ? 'followers' : 'disk' }
   }
 
   /** True if `flush` has work to do. */

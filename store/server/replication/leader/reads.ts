@@ -19,7 +19,7 @@ import type { StoredValues } from '../../log/item-block.ts'
 import { WIRE_LIMITS } from '../../../protocol/client-messages.ts'
 import { deadlineOf, type Skip } from '../../../protocol/records/clock-record.ts'
 import type { ReadRequest } from '../state/inputs.ts'
-import type { LeaderModule, Term } from '../state/term.ts'
+import type { LeaderModule, ReportWait, Term } from '../state/term.ts'
 import type { Conditions } from './guards/conditions.ts'
 import { type Expiry, remainingMs } from './guards/expiry.ts'
 import type { ReadLease } from './guards/read-lease.ts'
@@ -289,6 +289,14 @@ export class Reads implements LeaderModule {
     for (const { lookup } of this.#keyReads.values()) this.#out.respond(lookup.request.ticket, response)
     this.#keyReads.clear()
     for (const request of this.#retained.keys()) this.#release(request)
+  }
+
+  reportWaits(report: ReportWait): void {
+    for (const { lookup } of this.#keyReads.values()) report(lookup.request, { cause: 'disk' })
+    for (const request of this.#unconfirmed) {
+      const isLocked = !this.#locks.isFree && this.#locks.blocks(new Access().read(request.keys))
+      report(request, { cause: isLocked ? 'lock' : 'followers' })
+    }
   }
 
   takeRetryable(): ReadRequest[] {

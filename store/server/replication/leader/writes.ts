@@ -22,7 +22,7 @@ import type { Operation } from '../../../protocol/client-messages.ts'
 import { isLockKey } from '../../../protocol/records/lock-records.ts'
 import type { CommandReadRequest, ExecutedCommand, TransactionRequest, ReplicaWriteRequest } from '../state/inputs.ts'
 import type { ReplicaState } from '../state/replica-state.ts'
-import type { LeaderModule, Term } from '../state/term.ts'
+import type { LeaderModule, ReportWait, Term } from '../state/term.ts'
 import type { Conditions } from './guards/conditions.ts'
 import type { Expiry } from './guards/expiry.ts'
 import type { CommandReads } from './command-reads.ts'
@@ -50,6 +50,9 @@ const isUnconditional = (operation: Operation): boolean =>
 /** Returns the write of a lock's record, if the request renews a lock. It changes the version, but not the holder. */
 const lockRenewalOf = ({ isRenewal, operations }: ReplicaWriteRequest): Operation | undefined =>
   isRenewal === true ? operations.find(({ key }) => isLockKey(key)) : undefined
+
+const wholeAccess = ({ operations, command }: ReplicaWriteRequest): Access =>
+  Access.of([...operations, ...(command?.ranges ?? [])]).read(command?.reads.map(({ key }) => key) ?? [])
 
 export interface WritesComponents {
   readonly state: ReplicaState
@@ -299,6 +302,14 @@ export class Writes implements LeaderModule {
     if (write?.failed !== undefined) this.#out.respond(ticket, conditionFailed(this.#state, write.failed, seq))
     else if (request.kind === 'transaction' && isPlain(request)) this.#transactions.respond(request, seq)
     else this.#out.respond(ticket, outcome === undefined ? { kind: 'written', seq } : { kind: 'ran', outcome, seq })
+  }
+
+  reportWaits(report: ReportWait): void {
+    const locks = this.#locks
+    for (const request of this.#reading) {
+      const isLocked = request.kind === 'write' && !locks.isFree && locks.blocks(wholeAccess(request))
+      report(request, { cause: isLocked ? 'lock' : 'disk' })
+    }
   }
 
   takeRetryable(): OperationRequest[] {

@@ -8,7 +8,8 @@ import type { ReplicaData } from '../../log/replica-data.ts'
 import type { Ballot } from '../../../protocol/records/log-position.ts'
 import type { EntryBody, Group } from '../../log/entries.ts'
 import type { Request } from './inputs.ts'
-import type { ReplicaErrorResponse } from '../protocol/effects.ts'
+import type { ReplicaErrorResponse, Ticket } from '../protocol/effects.ts'
+import type { Wait } from '../../../protocol/slow-requests.ts'
 import type { PartitionView } from './replica-state.ts'
 
 /**
@@ -94,6 +95,8 @@ export interface Term {
   proposeNext(now: number, next: Group): void
 }
 
+export type ReportWait = (request: { readonly ticket: Ticket }, wait: Wait) => void
+
 /**
  * One job of a leader, such as writes or expiry. `Leader` keeps its modules in a list and calls these hooks on each of
  * them, in the order of the list. A module implements only the hooks that it needs.
@@ -117,4 +120,6 @@ export interface LeaderModule {
    * passed to `Term.confirm` are dropped at the same time.
    */
   takeRetryable?(): readonly Request[]
+  /** Reports what its requests wait for, and changes nothing. It leaves out those that wait for a commit. */
+  reportWaits?(report: ReportWait): void
 }

@@ -17,6 +17,7 @@
 import { ShortMap } from '../../../../base/short-map.ts'
 import { backoff } from '../../../../../membership/base/index.ts'
 import type { FailedCondition, StoreErrorCode } from '../../../../base/errors.ts'
+import type { Wait } from '../../../../protocol/slow-requests.ts'
 import { operationName } from '../../../log/entries.ts'
 import { operationFingerprint } from '../../../log/fingerprint.ts'
 import type { PartitionLog } from '../../../log/log.ts'
@@ -32,7 +33,7 @@ import {
 import type { ReplicaErrorResponse, ReplicaResponse } from '../../protocol/effects.ts'
 import type { ExecutedCommand, TransactionRequest } from '../../state/inputs.ts'
 import { cancelled, commandConflict, definiteError } from '../../state/rejections.ts'
-import type { LeaderModule, Term } from '../../state/term.ts'
+import type { LeaderModule, ReportWait, Term } from '../../state/term.ts'
 import { Alarm } from './alarm.ts'
 import type { TransactionContext } from './context.ts'
 import type { Decisions } from './decisions.ts'
@@ -408,6 +409,11 @@ export class Coordinator implements LeaderModule {
     return requests.some(request => !state.isCancelled(request))
   }
 
+  reportWaits(report: ReportWait): void {
+    for (const { requests, attempt } of this.#open.values())
+      for (const request of requests) report(request, waitOf(attempt))
+  }
+
   takeRetryable(): TransactionRequest[] {
     return [...this.#open.values()].flatMap(transaction => this.#close(transaction))
   }
@@ -417,6 +423,16 @@ export class Coordinator implements LeaderModule {
 function refusalOf({ command }: TransactionRequest, partition: number, error: ReplicaErrorResponse): ReplicaResponse {
   const code = command !== undefined && error.code === 'PARTITION_UNAVAILABLE' ? 'NOT_READY' : error.code
   return { ...error, code, message: `partition ${partition}: ${error.message}`, definite: true }
+}
+
+/** @param attempt undefined while the transaction backs off from a lock */
+function waitOf(attempt: CommitAttempt | undefined): Wait {
+  if (attempt === undefined) return { cause: 'lock' }
+  const { entry, asked, votes } = attempt
+  if (entry?.isWaiting === true) return { cause: entry.cancelWait === undefined ? 'disk' : 'lock' }
+  const partition = asked.values().find(partition => !votes.has(partition))
+  // With all votes, only a command that follows another still waits.
+  return partition === undefined ? { cause: 'tag' } : { cause: 'partition', partition }
 }
 
 /** Returns the checks of what a command has read from earlier ones, or undefined if one of them is not in the log. */

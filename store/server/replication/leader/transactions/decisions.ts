@@ -17,7 +17,7 @@ import type { CommitRecord } from '../../../../protocol/transaction-records.ts'
 import type { ReplicaErrorResponse, ReplicaResponse } from '../../protocol/effects.ts'
 import type { TransactionRequest } from '../../state/inputs.ts'
 import { indefiniteError } from '../../state/rejections.ts'
-import type { LeaderModule } from '../../state/term.ts'
+import type { LeaderModule, ReportWait } from '../../state/term.ts'
 import { type Calls, TwoPhaseCall } from './calls.ts'
 import { whenDurable } from './commits.ts'
 import { Alarm } from './alarm.ts'
@@ -250,6 +250,14 @@ export class Decisions implements LeaderModule {
     mark('two-phase: a finish is late')
     requests.delete(request)
     out.respond(request.ticket, indefiniteError(term, 'NOT_READY', message))
+  }
+
+  reportWaits(report: ReportWait): void {
+    for (const { record, seq, finished, requests } of this.#unfinished.values()) {
+      if (seq > this.#context.term.data.commit) continue
+      const partition = record.votes.keys().find(partition => !finished.has(partition))
+      for (const request of requests.keys()) report(request, { cause: 'partition', partition })
+    }
   }
 
   stop(notLeader: ReplicaErrorResponse): void {

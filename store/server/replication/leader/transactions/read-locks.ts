@@ -19,7 +19,7 @@ import { RESERVE_WAIT_MS_MAX } from '../../../../protocol/transaction-parts.ts'
 import type { ReplicaResponse } from '../../protocol/effects.ts'
 import type { ReserveRequest } from '../../state/inputs.ts'
 import { definiteError } from '../../state/rejections.ts'
-import type { LeaderModule } from '../../state/term.ts'
+import type { LeaderModule, ReportWait } from '../../state/term.ts'
 import { whenDurable } from './commits.ts'
 import type { TransactionContext } from './context.ts'
 import { Access } from '../guards/access.ts'
@@ -106,6 +106,10 @@ export class ReadLocks implements LeaderModule {
 
   tick(now: number): void {
     if (this.#all.size > 0) this.#end([...this.#all].filter(({ dueAt }) => now >= dueAt))
+  }
+
+  reportWaits(report: ReportWait): void {
+    for (const { request } of this.#queued) if (request !== undefined) report(request, { cause: 'lock' })
   }
 
   takeRetryable(): ReserveRequest[] {

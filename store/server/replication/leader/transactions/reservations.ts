@@ -17,7 +17,7 @@ import type { EffectQueue, ReplicaResponse } from '../../protocol/effects.ts'
 import type { ReserveRequest } from '../../state/inputs.ts'
 import { definiteError } from '../../state/rejections.ts'
 import type { ReplicaState } from '../../state/replica-state.ts'
-import type { LeaderModule, Term } from '../../state/term.ts'
+import type { LeaderModule, ReportWait, Term } from '../../state/term.ts'
 import { ShortMap } from '../../../../base/short-map.ts'
 import { Access } from '../guards/access.ts'
 
@@ -119,6 +119,10 @@ export class Reservations implements LeaderModule {
       else this.#respond(reservation, this.#notReady('older transactions have reserved the same keys'))
     }
     this.#grant()
+  }
+
+  reportWaits(report: ReportWait): void {
+    for (const { request } of this.#reservations.values()) if (request !== undefined) report(request, { cause: 'lock' })
   }
 
   takeRetryable(): ReserveRequest[] {

@@ -23,7 +23,7 @@ import type {
 } from '../../state/inputs.ts'
 import { conditionFailed, definiteError } from '../../state/rejections.ts'
 import type { ReplicaState } from '../../state/replica-state.ts'
-import type { LeaderModule, Term } from '../../state/term.ts'
+import type { LeaderModule, ReportWait, Term } from '../../state/term.ts'
 import { Calls } from './calls.ts'
 import { whenDurable } from './commits.ts'
 import type { TransactionContext } from './context.ts'
@@ -228,6 +228,16 @@ export class Transactions implements LeaderModule {
   /** The disk reads of a load are dropped too, so the next tick starts it again. */
   clear(): void {
     this.#isLoading = false
+  }
+
+  reportWaits(report: ReportWait): void {
+    const { state, locks } = this.#context
+    // Without a lease, a validation needs a confirmation.
+    const otherwise = this.#lease.valid(state.now) ? 'disk' : 'followers'
+    for (const request of this.#waiting) {
+      const isLocked = request.kind === 'validate' && locks.blocks(Access.of(request.steps))
+      report(request, { cause: isLocked ? 'lock' : otherwise })
+    }
   }
 
   takeRetryable(): Request[] {

@@ -287,6 +287,7 @@ describe('HTTP', () => {
     '/overview': [['GET /overview', MONITORS]],
     '/forecast': [['GET /forecast?join=1', MONITORS]],
     '/metrics': [['GET /metrics', MONITORS]],
+    '/slow': [['GET /slow', MONITORS]],
     '/hot-keys': [['GET /hot-keys', ['readAll', 'backup', 'admin']]],
     '/keys': [['GET /keys?prefix=a/', READERS]],
     '/entry': [['GET /entry?key=a/http', READERS]],

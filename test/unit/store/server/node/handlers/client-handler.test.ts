@@ -105,6 +105,7 @@ function service(bytesInFlightMax: number, answerBytesMax = 1000): Service {
     prepares: { addSource: () => {} },
     liveness: { contacts: {}, slow: { requests: { working: () => {} } } },
     cancelled: new Set(),
+    tickDueAt: Infinity,
     schedule: { rate: { served: () => {} } },
     get unwrittenBytes() {
       return unwrittenBytes
@@ -120,7 +121,8 @@ function service(bytesInFlightMax: number, answerBytesMax = 1000): Service {
     bytesInFlightMax,
     answerBytesMax,
     replication: REPLICATION_DEFAULTS,
-    commandTimeoutMs: 100
+    commandTimeoutMs: 100,
+    slowRequestMs: 3_600_000
   })
   made.start()
   made.changeView(
