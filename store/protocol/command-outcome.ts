@@ -44,6 +44,9 @@ export function encodeFailure(thrown: unknown): Uint8Array {
   return encodeMessage({ error: describeThrown(thrown) })
 }
 
+/** True for an outcome of `encodeFailure`. It does not decode a result. */
+export const isFailure = (outcome: Uint8Array): boolean => 'error' in (decodeMessage(outcome) as object)
+
 /** A command may throw its input, and the text of a sparse array can take 500 MB. */
 const textOf = (value: unknown): string =>
   joinsMoreThan(value, JOINED_ITEMS_MAX) ? describeValue(value) : String(value)

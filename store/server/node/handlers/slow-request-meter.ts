@@ -9,6 +9,7 @@
 import type { Clock, Log, Remote } from '../../../../membership/environment/index.ts'
 import type { SequenceTable } from '../../../base/sequence-table.ts'
 import { isWrite } from '../../../protocol/client-messages.ts'
+import { isFailure } from '../../../protocol/command-outcome.ts'
 import { KEPT_PER_CAUSE, type SlowRequest, slowestOf } from '../../../protocol/slow-requests.ts'
 import { BUILT_IN } from '../../../protocol/records/built-in-inputs.ts'
 import { isInternalKey } from '../../../protocol/records/internal-keys.ts'
@@ -121,6 +122,7 @@ function subjectOf({ message, query }: MeteredRequest): Subject {
 
 function errorOf({ query }: MeteredRequest, response: ReplicaResponse): string | undefined {
   if (response.kind === 'error') return response.code
+  if (response.kind === 'ran') return isFailure(response.outcome) ? 'COMMAND_FAILED' : undefined
   if (response.kind !== 'queried') return undefined
   return query?.cancelling.signal.aborted === true ? 'STORE_DEADLINE_EXCEEDED' : response.reply.failure?.code
 }

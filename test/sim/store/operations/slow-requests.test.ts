@@ -356,6 +356,12 @@ test('a request that fails is listed with its error, whatever the wall clock doe
   expect(await scene.after()).toEqual([])
 })
 
+test('a command that exceeds its time limit is listed as failed', async () => {
+  const scene = await Scene.of({ size: 1, replicas: 1 })
+  const requests = await scene.after(scene.db.run('nap', 5000, { tag: 'ada' }).catch(String))
+  expect(requests).toMatchObject([{ command: 'nap', error: 'COMMAND_FAILED', waitedFor: 'command' }])
+})
+
 test('a cluster at the lowest level lists slow requests too', async () => {
   const scene = await Scene.of({ levels: { min: LEVELS.min, max: LEVELS.min } })
   expect(await scene.causes(scene.db.run('nap', 300, { tag: scene.key }))).toEqual(['command: command'])
