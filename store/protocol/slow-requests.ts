@@ -10,7 +10,7 @@ import { WIRE_LIMITS } from './records/wire-limits.ts'
 const { bytes, flag, list, natural, object, optional } = wire
 
 /** What a request can wait for. ../docs/operations/monitor.md explains each. */
-export type WaitCause =
+type WaitCause =
   | 'lock'
   | 'disk'
   | 'followers'

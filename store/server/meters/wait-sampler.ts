@@ -12,12 +12,12 @@
  * Owns the timer, which stops soon after the last request.
  */
 import { type CancelTimer, type Clock, latenessBeyondResolution } from '../../../membership/environment/index.ts'
-import type { Wait, WaitCause } from '../../protocol/slow-requests.ts'
+import type { Wait } from '../../protocol/slow-requests.ts'
 
 /** The timer runs for this long after a request, because it can notice a stall only while it runs. */
 export const LINGER_MS = 1000
 /** Under overload, looks are at least 1 ms apart for this many requests, so that they do not add to it. */
-const REQUESTS_PER_MS = 20
+const REQUESTS_PER_MS = 10
 
 const EVENT_LOOP: Wait = Object.freeze({ cause: 'event-loop' })
 
@@ -28,23 +28,27 @@ class WaitTrace {
   /** What it waited for at its latest look. */
   latest: Wait | undefined
   /** The time before this has been counted. */
-  countedUntil: number
-  readonly #sums = new Map<WaitCause, { wait: Wait; ms: number }>()
+  #countedUntil: number
+  /** One for each cause, with its latest wait. */
+  readonly #sums: { wait: Wait; ms: number }[] = []
 
   constructor(since: number) {
-    this.since = this.countedUntil = since
+    this.since = this.#countedUntil = since
   }
 
   /** Counts the time up to `until`. */
   count(wait: Wait, until: number): void {
-    if (until <= this.countedUntil) return
-    const ms = (this.#sums.get(wait.cause)?.ms ?? 0) + until - this.countedUntil
-    this.#sums.set(wait.cause, { wait, ms })
-    this.countedUntil = until
+    if (until <= this.#countedUntil) return
+    let sum = this.#sums.find(other => other.wait.cause === wait.cause)
+    if (sum === undefined) this.#sums.push((sum = { wait, ms: 0 }))
+    sum.wait = wait
+    sum.ms += until - this.#countedUntil
+    this.#countedUntil = until
   }
 
-  get longest(): Wait | undefined {
-    return [...this.#sums.values()].sort((a, b) => b.ms - a.ms)[0]?.wait
+  /** Some time must have been counted. */
+  get longest(): Wait {
+    return this.#sums.reduce((longest, sum) => (sum.ms > longest.ms ? sum : longest)).wait
   }
 }
 
@@ -186,7 +190,7 @@ export class WaitSampler<Request extends SampledRequest> {
     const trace = (request.trace ??= new WaitTrace(since)) as WaitTrace
     trace.count(trace.latest ?? EVENT_LOOP, stalledSince)
     trace.count(EVENT_LOOP, now)
-    return { ms, isUpperBound: since < request.receivedAt, wait: trace.longest! }
+    return { ms, isUpperBound: since < request.receivedAt, wait: trace.longest }
   }
 
   stop(): void {

@@ -28,7 +28,7 @@ export const SLOW_REQUEST_MUTANTS: readonly Mutant[] = [
     "'followers'",
     CAUSES
   ),
-  s42('the first wait is the cause', SAMPLER, '.sort((a, b) => b.ms - a.ms)', '', CAUSES),
+  s42('the first wait is the cause', SAMPLER, 'sum.ms > longest.ms ? sum : longest', 'sum && longest', CAUSES),
   s42('a stall counts for what it has interrupted', SAMPLER, 'inspection.hasBlocked(request)', 'true', CAUSES),
   s42('a blocking command is not blamed', SAMPLER, 'inspection.hasBlocked(request)', 'false', CLI),
   s42(

@@ -288,7 +288,7 @@ test('a healthy cluster lists and logs nothing, although clients wait for change
   const logs = [0, 1, 2].map(node => vi.spyOn(cluster.host(node).environment.log, 'info'))
   const others = [await cluster.connect(), await cluster.connect()]
   void db.watch('none').next()
-  db.queue('mail').work(() => {})
+  void db.queue('mail').work(() => {})
   for (const [index, client] of [db, ...others].entries()) {
     void client.put(`online ${index}`, '', { ephemeral: true })
     void client.lock('contended')
