@@ -31,6 +31,9 @@ export const OWN_ERROR = 'failed'
 export class AttemptOracle {
   readonly #fail: Fail
   readonly #runs = new Map<number, Runs>()
+  /** By job, its latest delivery, and the latest that has started. */
+  readonly #claimed = new Map<number, string>()
+  readonly #begun = new Map<number, string | undefined>()
 
   constructor(fail: Fail) {
     this.#fail = fail
@@ -38,6 +41,7 @@ export class AttemptOracle {
 
   started(job: number, worker: TrackedWorker): void {
     this.#runs.set(job, { ownErrors: 0, failures: 0, ...this.#runs.get(job), worker, isRunning: true })
+    this.#begun.set(job, this.#claimed.get(job))
   }
 
   threw(job: number, error: unknown): void {
@@ -49,7 +53,8 @@ export class AttemptOracle {
   }
 
   /** Checks a committed record of a job. */
-  stored(job: number, { state, attempts, error }: JobRecord): void {
+  stored(job: number, { state, attempts, error, delivery }: JobRecord): void {
+    if (state === 'running') this.#claimed.set(job, delivery!)
     const runs = this.#runs.get(job)
     if (runs === undefined)
       return state === 'dead' ? this.#fail(`Q8: job ${job} was buried, and never started`) : undefined
@@ -59,10 +64,12 @@ export class AttemptOracle {
     runs.isBuriedAsLost = state === 'dead' && error?.code === WORKER_LOST
     if (state !== 'dead') return
     const { ownErrors, worker } = runs
+    // A worker that is killed just before the handler starts buries a liable job. `worker` is then an earlier one.
+    const killedBy = this.#begun.get(job) === this.#claimed.get(job) ? worker.killedBy : undefined
     if (error?.code !== WORKER_LOST) {
       if (ownErrors < attempts) this.#fail(`Q11: job ${job} was buried for ${error?.code}, after ${ownErrors} errors`)
-    } else if (ownErrors + 1 < attempts && (worker.killedBy ?? job) !== job)
-      this.#fail(`Q9: job ${job} was buried for a crash that job ${worker.killedBy} caused`)
+    } else if (ownErrors + 1 < attempts && (killedBy ?? job) !== job)
+      this.#fail(`Q9: job ${job} was buried for a crash that job ${killedBy} caused`)
   }
 
   /** True for a dead letter whose worker lives, and must take it back with its next round (rule Q10). */
