@@ -178,7 +178,7 @@ export class StoreError extends Error {
   readonly waitingFor: readonly StoreId[]
   /** For CONDITION_FAILED: the key's version when the condition was checked; 0 if the key did not exist. */
   readonly version: number | undefined
-  /** For CONDITION_FAILED: the index in the batch of the first operation whose condition was false. */
+  /** The index in the batch of the first operation whose condition was false, or of an increment that failed. */
   readonly operation: number | undefined
 
   constructor(code: StoreErrorCode, message: string, options: StoreErrorOptions = {}) {

@@ -14,7 +14,7 @@ import {
   type WriteStep
 } from '../../protocol/client-messages.ts'
 import { INCREMENT_STEP_LEVEL } from '../../protocol/cluster/levels.ts'
-import { UNADDABLE_VERSION } from '../../protocol/records/counter.ts'
+import { cannotAdd, UNADDABLE_VERSION } from '../../protocol/records/counter.ts'
 import { isInternalKey } from '../../protocol/records/internal-keys.ts'
 import { keyText } from '../../protocol/records/key-range.ts'
 import { type SizedPart, splitTransaction, type TransactionPart } from '../../protocol/transaction-parts.ts'
@@ -74,9 +74,7 @@ async function commitIncrements(runner: Runner, given: Commit, options: PerformO
     if (!(error instanceof StoreError) || error.version !== UNADDABLE_VERSION) throw error
     const step = given.steps[error.operation!]
     if (step?.kind !== 'increment') throw error
-    const key = JSON.stringify(Buffer.from(step.key).toString().slice(0, 100))
-    const message = `${step.by} cannot be added to the key ${key}, because a counter must be an integer below 2^53`
-    throw new StoreError('STORE_INVALID_VALUE', message, { definite: true })
+    throw cannotAdd(step.key, step.by, { operation: error.operation!, version: 0 })
   }
 }
 

@@ -121,7 +121,7 @@ export class Increments {
     let count = before
     for (const [index, by] of input.by.entries()) {
       const [sum, { resolve, reject }] = [sumOf(count, by, input.floor), callers[index]!]
-      if (sum === undefined) reject(commandFailure(INCREMENT, describeThrown(cannotAdd(count, by))))
+      if (sum === undefined) reject(commandFailure(INCREMENT, describeThrown(cannotAdd(input.key, by))))
       else {
         count = sum
         resolve(sum === null || ttlMs === 0 ? { value: sum ?? 0 } : { value: sum, ttlMs })

@@ -339,8 +339,9 @@ export class KeyRoutes {
     try {
       versions = await client.batchEntries(operations, { signal })
     } catch (error) {
-      if (!(error instanceof StoreError && error.code === 'CONDITION_FAILED')) throw error
+      if (!(error instanceof StoreError) || error.operation === undefined) throw error
       const { code, message, definite, operation, version } = error
+      if (code !== 'CONDITION_FAILED') return respondJson(response, 422, { code, message, definite, operation })
       return respondJson(response, 412, { code, message, definite, operation, version })
     }
     // The reservation of the request's body covers the response, which is smaller.

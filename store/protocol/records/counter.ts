@@ -6,7 +6,7 @@
  * Pure.
  */
 import { asBuffer } from '../../../membership/base/index.ts'
-import { StoreError } from '../../base/errors.ts'
+import { type FailedCondition, StoreError } from '../../base/errors.ts'
 
 /** The value of a counter, the start of a value that is no integer, or null for a missing key. */
 export type Count = number | string | null
@@ -35,10 +35,9 @@ export function sumOf(count: Count, by: number, floor = -Infinity): number | nul
  * Returns the value of a key after an increment.
  * @throws {StoreError} STORE_INVALID_VALUE
  */
-export function incremented(value: Uint8Array | undefined, by: number): Buffer {
-  const count = countIn(value)
-  const sum = sumOf(count, by)
-  if (sum == null) throw cannotAdd(count, by)
+export function incremented(key: Uint8Array, value: Uint8Array | undefined, by: number): Buffer {
+  const sum = sumOf(countIn(value), by)
+  if (sum == null) throw cannotAdd(key, by)
   return storedCount(sum)
 }
 
@@ -48,8 +47,9 @@ export function incremented(value: Uint8Array | undefined, by: number): Buffer {
  */
 export const UNADDABLE_VERSION = 1
 
-export const cannotAdd = (count: Count, by: number): StoreError =>
-  new StoreError(
-    'STORE_INVALID_VALUE',
-    `the key has the value '${count ?? 0}': ${by} cannot be added, because a counter must be an integer below 2^53`
-  )
+/** The message names the key instead of the value, because errors end up in logs and traces. */
+export function cannotAdd(key: Uint8Array, by: number, failed?: FailedCondition): StoreError {
+  const name = JSON.stringify(asBuffer(key).toString().slice(0, 100))
+  const message = `${by} cannot be added to the key ${name}, because a counter must be an integer below 2^53`
+  return new StoreError('STORE_INVALID_VALUE', message, { failed })
+}

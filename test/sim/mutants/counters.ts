@@ -55,8 +55,8 @@ export const COUNTER_MUTANTS: readonly Mutant[] = [
   x17(
     'a snapshot lacks a decided increment',
     'store/server/partitions/reads/pinned-partitions.ts',
-    'incremented(before?.value, by)',
-    'incremented(before?.value, 0 * by)',
+    'incremented(key, before?.value, by)',
+    'incremented(key, before?.value, 0 * by)',
     LOAD
   ),
   x17(

@@ -33,7 +33,7 @@ async function increment(store: BuiltInStore, input: IncrementInput): Promise<Co
   if (sum !== undefined) store.put(key, sum, { ...ttlOf(input), keepTtl })
   if (input.wantsTtl === true) return [before, keepTtl && before !== null ? store.ttlOf(key) : (input.ttlMs ?? 0)]
   if (isList) return before ?? 0
-  if (sum === undefined) throw cannotAdd(before, by as number)
+  if (sum === undefined) throw cannotAdd(key, by as number)
   return sum
 }
 

@@ -73,7 +73,7 @@ export class PinnedPartitions {
 
   async #increment(partition: number, { key, by }: IncrementStep, seq: number): Promise<void> {
     const [before] = await this.pin.values([{ partition, key }], WIRE_LIMITS.readBytesMax, false)
-    this.pin.override(partition, { key, seq, value: incremented(before?.value, by), expires: before?.expires })
+    this.pin.override(partition, { key, seq, value: incremented(key, before?.value, by), expires: before?.expires })
   }
 
   async #expiryOf(

@@ -136,6 +136,8 @@ describe('POST /batch', () => {
     expect(await post({ operations: [increment, { ...increment, by: 41 }] })).toMatchObject({ status: 200 })
     for (const by of ['1', 0.5])
       expect(await post({ operations: [{ ...increment, by }] })).toMatchObject({ status: 400 })
+    const onText = [increment, { type: 'put', key: 'batch-text', value: 'x' }, { ...increment, key: 'batch-text' }]
+    expect(await post({ operations: onText })).toMatchObject({ status: 422, body: { operation: 2, definite: true } })
     expect(await call('GET', '/kv/batch-counter')).toMatchObject({ status: 200, text: '42' })
   })
 

@@ -1,4 +1,5 @@
 /** `tx.increment`, and the increments of batches (rule X17). */
+import { inspect } from 'node:util'
 import { expect, test, vi } from 'vitest'
 import { SeededRandom } from '../../../../../membership/environment/index.ts'
 import { partitionOf } from '../../../../../ring/index.ts'
@@ -121,6 +122,22 @@ test('a value that is no integer fails the whole commit, in any partition', () =
       await expect(call).rejects.toThrow('1 cannot be added to the key "text"')
     }
     expect(await db.iterator().all()).toEqual([['text', '1.5']])
+  }, NODES))
+
+test('the error of an increment names the key, and never the value', () =>
+  inWorld(async ({ db }) => {
+    await db.put('text', 'private')
+    const calls = [
+      db.increment('text'),
+      db.increment('text'),
+      db.batch().increment('text').write(),
+      db.transaction(tx => Promise.all([tx.increment('text'), tx.get('text')])),
+      db.transaction(tx => Promise.all([tx.put('text', 'private'), tx.increment('text')]))
+    ]
+    for (const result of await Promise.allSettled(calls)) {
+      expect(inspect(result)).toContain('1 cannot be added to the key "text"')
+      expect(inspect(result)).not.toContain('private')
+    }
   }, NODES))
 
 test('prepared increments cannot add up to an unsafe integer, and all that fit succeed', () =>
