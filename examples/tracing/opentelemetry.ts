@@ -23,7 +23,6 @@ import {
   type OperationTrace,
   type QueryTrace,
   RetryLaterError,
-  StoreError,
   type Trace,
   type TransactionTrace
 } from 'coterie/client'
@@ -108,7 +107,7 @@ function recordError(span: Span, thrown: unknown): void {
   if (thrown instanceof RetryLaterError) return
   const error = thrown instanceof Error ? thrown : new Error(inspect(thrown))
   span.setStatus({ code: SpanStatusCode.ERROR })
-  span.setAttribute('error.type', error instanceof StoreError ? error.code : error.name)
+  span.setAttribute('error.type', 'code' in error && typeof error.code === 'string' ? error.code : error.name)
   // Remove this line if keys must stay out of your traces: a message may quote one.
   span.recordException(error)
 }
