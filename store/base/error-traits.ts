@@ -30,6 +30,8 @@ interface Traits {
   readonly token?: true
   /** The arguments are wrong, so the same call always fails. */
   readonly invalid?: true
+  /** It only tells the client where or how to send the request again, so no caller sees it. */
+  readonly redirect?: true
 }
 
 export const ERROR_TRAITS = Object.freeze<Record<StoreErrorCode, Traits>>({
@@ -88,10 +90,9 @@ export const ERROR_TRAITS = Object.freeze<Record<StoreErrorCode, Traits>>({
   BACKUP_TOO_NEW: { fault: 'caller' },
   BACKUP_EXISTS: { fault: 'caller' },
   BACKUP_IO_FAILED: { fault: 'caller' },
-  // The client handles these itself.
-  NOT_OWNER: { fault: 'caller' },
-  NOT_LEADER: { fault: 'caller' },
-  BASE_REQUIRED: { fault: 'caller' }
+  NOT_OWNER: { fault: 'caller', redirect: true },
+  NOT_LEADER: { fault: 'caller', redirect: true },
+  BASE_REQUIRED: { fault: 'caller', redirect: true }
 })
 
 /** Accepts any value, because an application or a later release may use a code that has no row. */

@@ -24,6 +24,7 @@ type WaitCause =
   | 'index'
   | 'index-backlog'
   | 'relay'
+  | 'http'
 
 export interface Wait {
   readonly cause: WaitCause
@@ -51,7 +52,7 @@ const SlowRequest = object({
   isUpperBound: flag,
   isRunning: flag,
   kind: text,
-  /** Absent for a query. */
+  /** Absent for a query and an HTTP request. */
   partition: optional(natural()),
   command: optional(text),
   index: optional(text),

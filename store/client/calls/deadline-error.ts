@@ -187,6 +187,6 @@ function partitionError(
   return fail(
     waits === ''
       ? 'no node could serve it in time. Set a longer deadline, or try again'
-      : `${waits}. It may be busy: set a longer deadline, or start fewer operations at a time`
+      : `${waits}. It may be busy (see 'coterie slow'): set a longer deadline, or start fewer operations at a time`
   )
 }

@@ -38,6 +38,7 @@ import { settingsProblem } from '../../protocol/cluster/stated-settings.ts'
 import { membershipStorageError } from '../storage/directory/open.ts'
 import { type DataDirectory, openDataDirectory, recordDamage } from './setup/data-directory.ts'
 import type { QueueCount } from '../../protocol/queue/queue-count.ts'
+import type { SlowRequest } from '../../protocol/slow-requests.ts'
 import { startable } from './setup/detector.ts'
 import type { NodeEvents } from './events.ts'
 import { raiseLevel } from './setup/level-floor.ts'
@@ -184,6 +185,14 @@ export class StoreNode extends ContextEmitter<NodeEvents> {
   get followsCluster(): boolean {
     const status = this.#failure === undefined ? this.#running?.membership.status : undefined
     return status === 'member' || status === 'leaving'
+  }
+
+  /**
+   * Lists an HTTP request among the slow requests, if it is one.
+   * @internal
+   */
+  recordIfSlow(request: SlowRequest): void {
+    this.#running?.clients.data.slow.recordIfSlow(request)
   }
 
   /**

@@ -46,6 +46,13 @@ export const SLOW_REQUEST_MUTANTS: readonly Mutant[] = [
     '',
     CAUSES
   ),
+  s42(
+    'a redirect counts as a failure',
+    'store/server/node/handlers/slow-request-meter.ts',
+    'traitsOf(response.code).redirect',
+    'false',
+    CAUSES
+  ),
   a3('every monitor sees keys', VIEW, " && grants.key('read', key) === undefined", '', KEPT),
   a3("a session's secret is shown", VIEW, ' && !isSessionKey(key)', '', KEPT),
   a3(

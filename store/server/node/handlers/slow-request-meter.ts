@@ -7,6 +7,7 @@
  * Owns the sampler and the log of slow requests.
  */
 import type { Clock, Log, Remote } from '../../../../membership/environment/index.ts'
+import { traitsOf } from '../../../base/error-traits.ts'
 import type { SequenceTable } from '../../../base/sequence-table.ts'
 import { isWrite } from '../../../protocol/client-messages.ts'
 import { isFailure } from '../../../protocol/command-outcome.ts'
@@ -36,11 +37,13 @@ export class SlowRequestMeter {
   readonly sampler: WaitSampler<MeteredRequest>
   readonly #components: SlowRequestMeterComponents
   readonly #log: SlowLog
+  readonly #thresholdMs: number
 
   constructor(components: SlowRequestMeterComponents, thresholdMs: number) {
     const { clock, host, pending } = components
     this.#components = components
     this.#log = new SlowLog(components)
+    this.#thresholdMs = thresholdMs
     this.sampler = new WaitSampler<MeteredRequest>(
       { clock, pending, inspect: () => new RequestWaits(components), tickDueAt: () => host.tickDueAt },
       thresholdMs
@@ -55,6 +58,11 @@ export class SlowRequestMeter {
     request.trace = 'over'
     const entry = describe(request, verdict)
     this.#log.add(now, Object.assign(entry, { error: errorOf(request, response) }))
+  }
+
+  /** Takes a request that has just ended elsewhere in this node. */
+  recordIfSlow(request: SlowRequest): void {
+    if (request.ms >= this.#thresholdMs) this.#log.add(this.#components.clock.now(), request)
   }
 
   /** The slowest recent requests, including those that are still pending. */
@@ -121,7 +129,7 @@ function subjectOf({ message, query }: MeteredRequest): Subject {
 }
 
 function errorOf({ query }: MeteredRequest, response: ReplicaResponse): string | undefined {
-  if (response.kind === 'error') return response.code
+  if (response.kind === 'error') return traitsOf(response.code).redirect ? undefined : response.code
   if (response.kind === 'ran') return isFailure(response.outcome) ? 'COMMAND_FAILED' : undefined
   if (response.kind !== 'queried') return undefined
   return query?.cancelling.signal.aborted === true ? 'STORE_DEADLINE_EXCEEDED' : response.reply.failure?.code

@@ -362,6 +362,16 @@ test('a command that exceeds its time limit is listed as failed', async () => {
   expect(requests).toMatchObject([{ command: 'nap', error: 'COMMAND_FAILED', waitedFor: 'command' }])
 })
 
+test('an attempt that its client only has to send again is not listed as failed', async () => {
+  const scene = await Scene.of({ size: 1, replicas: 1 })
+  const fresh = await scene.cluster.connect()
+  const first = scene.db.run('nap', 600, { tag: 'ada' })
+  await scene.sleep(30)
+  const requests = await scene.after(first, fresh.run('count', '{ada}n', { tag: 'ada' }))
+  expect(requests).toContainEqual(expect.objectContaining({ waitedFor: 'tag' }))
+  expect(requests.flatMap(({ error }) => error ?? [])).toEqual([])
+})
+
 test('a cluster at the lowest level lists slow requests too', async () => {
   const scene = await Scene.of({ levels: { min: LEVELS.min, max: LEVELS.min } })
   expect(await scene.causes(scene.db.run('nap', 300, { tag: scene.key }))).toEqual(['command: command'])

@@ -60,6 +60,16 @@ test('the log names the token, but neither the tag nor a value', () => {
   expect(line).not.toMatch(/ada|private/)
 })
 
+test('the node that serves an HTTP request names its token', async () => {
+  const token = cluster.token('web', { run: ['crunch'] })
+  expect(
+    (await cluster.fetch('/run/crunch', token, { method: 'POST', body: JSON.stringify({ tag: TAG }) })).status
+  ).toBe(200)
+  const { out } = await slow(cluster.token('ops', { monitor: true }), '--json')
+  const { requests } = JSON.parse(out.join()) as SlowReport
+  expect(requests.filter(({ token }) => token === 'web')).toMatchObject([{ command: 'crunch', waitedFor: 'http' }])
+})
+
 test('it needs the permission to monitor', async () => {
   const { code, errors } = await slow(cluster.token('app', { read: [''] }))
   expect([code, errors[0]]).toEqual([1, expect.stringContaining('STORE_FORBIDDEN')])
