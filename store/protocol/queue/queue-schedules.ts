@@ -51,6 +51,8 @@ export interface ScheduleSettings extends Omit<JobSettings, 'delayMs'> {
 export type Span = readonly [from: number, to: number]
 
 export interface ScheduleRecord extends ScheduleSettings {
+  /** When it got this expression and time zone. */
+  readonly declaredAt: number
   /** The first occurrence that has no job yet. Invariant: it is in no span of `done`. */
   readonly nextAt: number
   /** The path of its item in the timetable. */
@@ -70,7 +72,7 @@ export const CLOCK_CHECK_MS = 10_000
 export interface Declaration extends ScheduleSettings {
   readonly id: string
   readonly value: Uint8Array
-  /** The caller's clock. It only decides between the clocks of nodes. */
+  /** The caller's clock. It only decides between the clocks of nodes, for a shard's first schedule. */
   readonly nowMs: number
   /** Set if the caller will ask again after the result `unsure`. */
   readonly canWait?: true

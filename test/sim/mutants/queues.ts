@@ -131,6 +131,16 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     'clocks.length === 0 &&',
     SCHEDULED
   ),
+  schedules(
+    'Q18',
+    'each caller chooses between two clocks',
+    SCHEDULES,
+    'shard.head.timetable?.plannedAt ?? nowMs',
+    'nowMs',
+    SCHEDULED
+  ),
+  schedules('Q19', 'a job precedes the declaration', SCHEDULE_TIME, 'time <= declaredAt &&', 'time <= 0 &&', SCHEDULED),
+  schedules('Q19', 'an early run holds up another expression', SCHEDULE_TIME, 'to <= now ?', 'now > 0 ?', SCHEDULED),
   schedules('Q19', 'a corrected clock stalls them', SCHEDULES, 'nextAt < record.nextAt', 'nextAt < 0', SCHEDULED),
   schedules(
     'Q19',
@@ -153,11 +163,18 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     'Q21',
     'jobs pile up behind a busy worker',
     SCHEDULES,
-    "job.state === 'waiting' &&",
-    "job.state === 'new' &&",
+    'job.scheduledAt === at &&',
+    'job.scheduledAt !== at &&',
     DECLARED
   ),
-  schedules('Q21', 'a retried job is replaced', SCHEDULES, '=== position', '>= position', DECLARED),
+  schedules(
+    'Q14',
+    'a locked job is read',
+    SCHEDULES,
+    'await shard.jobs([jobId])',
+    'await shard.jobs([jobId, jobIdOf(id, last?.at ?? 0)])',
+    UNRELATED
+  ),
   schedules(
     'Q21',
     'workers are woken before the catch-up',

@@ -5,7 +5,7 @@
  * Pure.
  */
 import type { Timetable } from '../../../protocol/queue/queue-records.ts'
-import { CLOCK_TOLERANCE_MS, type Span } from '../../../protocol/queue/queue-schedules.ts'
+import { CLOCK_TOLERANCE_MS, type ScheduleRecord, type Span } from '../../../protocol/queue/queue-schedules.ts'
 import { medianNear } from '../clock-median.ts'
 import type { Occurrences } from './occurrences.ts'
 
@@ -25,8 +25,17 @@ export function dueInMs(timetable: Timetable, clocks: readonly number[]): number
   return timetable.dueAt - timeFor(timetable, clocks)
 }
 
-export const spanOf = (done: readonly Span[], time: number): Span | undefined =>
+const spanOf = (done: readonly Span[], time: number): Span | undefined =>
   done.find(([from, to]) => from <= time && time <= to)
+
+/**
+ * True if a due occurrence needs a job. Clocks that were behind may have planned one from before the declaration. While
+ * the declaration itself is in the future, its clock may have been the wrong one.
+ */
+export function isOwed({ declaredAt, done }: ScheduleRecord, time: number, now: number): boolean {
+  const precedesDeclaration = time <= declaredAt && declaredAt <= now
+  return !precedesDeclaration && spanOf(done, time) === undefined
+}
 
 /** The first occurrence after a time that is not done. */
 export function nextOpen(occurrences: Occurrences, done: readonly Span[], time: number): number {
@@ -40,13 +49,20 @@ export function withDone(occurrences: Occurrences, done: readonly Span[], time: 
   const index = done.findLastIndex(([from]) => from < time)
   const before = done[index]
   if (before !== undefined && occurrences.after(before[1]) === time) return done.with(index, [before[0], time])
-  const spans = done.length < SPANS_MAX ? done : withSmallestGapClosed(done)
-  return spanOf(spans, time) === undefined ? [...spans, [time, time] as const].sort(([a], [b]) => a - b) : [...spans]
+  const spans = done.length < SPANS_MAX ? done : withSmallestGapClosed(done, index)
+  return [...spans, [time, time] as const].sort(([a], [b]) => a - b)
 }
 
-/** A gap that clocks have jumped over must stay open for their correction, and is most likely a large one. */
-function withSmallestGapClosed(spans: readonly Span[]): Span[] {
-  const gaps = spans.slice(1).map(([from], index) => from - spans[index]![1])
+/**
+ * A gap that clocks have jumped over must stay open for their correction, and is most likely a large one.
+ * @param current the index of the span that the clocks have passed last. The gap after it stays open in any case.
+ */
+function withSmallestGapClosed(spans: readonly Span[], current: number): Span[] {
+  const gaps = spans.slice(1).map(([from], index) => (index === current ? Infinity : from - spans[index]![1]))
   const index = gaps.indexOf(Math.min(...gaps))
   return spans.toSpliced(index, 2, [spans[index]![0], spans[index + 1]![1]])
 }
+
+/** A span that reaches into the future would hold up the occurrences of another expression, so only its end is kept. */
+export const doneForNewExpression = (done: readonly Span[], now: number): Span[] =>
+  done.map(([from, to]) => [to <= now ? from : to, to])

@@ -13,7 +13,6 @@ import { featureRefusal, SCHEDULE_LEVEL } from '../../../protocol/cluster/levels
 import { isSameValue } from '../../../protocol/queue/queue-duplicates.ts'
 import {
   type JobRecord,
-  type ListItem,
   numberIn,
   QUEUE_LIMITS,
   queueOfKey,
@@ -38,7 +37,7 @@ import {
 import { medianNear } from '../clock-median.ts'
 import type { BuiltInStore } from '../command.ts'
 import { InvalidSchedule, Occurrences } from './occurrences.ts'
-import { hasGoneBack, nextOpen, spanOf, timeFor, withDone } from './schedule-time.ts'
+import { doneForNewExpression, hasGoneBack, isOwed, nextOpen, timeFor, withDone } from './schedule-time.ts'
 import { Shard } from './shard.ts'
 
 /** The most schedules that one command advances. A larger batch would hold up the node's other requests. */
@@ -118,7 +117,8 @@ async function declare(shard: Shard, input: Declaration, clocks: readonly number
     return 'done'
   }
   const occurrences = new Occurrences(cron, timeZone)
-  const now = medianNear(clocks, nowMs)
+  // One caller must not move the shard's other schedules to a wrong clock.
+  const now = medianNear(clocks, shard.head.timetable?.plannedAt ?? nowMs)
   const first = occurrences.after(now)
   if (clocks.length === 1 && Math.abs(now - nowMs) > CLOCK_TOLERANCE_MS && input.canWait === true) return 'unsure'
   await putValue(shard, input)
@@ -127,8 +127,9 @@ async function declare(shard: Shard, input: Declaration, clocks: readonly number
   if (old === undefined) timetable.count++
   // What was due under the old expression must not be lost.
   const past = old && ((await catchUp(shard, id, { ...old, attempts, backoffMs }, now)) ?? old)
-  const done = past?.done ?? []
-  enter(shard, id, { ...past, cron, timeZone, attempts, backoffMs, done, nextAt: nextOpen(occurrences, done, now) })
+  const done = doneForNewExpression(past?.done ?? [], now)
+  const nextAt = nextOpen(occurrences, done, now)
+  enter(shard, id, { ...past, cron, timeZone, attempts, backoffMs, declaredAt: now, done, nextAt })
   await shard.save()
   return 'done'
 }
@@ -221,7 +222,7 @@ async function catchUp(shard: Shard, id: string, record: ScheduleRecord, now: nu
   if (occurrences === undefined) return undefined
   const at = occurrences.latest(record.nextAt, now)
   const nextAt = nextOpen(occurrences, record.done, now)
-  if (spanOf(record.done, at) !== undefined) return { ...record, nextAt }
+  if (!isOwed(record, at, now)) return { ...record, nextAt }
   const position = await addJob(shard, id, record, at)
   return { ...record, nextAt, done: withDone(occurrences, record.done, at), last: { at, position } }
 }
@@ -230,23 +231,36 @@ async function catchUp(shard: Shard, id: string, record: ScheduleRecord, now: nu
 async function addJob(shard: Shard, id: string, record: ScheduleRecord, scheduledAt: number): Promise<number> {
   const { attempts, backoffMs, last } = record
   const jobId = jobIdOf(id, scheduledAt)
-  const [taken, previous] = await shard.jobs(last === undefined ? [jobId] : [jobId, jobIdOf(id, last.at)])
+  const [taken] = await shard.jobs([jobId])
   // A user has chosen this ID, or an earlier schedule with the same one has added the job.
   if (taken !== undefined) return NO_POSITION
   const value = (await shard.values([valueIdOf(id)]))[0]!
   const job: JobRecord = { state: 'new', attempt: 0, bytes: value.length, delayMs: 0, attempts, backoffMs, scheduledAt }
   shard.putValue(jobId, value)
-  if (previous === undefined || !isUntouched(previous, last!)) {
+  const previous = last && (await untouchedJob(shard, id, last))
+  if (previous === undefined) {
     const position = shard.head.next
     shard.append(jobId, job, record.nextAt)
     return position
   }
-  const [, since] = (await shard.read<ListItem>([previous.item!]))[0]!
-  shard.discard(jobIdOf(id, last!.at), previous)
-  shard.handBack(jobId, { ...job, item: previous.item! }, since)
+  shard.discard(previous.id, previous.job)
+  shard.handBack(jobId, { ...job, item: previous.job.item! }, previous.since)
   return last!.position
 }
 
-/** A job that has failed or was postponed has another position, and one that was lost or interrupted has a history. */
-const isUntouched = (job: JobRecord, { at, position }: NonNullable<ScheduleRecord['last']>): boolean =>
-  job.state === 'waiting' && job.scheduledAt === at && job.history === undefined && numberIn(job.item!) === position
+/**
+ * Returns the latest job of a schedule if it has never started. A job that has failed or was postponed has another
+ * position, and one that was lost or interrupted has a history.
+ */
+async function untouchedJob(
+  shard: Shard,
+  scheduleId: string,
+  { at, position }: NonNullable<ScheduleRecord['last']>
+): Promise<{ id: string; job: JobRecord; since: number } | undefined> {
+  const id = jobIdOf(scheduleId, at)
+  // The list comes first, because the record of a running job may be locked throughout an outage (rule Q14).
+  const item = position === NO_POSITION ? undefined : await shard.waitingAt(position)
+  if (item?.[0] !== id) return undefined
+  const job = (await shard.jobs([id]))[0]!
+  return job.scheduledAt === at && job.history === undefined ? { id, job, since: item[1] } : undefined
+}

@@ -26,6 +26,8 @@ import { readInbox } from './inbox.ts'
 
 const JSON_VALUE = Object.freeze({ valueEncoding: 'json' } as const)
 
+const waitingPath = (position: number): string => `waiting/${sortable(position)}`
+
 type TimerList = keyof Head['earliest']
 
 /** A shard never has both a head and a seal. */
@@ -147,7 +149,7 @@ export class Shard {
 
   /** Puts a job at the end of the waiting list. */
   append(id: string, job: JobRecord, since: number): void {
-    this.#enter(id, job, 'waiting', `waiting/${sortable(this.head.next++)}`, since)
+    this.#enter(id, job, 'waiting', waitingPath(this.head.next++), since)
   }
 
   /** Returns a running job to its former place in the waiting list. */
@@ -172,10 +174,14 @@ export class Shard {
     this.del(item!)
   }
 
+  async waitingAt(position: number): Promise<ListItem | undefined> {
+    return (await this.read<ListItem>([waitingPath(position)]))[0]
+  }
+
   /** The first waiting jobs. Positions are consecutive unless jobs were cancelled, so most claims need no range. */
   async firstWaiting(limit: number): Promise<ListItem[]> {
     const { first, waiting } = this.head
-    const paths = Array.from({ length: Math.min(limit, waiting) }, (_, index) => `waiting/${sortable(first + index)}`)
+    const paths = Array.from({ length: Math.min(limit, waiting) }, (_, index) => waitingPath(first + index))
     const items = await this.read<ListItem>(paths)
     if (!items.includes(undefined)) return items as ListItem[]
     return (await this.#range<ListItem>('waiting', first, paths.length)).map(([, item]) => item)

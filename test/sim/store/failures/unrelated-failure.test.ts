@@ -7,6 +7,7 @@ import { partitionOf } from '../../../../ring/index.ts'
 import type { Client, Lock } from '../../../../store/index.ts'
 import { SESSIONS_PREFIX } from '../../../../store/protocol/records/ephemeral-records.ts'
 import { shardOfJob, shardPrefix } from '../../../../store/protocol/queue/queue-records.ts'
+import { shardOfSchedule } from '../../../../store/protocol/queue/queue-schedules.ts'
 import { PART_BYTES_MAX } from '../../../../store/protocol/transaction-parts.ts'
 import { createTestWorld, type TestWorld } from '../../../../store/testing/index.ts'
 import { seedsToRun } from '../../../effort.ts'
@@ -196,6 +197,27 @@ test.each(seedsToRun(ifExtended(2, 1)))("Q14: a job's transaction holds up no ot
     await working
   })
 )
+
+test('Q14: a locked job holds up neither its schedule nor its shard', () =>
+  inScene(1, async ({ world, db, doomed, spared, failDuring }) => {
+    const queue = db.queue<string>(spared(name => shardPrefix(name, 0)))
+    const ids = Array.from({ length: 400 }, (_, index) => `${index}`).filter(id => shardOfSchedule(id) === 0)
+    const [stop, starts, later] = [new AbortController(), new Map<string, () => void>(), new Set<string>()]
+    const working = queue.work(
+      async job => {
+        if (starts.has(job.value)) return void later.add(job.value)
+        await new Promise<void>(resolve => starts.set(job.value, resolve))
+        await job.transaction(tx => tx.put(doomed(), VALUE))
+      },
+      { concurrency: 2 * STEPS, leaseMs: LEASE_MS, signal: stop.signal, onError: () => {} }
+    )
+    await Promise.all(ids.slice(0, STEPS).map(id => queue.schedule(id, id, { cron: '*/20 * * * * *' })))
+    while (starts.size < STEPS) await world.sleep(1000)
+    await failDuring([...starts.values()].map(start => () => Promise.resolve(start())))
+    expect(later.size).toBe(STEPS)
+    stop.abort()
+    await working
+  }))
 
 test('Q14: a worker stops although one of its jobs stays locked', () =>
   inScene(1, async ({ world, db, doomed, spared, failDuring }) => {

@@ -256,6 +256,43 @@ test('schedules continue once the only clock is corrected, and repeat no occurre
   expect(scene.timesOf(ids[0]!, since, scene.now - START_MS)).toEqual(occurrences(since, scene.now - START_MS))
 })
 
+test('a clock that was behind for a while adds no job for a time before the declaration', async () => {
+  const scene = await Scene.start({ size: 1, replicas: 1 })
+  await scene.declare('a', 0, '0 0 1 6 *')
+  await scene.work()
+  for (const errorMs of [-2 * YEAR_MS, 0]) {
+    scene.setClock(0, errorMs)
+    await scene.sleep(CLOCK_CHECK_MS + START_MS)
+  }
+  expect(scene.runs).toEqual([])
+})
+
+test('an occurrence that has run early does not hold up another expression', async () => {
+  const scene = await Scene.start({ size: 1, replicas: 1 })
+  await scene.declare('a', 0, '@hourly')
+  await scene.work()
+  for (const errorMs of [HOUR_MS, 2 * HOUR_MS, HOUR_MS + MINUTE_MS]) {
+    scene.setClock(0, errorMs)
+    await scene.sleep(CLOCK_CHECK_MS + START_MS)
+  }
+  expect(scene.runs).toHaveLength(2)
+  await scene.declare('a', HOUR_MS + MINUTE_MS)
+  await scene.sleep(2 * PERIOD_MS)
+  expect(scene.runs.length).toBeGreaterThan(2)
+})
+
+test.each([YEAR_MS, -YEAR_MS])('of two clocks, a caller does not choose one that is off by %i ms', async errorMs => {
+  const scene = await Scene.start({ size: 2, replicas: 2 })
+  const ids = Array.from({ length: 100 }, (_, index) => `s${index}`).filter(id => shardOfSchedule(id) === 0)
+  scene.setClock(0, errorMs)
+  await scene.sleep(CLOCK_CHECK_MS)
+  await scene.declare(ids[0]!)
+  await scene.work()
+  await scene.declare(ids[1]!, errorMs, '0 0 1 6 *')
+  await scene.checkHealthy([ids[0]!])
+  expect(scene.timesOf(ids[1]!)).toEqual([])
+})
+
 test('an idle schedule writes nothing, and its occurrence may be years away', async () => {
   const scene = await Scene.start()
   await scene.declare('leap', 0, '0 0 29 2 *')
