@@ -1,11 +1,13 @@
 /**
- * Renders the API reference as Markdown, one page per entry point, from the declaration files of the build.
+ * Renders the API reference as Markdown, from the declaration files of the build: a page per entry point, and for
+ * `coterie` a page per subject.
  *
  * Leaves out `@internal` names, non-public members, and members inherited from other packages or from a type that has
  * its own section. Low-level exports are listed by name only.
  */
 import { resolve } from 'node:path'
 import ts from 'typescript'
+import { SUBJECTS, subjectOf } from './api-subjects.ts'
 
 /** Page name, then the import specifiers on that page with their modules. */
 const ENTRY_POINTS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
@@ -251,6 +253,12 @@ function deprecationOf({ specifiers, declarations }: Export): string | undefined
   return nodes && paragraphsOf(nodes).join(' ').replace('*Deprecated:* ', '')
 }
 
+/** The page that describes an export of the entry point's page `home`. */
+const pageOf = ({ declarations }: Export, home: string): string =>
+  home === 'coterie' ? subjectOf(declarations[0]!.getSourceFile().fileName.split('/dist/').at(-1)!).page : home
+
+const linkOn = (page: string, name: string): string => `[\`${name}\`](${page}#${name.toLowerCase()})`
+
 const hasSection = (entry: Export): boolean => !ADVANCED.has(entry.name) && deprecationOf(entry) === undefined
 
 export function apiReference(): { pages: Map<string, string>; undocumented: string[] } {
@@ -304,11 +312,12 @@ export function apiReference(): { pages: Map<string, string>; undocumented: stri
     return type && ts.isTypeQueryNode(type) ? signature.replace(base.getText(), type.exprName.getText()) : signature
   }
 
-  function linkTo({ name, symbol }: Export, from: string): string {
+  /** @param from the page of the link, which belongs to the entry point's page `home` */
+  function linkTo(target: Export, home: string, from: string): string {
     const hasIt = (page: string): boolean =>
-      Object.values(ENTRY_POINTS[page]!).some(module => exportsOf(module).some(entry => entry.symbol === symbol))
-    const path = hasIt(from) ? '' : `${Object.keys(ENTRY_POINTS).find(hasIt)!}.md`
-    return `[\`${name}\`](${path}#${name.toLowerCase()})`
+      Object.values(ENTRY_POINTS[page]!).some(module => exportsOf(module).some(entry => entry.symbol === target.symbol))
+    const page = pageOf(target, hasIt(home) ? home : Object.keys(ENTRY_POINTS).find(hasIt)!)
+    return linkOn(page === from ? '' : `${page}.md`, target.name)
   }
 
   /** The declarations of each member, including the inherited members that no base type's section describes. */
@@ -367,7 +376,7 @@ export function apiReference(): { pages: Map<string, string>; undocumented: stri
     return [...related.values()].sort((a, b) => a.name.localeCompare(b.name, 'en'))
   }
 
-  function renderExport(entry: Export, page: string): string[] {
+  function renderExport(entry: Export, home: string, page: string): string[] {
     const { name, symbol, declarations } = entry
     const hasMembers = (symbol.flags & (ts.SymbolFlags.Class | ts.SymbolFlags.Interface)) !== 0
     const signatures = declarations.map(node => {
@@ -390,7 +399,7 @@ export function apiReference(): { pages: Map<string, string>; undocumented: stri
         : []
     const elsewhere = DESCRIBED_ELSEWHERE.get(name)
     const memberNames = (): string[] => members.map(([node]) => ts.getNameOfDeclaration(node)!.getText())
-    const bases = basesOf(entry).map(base => linkTo(base, page))
+    const bases = basesOf(entry).map(base => linkTo(base, home, page))
     return [
       `### ${name}`,
       ['```typescript', ...signatures.map(signature => wrap(signature, '  ')), '```'].join('\n'),
@@ -402,6 +411,28 @@ export function apiReference(): { pages: Map<string, string>; undocumented: stri
     ].filter(part => part !== '')
   }
 
+  function renderSections(entries: readonly Export[], home: string, page: string): string[] {
+    const render = (entry: Export): string[] => renderExport(entry, home, page)
+    const sections = GROUPS.flatMap(([title], index) => {
+      const group = entries.filter(entry => GROUPS.findIndex(([, flags]) => entry.flags & flags) === index)
+      const contents = wrap(listNames(group.map(({ name }) => name)))
+      return group.length === 0 ? [] : [`## ${title}`, contents, ...group.flatMap(render)]
+    })
+    const nested = nestedTypes(entries.filter(({ name }) => WITH_NESTED_TYPES.has(name))).flatMap(render)
+    const note = 'These types describe parts of the objects above, and cannot be imported.'
+    return nested.length === 0 ? sections : [...sections, '## Nested types', note, ...nested]
+  }
+
+  /** Adds the page of each subject, and returns their table of contents. */
+  function renderSubjects(entries: readonly Export[]): string[] {
+    return SUBJECTS.flatMap(({ page, title }) => {
+      const own = entries.filter(entry => pageOf(entry, 'coterie') === page)
+      const note = 'These are exports of [`coterie`](coterie.md).'
+      pages.set(`api/${page}.md`, [`# API: ${title}`, note, ...renderSections(own, 'coterie', page)].join('\n\n'))
+      return [`## [${title}](${page}.md)`, wrap(own.map(({ name }) => linkOn(`${page}.md`, name)).join(', '))]
+    })
+  }
+
   const pages = new Map<string, string>()
   const undocumented: string[] = []
   for (const [page, entries] of Object.entries(ENTRY_POINTS)) {
@@ -410,23 +441,10 @@ export function apiReference(): { pages: Map<string, string>; undocumented: stri
       const isValue = (flags & ts.SymbolFlags.Value) !== 0
       if (isValue && commentsOf([...specifiers, ...declarations]).length === 0) undocumented.push(`${page}: ${name}`)
     }
-    const render = (entry: Export): string[] => renderExport(entry, page)
     // Several entry points of a page may export the same type.
     const distinct = all.filter((entry, index) => all.findIndex(({ name }) => name === entry.name) === index)
-    const sections = GROUPS.flatMap(([title], index) => {
-      const group = distinct
-        .filter(hasSection)
-        .filter(entry => GROUPS.findIndex(([, flags]) => entry.flags & flags) === index)
-      const contents = wrap(listNames(group.map(({ name }) => name)))
-      return group.length === 0 ? [] : [`## ${title}`, contents, ...group.flatMap(render)]
-    })
-    const nested = nestedTypes(all.filter(({ name }) => WITH_NESTED_TYPES.has(name))).flatMap(render)
-    if (nested.length > 0)
-      sections.push(
-        '## Nested types',
-        'These types describe parts of the objects above, and cannot be imported.',
-        ...nested
-      )
+    const shown = distinct.filter(hasSection)
+    const sections = page === 'coterie' ? renderSubjects(shown) : renderSections(shown, page, page)
     const advanced = all.map(({ name }) => name).filter(name => ADVANCED.has(name))
     if (advanced.length > 0)
       sections.push(

@@ -49,16 +49,22 @@ const LINKED_FACTS: Readonly<Record<string, readonly Fact[]>> = {
     ['grows by # ms', 'client/writes/batch-queue.ts', 'msPerWeight'],
     ['beyond the first #.', 'client/writes/batch-queue.ts', 'freeWeight']
   ],
-  'reference/api/coterie': [
+  'reference/api/nodes': [
     ['# log lines', 'thread/notice-window.ts', 'logLines'],
-    ['# events', 'thread/notice-window.ts', 'events'],
+    ['# events', 'thread/notice-window.ts', 'events']
+  ],
+  'reference/api/backups': [
     ['first # million distinct keys', 'bulk/seen-keys.ts', 'SEEN_KEYS_MAX', 1_000_000],
     ['up to # records', 'bulk/importer.ts', 'BATCH_RECORDS_MAX'],
-    ['records or # MiB', 'bulk/importer.ts', 'BATCH_BYTES_MAX', MIB],
-    ['up to # calls in flight', 'service/call-all.ts', 'CONCURRENCY'],
+    ['records or # MiB', 'bulk/importer.ts', 'BATCH_BYTES_MAX', MIB]
+  ],
+  'reference/api/queues': [
     ['to 1,000,000.\\ *Default:* #', 'protocol/queue/job-options.ts', 'attempts'],
-    ['up to an hour.\\ *Default:* #', 'protocol/queue/job-options.ts', 'backoffMs'],
-    ['when idle.\\ *Default:* #', 'client/watch/source.ts', 'HEARTBEAT_MS'],
+    ['up to an hour.\\ *Default:* #', 'protocol/queue/job-options.ts', 'backoffMs']
+  ],
+  'reference/api/watches': [['when idle.\\ *Default:* #', 'client/watch/source.ts', 'HEARTBEAT_MS']],
+  'reference/api/services': [
+    ['up to # calls in flight', 'service/call-all.ts', 'CONCURRENCY'],
     ['at least 10 seconds.\\ *Default:* #', 'service/options.ts', 'deadlineMs'],
     ['longer than both # leases', 'service/activation.ts', 'ABANDON_AFTER_LEASES'],
     ['failed within # ms', 'service/activation.ts', 'QUICK_FAILURE_MS']
