@@ -29,5 +29,5 @@ describe('the index of rules', () => {
 })
 
 test('the internals state the supported levels', () => {
-  expect(read('store/docs/internals/overview.md')).toMatch(new RegExp(`levels\\s${LEVELS.min}\\sto\\s${LEVELS.max}\\b`))
+  expect(read('store/docs/internals/levels.md')).toMatch(new RegExp(`levels\\s${LEVELS.min}\\sto\\s${LEVELS.max}\\b`))
 })

@@ -1,6 +1,6 @@
 /**
  * Cluster levels. The level of a cluster decides which messages and disk records its nodes may use, so that nodes of
- * different releases can work together. docs/internals/overview.md has the rules (U1 to U8).
+ * different releases can work together. docs/internals/levels.md has the rules (U1 to U8).
  *
  * Each member advertises in its tags the levels that its release supports, and the level that its directory has
  * recorded. The level rises in two view changes:

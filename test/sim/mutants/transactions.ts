@@ -1,5 +1,25 @@
 /**
- * Mutants of two-phase commit. A number in a name is an interleaving of store/docs/internals/transactions.md.
+ * Mutants of two-phase commit. A number in a name is one of these interleavings, which the rules of
+ * store/docs/internals/transactions.md prevent. T writes `a` at its home H, and `b` at P.
+ *
+ * 1. H commits, and a get sees the new `a` and then the old `b` (X3, X5).
+ * 2. T checks `b`, a put or an expiry removes it, and T commits. Or a command reads the old `b` after H commits
+ *    (X2, X3).
+ * 3. P votes for a record that its next leader does not have (X4).
+ * 4. The decision waits for the disk, the attempt times out, P aborts, and then the decision is logged (X4).
+ * 5. P asks a deposed leader of H, or a leader whose decision is not committed yet (X5).
+ * 6. The client sends T twice, and the second request overwrites a later put (X6).
+ * 7. A duplicate prepare arrives after the finish, while H still has its decision (X6).
+ * 8. A deposed leader of P reports a finish, or H forgets after the first of two finishes (X7).
+ * 9. One of two keys always exists, but a reader finds both absent, twice (X8).
+ * 10. A client that coordinates commits after it has aborted. This is why the home coordinates.
+ * 11. A slow P logs each repeated abort, and no attempt ends in time (X10).
+ * 12. H is away until the prepare has left P's dedup window (X7).
+ * 13. The client is answered at the decision although P writes, and reads `b` from a follower (X7).
+ * 14. A scan arrives, T commits, a later put lands in the range, and the page has the put but not T (X3).
+ * 15. P is handed over between prepare and finish, or H between prepare and decision (X1, X4).
+ * 16. H is forced onto a replica with an uncommitted decision, after P has aborted. This is not prevented (X13).
+ *
  * Interleaving 10 needs a client that coordinates, and 16 is not prevented, so neither has a mutant.
  */
 import type { Mutant } from './mutant.ts'
