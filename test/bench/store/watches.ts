@@ -20,6 +20,7 @@ import { killOnExit, isInstalled } from '../peers/server.ts'
 import { median, ratio, rounded } from '../samples.ts'
 import { closedLoop } from './closed-loop.ts'
 import { cpuTimeMs } from './cpu-time.ts'
+import type { Progress } from './watchers-process.ts'
 import { LARGE_PARTITIONS } from '../partition-count.ts'
 
 export const WATCH_PARTS = ['watchers', 'nodes'] as const
@@ -63,25 +64,28 @@ async function measureWatchers({ name, address, pids, put }: System, windowMs: n
       windows: 3
     })
   const idleCoresWithout = await idleCores(pids, windowMs)
-  const child = fork(WATCHERS_PROCESS, [name, address, String(WATCHERS)])
+  const child = fork(WATCHERS_PROCESS, [name, address, String(WATCHERS)], { serialization: 'advanced' })
   killOnExit(child)
   const exited = once(child, 'exit')
-  const report = async (): Promise<number> => {
+  const report = async <Message>(): Promise<Message> => {
     const failed = exited.then(() => Promise.reject(new Error('the watchers have exited')))
-    return ((await Promise.race([once(child, 'message'), failed])) as [number])[0]
+    return ((await Promise.race([once(child, 'message'), failed])) as [Message])[0]
   }
   let measured: { startMs: number; idleCores: number; putsPerSecond: number; p99Ms: number; deliveryLagMs: number }
   try {
-    const startMs = rounded(await report())
+    const startMs = rounded(await report<number>())
     const cores = await idleCores(pids, windowMs)
     const { opsPerSecond, p99Ms } = await runPuts()
-    const endedAt = performance.now()
+    const endedAt = process.hrtime.bigint()
+    const progress = (): Promise<Progress> => {
+      child.send('progress')
+      return report()
+    }
     await eventually(WAIT_TIMEOUT_MS, async () => {
-      child.send('events')
-      const events = await report()
+      const { events } = await progress()
       return events === puts * WATCHERS ? undefined : `the watchers have ${events} of ${puts * WATCHERS} events`
     })
-    const deliveryLagMs = rounded(performance.now() - endedAt)
+    const deliveryLagMs = rounded(Number((await progress()).lastEventAt - endedAt) / 1e6)
     measured = { startMs, idleCores: cores, putsPerSecond: opsPerSecond, p99Ms, deliveryLagMs }
   } finally {
     child.kill()
