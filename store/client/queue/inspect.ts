@@ -105,6 +105,9 @@ export class ShardReader {
       for await (const { count } of this.#pages(range, 'count', 10_000)) due = Math.min(head.delayed, due + count)
       if (due > 0) since = Math.min(since, wallNow - now + ((await this.#first('delayed', from))?.number ?? now))
     }
+    // Without a worker, an occurrence adds no job, so only this age can raise an alert.
+    if (head.timetable !== undefined && head.timetable.dueAt < since)
+      since = Math.min(since, (await this.#first('timetable', head.timetable.dueAt))?.number ?? since)
     const { expired, deliveries } = await this.#expired(state)
     const counts = {
       waiting: head.waiting + due + ready.length,
@@ -173,7 +176,7 @@ export class ShardReader {
   }
 
   /** Returns the first item of a list from a position or time on, with the number in its key. */
-  async #first(list: ListName, from: number): Promise<{ number: number; item: ListItem } | undefined> {
+  async #first(list: ListName | 'timetable', from: number): Promise<{ number: number; item: ListItem } | undefined> {
     const prefix = `${this.#prefix}${list}/`
     for await (const page of this.#pages(rangeOf(prefix, sortable(from)), 'entries', 1))
       for (const [key, value] of entriesOf(page))

@@ -32,6 +32,6 @@ export interface QueueCounts {
   readonly running: number
   /** The dead letters. */
   readonly dead: number
-  /** How long the oldest waiting job has been due, in milliseconds by the wall clock. 0 if no job is waiting. */
+  /** How long the oldest waiting job or overdue schedule has been due, in milliseconds by the wall clock, or 0. */
   readonly oldestAgeMs: number
 }

@@ -9,7 +9,7 @@ function countCells(counts: QueueReport['queues'][number]['counts']): TemplateRe
   return html`
     ${[waiting, delayed, running].map(jobs => html`<td class="n">${number(jobs)}</td>`)}
     <td class="n ${dead > 0 ? 'problem' : ''}">${number(dead)}</td>
-    <td class="n">${waiting > 0 ? duration(oldestAgeMs) : UNKNOWN}</td>`
+    <td class="n">${waiting > 0 || oldestAgeMs > 0 ? duration(oldestAgeMs) : UNKNOWN}</td>`
 }
 
 /** In the browser's time zone, like the other times on the page. */

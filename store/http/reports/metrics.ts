@@ -339,7 +339,7 @@ export const FAMILIES: readonly Family[] = [
   {
     name: 'coterie_queue_oldest_job_seconds',
     type: 'gauge',
-    help: 'Time for which the oldest waiting job of a queue has been due, or 0.',
+    help: 'Time for which the oldest waiting job or overdue schedule of a queue has been due, or 0.',
     read: byQueue(({ oldestAgeMs }) => one(oldestAgeMs / 1000))
   },
   {

@@ -13,7 +13,12 @@ const range = (count: number): number[] => Array.from({ length: count }, (_, ind
 
 /** A call's result, or what a caller can see of its error, without the name of the key. */
 const outcomeOf = (call: Promise<unknown>): Promise<unknown> =>
-  call.catch(({ code, definite, message, cause }: StoreError) => [code, definite, message.replace(/"(alone|shared)"/, 'KEY'), { ...(cause as Error) }])
+  call.catch(({ code, definite, message, cause }: StoreError) => [
+    code,
+    definite,
+    message.replace(/"(alone|shared)"/, 'KEY'),
+    { ...(cause as Error) }
+  ])
 
 test('1,100 concurrent increments get their own sums in 3 entries', async () => {
   const [calls, entries] = [1100, 3]

@@ -55,6 +55,31 @@ test('a schedule lists its queue, adds jobs that know their time, and ends with 
     expect(await queue.schedules()).toEqual([yearly])
   }))
 
+test('a schedule without a worker ages like a waiting job, until it runs or is deleted', () =>
+  inWorld(async scene => {
+    const queue = scene.db.queue('jobs')
+    const ageMs = async (): Promise<number> => (await queue.counts()).oldestAgeMs
+    await untilNext(scene)
+    // The yearly one keeps the timetable of the shard.
+    const yearly = range(100).find(n => shardOfSchedule(`y${n}`) === shardOfSchedule('often'))
+    await queue.schedule(`y${yearly}`, null, { cron: '@yearly' })
+    await queue.schedule('often', null, OFTEN)
+    const first = await untilNext(scene)
+    await untilNext(scene)
+    const [before, age, after] = [wallNow(scene), await ageMs(), wallNow(scene)]
+    expect(age).toBeGreaterThanOrEqual(Math.floor(before - first))
+    expect(age).toBeLessThanOrEqual(after - first)
+    await queue.unschedule('often')
+    expect(await ageMs()).toBe(0)
+
+    await queue.schedule('often', null, OFTEN)
+    await untilNext(scene)
+    expect(await ageMs()).toBeGreaterThan(0)
+    scene.work(() => {})
+    await untilNext(scene)
+    expect(await ageMs()).toBe(0)
+  }))
+
 test('declaring it again writes nothing, and loses no occurrence that is due', () =>
   inWorld(async scene => {
     const [queue, runs] = [scene.db.queue('jobs'), [] as unknown[]]
