@@ -23,9 +23,9 @@ export async function refusalBelow(
 }
 
 /**
- * Like `refusalBelow`, for a call that goes on if the level is high enough.
+ * Like `refusalBelow`, but throws the error.
  * @returns the options, with the time that is left
- * @throws {StoreError} the refusal; as `Client.refresh`
+ * @throws {StoreError} the error of `refusalBelow`; as `Client.refresh`
  */
 export async function requireLevel<Options extends CallOptions>(
   runner: Runner,

@@ -95,7 +95,7 @@ export class Enqueuing {
     return (await this.#transaction.currentState(this.prefix, id, job)) ?? 'running'
   }
 
-  /** The caller must also see to the shard's seal (queue-removal.ts). */
+  /** The caller must also check or remove the shard's seal (queue-removal.ts). */
   write(id: string): void {
     const transaction = this.#transaction
     const { value, delayMs } = this.#job

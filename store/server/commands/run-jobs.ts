@@ -29,7 +29,7 @@ interface RunJobsComponents {
 /** A call of `enqueue`. */
 export interface AddedJob {
   readonly id: string
-  /** Finds what has the ID, and writes the job. Undefined for a generated ID, whose job is written already. */
+  /** Looks for an existing job with the ID, and writes the job. Undefined for a generated ID, whose job is written already. */
   readonly place?: () => Promise<void>
 }
 

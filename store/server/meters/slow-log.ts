@@ -1,7 +1,7 @@
 /**
  * Keeps a node's slowest recent requests, and logs slow requests at a limited rate.
  *
- * Whoever reads a log may lack the permission to read keys, so a line has neither the key nor the tag.
+ * Log lines omit keys and tags, because access to logs does not imply permission to read keys.
  */
 import { type Clock, type Log, LogThrottle } from '../../../membership/environment/index.ts'
 import { KEPT_PER_CAUSE, rankOf, type SlowRequest } from '../../protocol/slow-requests.ts'
@@ -44,7 +44,7 @@ export class SlowLog {
       .map(({ request, endedAt }) => ({ ...request, agoMs: Math.round(now - endedAt) }))
   }
 
-  /** It is no warning, because a request that is slow now and then needs no action. */
+  /** Logs at `info`, because an occasional slow request needs no action. */
   #log(request: SlowRequest): void {
     const { ms, isUpperBound, kind, partition, command, index, fields, by, token, waitedFor, otherPartition } = request
     const next = by && waitedFor === 'index' ? `add ${JSON.stringify(by)} to the declaration's by` : undefined

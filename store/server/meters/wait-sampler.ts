@@ -6,8 +6,8 @@
  * The time since a request's previous look counts for what it waits for now, and the largest sum is its cause. The time
  * by which the timer was late is a *stall*, and counts for the event loop.
  *
- * A request that arrives during a stall waits in its socket, for a time that nobody knows. The first request after a
- * stall stands for all of these: it counts from the start of the stall, as an upper bound.
+ * A request that arrives during a stall waits in its socket for an unknown time. The first request after a stall
+ * represents all of them: its duration is measured from the start of the stall, as an upper bound.
  *
  * Owns the timer, which stops soon after the last request.
  */
