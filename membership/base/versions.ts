@@ -8,7 +8,7 @@
 import { REFUSAL_PHRASES } from './refusal-phrases.ts'
 
 /** The `version` in package.json. It is repeated here because a bundled program has no package.json to read. */
-export const RELEASE_VERSION = '0.8.0'
+export const RELEASE_VERSION = '0.9.0'
 
 /** The oldest release whose nodes and clients work with this one's. */
 export const OLDEST_RELEASE = '0.8.0'
