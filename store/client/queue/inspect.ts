@@ -241,8 +241,9 @@ export class ShardReader {
     for (const [index, stored] of ids.entries()) {
       const [record, value] = [found[2 * index], found[2 * index + 1]]
       if (record === undefined) continue
-      for (const job of decodeJobs([stored], [record, value], await this.#outlookOf(stored, parse(record))))
-        jobs.push({ ...job, id })
+      const outlook = await this.#outlookOf(stored, record)
+      if (outlook === undefined) return await this.#jobsWithId(id)
+      for (const job of decodeJobs([stored], [record, value], outlook)) jobs.push({ ...job, id })
     }
     return jobs.filter(job => job.state === 'running' || job === jobs.at(-1))
   }
@@ -251,12 +252,23 @@ export class ShardReader {
   async stateOf(id: string): Promise<JobState | undefined> {
     const [record] = await this.#read([PATHS.job(id)])
     if (record === undefined) return undefined
-    const job = parse<JobRecord>(record)
-    return predict(id, job, await this.#outlookOf(id, job)).state
+    const outlook = await this.#outlookOf(id, record)
+    return outlook === undefined ? await this.stateOf(id) : predict(id, parse(record), outlook).state
+  }
+
+  /**
+   * Returns `undefined` if the job's record has changed meanwhile. The claim that changes it also deletes the expired
+   * lease or timer, so the old record alone would show a state that the job had already left.
+   */
+  async #outlookOf(id: string, record: Buffer): Promise<Outlook | undefined> {
+    const outlook = await this.#readOutlook(id, parse(record))
+    if (outlook === NO_CHANGES) return outlook
+    const [again] = await this.#read([PATHS.job(id)])
+    return again?.equals(record) === true ? outlook : undefined
   }
 
   /** Reads only what can affect this job. */
-  async #outlookOf(id: string, { state, delayMs }: JobRecord): Promise<Outlook> {
+  async #readOutlook(id: string, { state, delayMs }: JobRecord): Promise<Outlook> {
     if (state === 'running') return { ...NO_CHANGES, expired: (await this.#expired(await this.state(0))).expired }
     if (state === 'delayed') return { ...NO_CHANGES, now: (await this.state(0)).now }
     return state === 'new' && delayMs > 0 ? { ...NO_CHANGES, timedOut: await this.#timedOut([id]) } : NO_CHANGES

@@ -267,6 +267,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   jobs('Q4', 'a lease is judged by the delay clock', CLOCKS, 'this.leaseNow = leaseNow', 'this.leaseNow = now', DELAYS),
   jobs('Q4', 'level 6 has delay clocks', CLOCKS, 'this.#store.level >= DELAY_CLOCK_LEVEL', 'true', DELAYS),
   jobs('Q4', 'an idle shard of level 6 gets no delay clock', UPGRADE, 'head.delayed === 0 ||', 'true ||', DELAYS),
+  jobs('Q1', 'a reader misses a claim between its reads', INSPECT, 'again?.equals(record) === true', 'true', ATTEMPTS),
   jobs('Q4', 'a due job is reported as delayed', INSPECT, 'isDue(job, now) || ', '', DELAYS),
   jobs(
     'Q4',

@@ -196,6 +196,28 @@ describe('crashes', () => {
         expect(await queue[number < 2 ? 'delete' : 'cancel'](`{t}${number}`)).toBe(true)
       expect(await queue.counts()).toMatchObject({ running: 0, waiting: 0, dead: 0 })
     }))
+
+  test('a job does not go back to an earlier state for a reader that overlaps with a claim', () =>
+    inWorld(async ({ world, db, connect, work, until }) => {
+      const [queue, dying] = [db.queue('jobs'), await connect()]
+      await queue.add(0, { id: '{t}lost', attempts: 1 })
+      let isStarted = false
+      work(() => ((isStarted = true), never()), { leaseMs }, dying)
+      await until(() => isStarted)
+      await world.sleep(3000)
+      world.crash(dying)
+      await db.transaction(tx => tx.enqueue(queue, 1, { id: '{t}due', delayMs: 1000 }))
+      await world.sleep(60_000)
+      const seen = new Set<string>()
+      const read = async (id: string, state: string): Promise<void> => {
+        for (const _ of range(50)) seen.add(`${id} ${(await queue.get(id))!.state.replace(state, 'waiting')}`)
+      }
+      const readers = range(8).flatMap(() => [read('{t}lost', 'waiting'), read('{t}due', 'running')])
+      work(never, { leaseMs })
+      await Promise.all(readers)
+      expect(await queue.get('{t}due')).toMatchObject({ state: 'running' })
+      expect(seen).toEqual(new Set(['{t}lost dead', '{t}due waiting']))
+    }))
 })
 
 describe('workers that come back', () => {
