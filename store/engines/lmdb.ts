@@ -9,27 +9,22 @@ import { nextTurn } from '../../membership/environment/index.ts'
 import type { Database, StorageFactory } from '../../membership/index.ts'
 import type { open, RangeOptions, RootDatabase } from 'lmdb'
 import { createFile, rewriteFile, usingDirectory } from '../base/files.ts'
+import { applyAll, FIRST_KEY, type Operation, PAGE_BYTES } from './lmdb-writes.ts'
 import { loadPeer } from './peer.ts'
 
 type Library = { readonly open: typeof open }
 type Entry = [key: Buffer, value: Buffer]
 type Range = AbstractIteratorOptions<Buffer, Buffer>
-type Operation =
-  | { readonly type: 'put'; readonly key: Buffer; readonly value: Buffer }
-  | { readonly type: 'del'; readonly key: Buffer }
 
 /** Keys and values are buffers, and `getSync` is supported. */
 const MANIFEST = { encodings: { buffer: true }, getSync: true }
-
-/** LMDB has no empty keys. Without a lower bound, `lmdb` before 3.4.3 skips the keys that start with a byte below 5. */
-const FIRST_KEY = Buffer.of(0)
 
 const OPEN_OPTIONS = Object.freeze({
   // The implicit batch of each turn has a promise that no caller can reach, so its failure would end the process.
   eventTurnBatching: false,
   encoding: 'binary',
   keyEncoding: 'binary',
-  pageSize: 8192,
+  pageSize: PAGE_BYTES,
   // Each open iterator may need a reader.
   maxReaders: 512
 } as const)
@@ -120,27 +115,19 @@ class LmdbLevel extends AbstractLevel<Buffer, Uint8Array, Uint8Array> {
 
   /** Every batch is synced. */
   async _batch(operations: readonly Operation[]): Promise<void> {
-    await this.#transact(() => {
-      for (const operation of operations) {
-        if (operation.type === 'put') this.lmdb.putSync(operation.key, operation.value)
-        else this.lmdb.removeSync(operation.key)
-      }
-    })
+    await this.#transact(() => operations)
   }
 
   async _clear(range: Range): Promise<void> {
-    await this.#transact(() => {
-      for (const key of [...this.lmdb.getKeys(rangeOf(range))]) this.lmdb.removeSync(key)
-    })
+    await this.#transact(() => Array.from(this.lmdb.getKeys(rangeOf(range)), key => ({ type: 'del', key })))
   }
 
-  async #transact(change: () => void): Promise<void> {
+  /** @param operations is called within the transaction */
+  async #transact(operations: () => readonly Operation[]): Promise<void> {
     // If another process died while reading the file, LMDB would keep its snapshot and never reuse a page again.
     this.lmdb.readerCheck()
     try {
-      // A child transaction is rolled back if an operation throws. A plain transaction would commit the operations
-      // before it.
-      await this.lmdb.childTransaction(change)
+      await this.lmdb.transaction(() => applyAll(this.lmdb, operations()))
     } catch (error) {
       // A failed commit delivers its cause through a second promise, which must be handled too.
       const { commitError } = error as { readonly commitError?: Promise<never> }

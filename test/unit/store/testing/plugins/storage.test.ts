@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { RootDatabase } from 'lmdb'
 import { MemoryLevel } from 'memory-level'
-import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest'
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { ENGINES } from '../../../../../examples/engines/index.ts'
 import type { Database, StorageFactory } from '../../../../../membership/environment/environment.ts'
 import { lmdbStorage } from '../../../../../store/engines/lmdb.ts'
@@ -52,6 +52,29 @@ test('the LMDB engine gives every range a lower bound, without which older relea
   await database.close()
   expect(bounds.length).toBeGreaterThanOrEqual(4)
   for (const bound of bounds) expect(bound).toEqual(Buffer.of(0))
+})
+
+// 19 tiny entries and 16 long ones fill a page. With large values, each has its own leaf, and their keys fill a branch.
+test.each([
+  { page: 'leaf', longKeyBytes: 4, longValueBytes: 480, tinyValueBytes: 0 },
+  { page: 'branch', longKeyBytes: 480, longValueBytes: 3000, tinyValueBytes: 3500 }
+])('the LMDB engine writes into a $page page that LMDB cannot split', async ({ page, ...sizes }) => {
+  const database = lmdbStorage(join(directory, page)) as Database & { lmdb: RootDatabase }
+  await database.open()
+  onTestFinished(() => database.close())
+  const tiny = (index: number) => ({ key: Buffer.of(1, index), value: Buffer.alloc(sizes.tinyValueBytes, index) })
+  const long = (index: number) => ({
+    key: Buffer.concat([Buffer.of(2, index)], sizes.longKeyBytes),
+    value: Buffer.alloc(sizes.longValueBytes, index)
+  })
+  const old = [...Array(19).keys().map(tiny), ...Array.from({ length: 16 }, (_, index) => long(10 * index))]
+  const added = [31, 32, 33, 34, 35, 36].map(long)
+  await database.batch(old.map(entry => ({ type: 'put', ...entry })))
+  const attempts = vi.spyOn(database.lmdb, 'transactionSync')
+  await database.batch(added.map(entry => ({ type: 'put', ...entry })))
+  expect(attempts.mock.calls.length).toBeGreaterThan(1)
+  const expected = [...old, ...added].sort((a, b) => a.key.compare(b.key)).map(({ key, value }) => [key, value])
+  expect(await database.iterator().all()).toEqual(expected)
 })
 
 interface Range {
