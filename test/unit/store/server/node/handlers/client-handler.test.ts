@@ -222,6 +222,20 @@ test('applies a separate byte limit to the keys of reads', () => {
   expect(taken).toHaveLength(4)
 })
 
+test('counts the memory of each key of a read, even an empty one', () => {
+  const { ask, answer, taken, answers } = service(100_000)
+  const read = (request: number, length: number): void =>
+    ask({ kind: 'read', request, cluster, partition: 0, keys: Array.from({ length }, () => Buffer.alloc(0)) })
+  read(1, 500)
+  read(2, 500)
+  expect(answers).toMatchObject([{ request: 2, kind: 'error', code: 'STORE_OVERLOADED', definite: true }])
+  read(3, 50)
+  expect(taken, 'one that fits is taken').toHaveLength(2)
+  answer(0, values(1))
+  read(4, 500)
+  expect(taken).toHaveLength(3)
+})
+
 test('rejects writes, but not reads, while the disk backlog is too large', () => {
   const { put, get, unwritten, taken, answers } = service(1000)
   unwritten(1001)
