@@ -49,11 +49,11 @@ function pathTo(id: string): string {
 }
 
 function printChildren(parent: string | undefined, indent: string): void {
-  for (const { id, name, attributes, links, durationMs } of spans.filter(span => span.parent === parent)) {
+  for (const { id, name, attributes, exceptions, links, durationMs } of spans.filter(span => span.parent === parent)) {
     const { 'coterie.job.attempt': attempt, 'error.type': error } = attributes
     const notes = [`${durationMs.toFixed(1)} ms`]
     if (attempt !== undefined) notes.push(`attempt ${String(attempt)}`)
-    if (error !== undefined) notes.push(`failed with ${String(error)}`)
+    if (error !== undefined) notes.push([`failed with ${String(error)}`, ...exceptions].join(': '))
     for (const link of links) notes.push(`added by ${pathTo(link)}`)
     console.log(`${indent}${name}: ${notes.join(', ')}`)
     printChildren(id, `${indent}  `)

@@ -23,6 +23,7 @@ import {
   type OperationTrace,
   type QueryTrace,
   RetryLaterError,
+  StoreError,
   type Trace,
   type TransactionTrace
 } from 'coterie/client'
@@ -108,6 +109,6 @@ function recordError(span: Span, thrown: unknown): void {
   const error = thrown instanceof Error ? thrown : new Error(inspect(thrown))
   span.setStatus({ code: SpanStatusCode.ERROR })
   span.setAttribute('error.type', 'code' in error && typeof error.code === 'string' ? error.code : error.name)
-  // Remove this line if keys must stay out of your traces: a message may quote one.
-  span.recordException(error)
+  // Coterie's messages may quote a key, which can be a secret such as a session ID. The code says what went wrong.
+  if (!(error instanceof StoreError)) span.recordException(error)
 }

@@ -11,6 +11,8 @@ export interface EndedSpan {
   readonly links: readonly string[]
   readonly name: string
   readonly attributes: ReadableSpan['attributes']
+  /** The messages of its recorded exceptions. */
+  readonly exceptions: readonly string[]
   readonly startMs: number
   readonly durationMs: number
 }
@@ -21,6 +23,7 @@ const plain = (span: ReadableSpan): EndedSpan => ({
   links: span.links.map(link => link.context.spanId),
   name: span.name,
   attributes: span.attributes,
+  exceptions: span.events.map(event => String(event.attributes?.['exception.message'])),
   startMs: hrTimeToMilliseconds(span.startTime),
   durationMs: hrTimeToMilliseconds(span.duration)
 })

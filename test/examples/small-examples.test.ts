@@ -60,9 +60,10 @@ const EXAMPLES: Readonly<Record<string, readonly (string | RegExp)[]>> = {
   ],
   'tracing/main': [
     /^POST \/orders: .*\n {2}transaction: \S+ ms\n {4}get: .*\n {4}send invoices: .*\n {2}send mail: .*\n\S/m,
+    // The message of this error stays out of the trace.
     /^POST \/orders again: .*\n {2}transaction: .*, failed with CONDITION_FAILED\n {4}get: /m,
     /^process invoices: .*, added by POST \/orders > transaction > send invoices\n {2}job.transaction: .*\n {4}get: /m,
-    /^process mail: .*, attempt 1, failed with RangeError, added by POST \/orders > send mail\n\S/m,
+    /^process mail: .*, attempt 1, failed with RangeError: the mail server is busy, added by POST \/orders > send mail\n\S/m,
     /^process mail: .*, attempt 2, added by POST \/orders > send mail\n {2}get: /m,
     /^(?:.*\n){15}$/
   ],
