@@ -337,6 +337,16 @@ describe('limits', () => {
     expect(operations.map(({ state }) => state)).toEqual(['done', 'pending', 'pending'])
   })
 
+  test.each([
+    { keys: 2, sent: 2 },
+    { keys: 50, sent: 1 }
+  ])('counts the memory of each key, as a node does: sends $sent of 2 reads of $keys keys', async ({ keys, sent }) => {
+    const fixture = await Fixture.open(undefined, { bytesInFlightMax: 10_000 })
+    for (const tag of ['a', 'b'])
+      watch(fixture.client.getMany(Array.from({ length: keys }, (_, at) => `{${tag}}${at}`)))
+    expect(await fixture.take()).toHaveLength(sent)
+  })
+
   test('invalid options are refused', () => {
     const make = (options: object) => () =>
       new Client(
