@@ -48,7 +48,7 @@ check_readme () {
 }
 
 # What needs no other package: the README's program, import, require(), the command line, the page, services and
-# an index.
+# both kinds of index.
 check_basics () {
   check_readme node
   node import.mjs
@@ -58,6 +58,7 @@ check_basics () {
   node service.mjs
   node rooms.mjs
   node query.mjs
+  node declared-index.mjs
   node --test-reporter spec cli.test.mjs
 }
 
@@ -118,6 +119,7 @@ as_documented "$manual" 'pnpm add'
 check_readme node
 newest pnpm exec coterie --help > /dev/null
 node query.mjs
+node declared-index.mjs
 
 step "with Yarn $(newest yarn --version), in its default mode"
 project "$work/yarn"
@@ -127,6 +129,7 @@ newest check_readme yarn node
 newest yarn coterie --help > /dev/null
 newest yarn node require.cjs
 newest yarn node query.mjs
+newest yarn node declared-index.mjs
 for name in cli files missing-engines; do newest yarn node --test-reporter spec "$name.test.mjs"; done
 
 check_tarball

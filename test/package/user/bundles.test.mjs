@@ -56,17 +56,22 @@ const BACKUP_AND_CSV = `
   const file = [Buffer.from('key,value\\n\\x8cc,1\\n', 'latin1')]
   for await (const { key } of readRecords(file, { encoding: 'euc-kr' })) if (String(key) !== '\\ub620') throw new Error(key)`
 
-const NODE_NAMES = 'startNode, startNodeInThread'
+const NODE_NAMES = 'connect, startNode, startNodeInThread'
 const NODE_BODY = `
 async function run(start) {
   const node = await start({ directory: 'data', found: true, partitions: 4, replicas: 1, standIn: true })
   const get = path => fetch('http://' + node.address + '/' + path).then(response => response.text())
   const script = await get(/assets[^"]*\\.js/.exec(await get('')))
   console.log(script.includes('uplot'), (await get('metrics')).includes('process_cpu_seconds_total'))
+  const db = await connect([node.address])
+  await db.put('teas/green', '{"price":4}')
+  const teas = await db.createIndex('teas', { prefix: 'teas/', fields: { price: 'number' } })
+  console.log(String(await teas.count({ where: { price: 4 } })))
+  await db.close()
   await node.close()
 }
 run(startNode).then(() => run(startNodeInThread))`
-const NODE_OUTPUT = 'true true\n'.repeat(2)
+const NODE_OUTPUT = 'true true\n1\n'.repeat(2)
 
 const outside = mkdtempSync(join(tmpdir(), 'coterie-bundles-'))
 const node = await startNode({ directory: join(outside, 'data'), found: true, partitions: 8 })
@@ -132,7 +137,7 @@ for (const [bundler, format] of [
   })
 }
 
-test('webpack keeps the thread, the stand-in and the dashboard', async () => {
+test('webpack keeps the threads, the stand-in and the dashboard', async () => {
   const [input, output] = save('webpack', 'esm', 'coterie', NODE_NAMES, NODE_BODY)
   const file = output.replace(/mjs$/, 'cjs')
   assert.deepEqual(
@@ -145,7 +150,7 @@ test('webpack keeps the thread, the stand-in and the dashboard', async () => {
 })
 
 for (const format of ['esm', 'cjs']) {
-  test(`@vercel/nft traces a node with its thread, stand-in and dashboard in the format ${format}`, async () => {
+  test(`@vercel/nft traces a node with its threads, stand-in and dashboard in the format ${format}`, async () => {
     // As the manual says, a CommonJS program has to name LevelDB itself.
     const body = format === 'cjs' ? `\nrequire('level')${NODE_BODY}` : NODE_BODY
     const [input, file] = save('nft', format, 'coterie', NODE_NAMES, body)

@@ -1,5 +1,4 @@
-// Indexes on three nodes. A module runs in a child process and a declared index in a thread, whose programs must be
-// found in the installed package.
+// An index module on three nodes. It runs in a child process, whose program must be found in the installed package.
 import { connect, startNode } from 'coterie'
 import { deepEqual } from 'node:assert/strict'
 import { rmSync } from 'node:fs'
@@ -20,10 +19,6 @@ await db.put('notes/c', 'black coffee')
 deepEqual(await find('tea'), ['notes/a', 'notes/b'])
 await db.del('notes/b')
 deepEqual(await find('black'), ['notes/c'])
-
-await db.put('teas/green', '{"price":4}')
-const teas = await db.createIndex('teas', { prefix: 'teas/', fields: { price: 'number' } })
-deepEqual(await teas.count({ where: { 'price <': 5 } }), 1)
 
 await db.close()
 for (const node of [...others, first]) await node.close()
