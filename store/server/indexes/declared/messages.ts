@@ -50,7 +50,8 @@ export interface PackedUpdates {
   readonly heads: readonly (readonly [partition: number, position: string, changes: number])[]
   /** The length of each key and each value, which is -1 for a deletion. */
   readonly lengths: Int32Array
-  readonly bytes: Uint8Array<ArrayBuffer>
+  // The published declarations include this file, and TypeScript 5.6 rejects `Uint8Array<ArrayBuffer>`.
+  readonly bytes: Uint8Array & { readonly buffer: ArrayBuffer }
 }
 
 export function packUpdates(updates: readonly StoredUpdate[]): PackedUpdates {
