@@ -73,6 +73,9 @@ export const COUNTER_ENTRY_LEVEL = 7
 /** The level from which a transaction or a batch may have increments (rule X17). */
 export const INCREMENT_STEP_LEVEL = 7
 
+/** The level from which a command may add jobs (rule Q22). */
+export const COMMAND_JOBS_LEVEL = 7
+
 /** The level from which the values of applications may contain a `Float16Array` (../records/user-values.ts). */
 export const FLOAT16_LEVEL = 7
 

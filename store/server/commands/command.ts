@@ -123,7 +123,8 @@ export interface CommandStore {
    * Adds a job to a queue if and only if the command commits, like `Queue.add`. If the call fails, so does the command,
    * whether or not the call was awaited.
    * @returns the ID of the job. A generated ID differs from run to run.
-   * @throws {StoreError} STORE_INVALID_OPTIONS, STORE_INVALID_KEY or STORE_INVALID_VALUE; otherwise as `Queue.add`
+   * @throws {StoreError} STORE_INVALID_OPTIONS, STORE_INVALID_KEY or STORE_INVALID_VALUE; STORE_UPGRADE_REQUIRED below
+   * cluster level 7; otherwise as `Queue.add`
    */
   enqueue(queue: string, value: unknown, options?: JobOptions): Promise<string>
   /**

@@ -8,6 +8,7 @@ import { asBuffer } from '../../../membership/base/index.ts'
 import { partitionOf } from '../../../ring/index.ts'
 import { StoreError } from '../../base/errors.ts'
 import { type Operation, operationBytes, type TransactionStep, WIRE_LIMITS } from '../../protocol/client-messages.ts'
+import { COMMAND_JOBS_LEVEL, featureRefusal } from '../../protocol/cluster/levels.ts'
 import { Enqueuing, type JobTransaction } from '../../protocol/queue/enqueuing.ts'
 import { type JobOptions, newJob, queueName, reportDuplicate } from '../../protocol/queue/job-options.ts'
 import { type ReportedState, reportedState } from '../../protocol/queue/queue-duplicates.ts'
@@ -62,6 +63,8 @@ export class RunJobs implements JobTransaction {
 
   /** @throws {StoreError} as `CommandStore.enqueue` */
   add(target: unknown, value: unknown, options: JobOptions | undefined): AddedJob {
+    const refusal = featureRefusal({ level: this.level }, COMMAND_JOBS_LEVEL, 'store.enqueue')
+    if (refusal !== undefined) throw new StoreError(refusal.code, refusal.message)
     const queue = queueName(target)
     COMMAND_OPTIONS.enqueue.check(options)
     if (++this.#calls > WIRE_LIMITS.commandJobsMax)

@@ -100,5 +100,12 @@ export const COUNTER_MUTANTS: readonly Mutant[] = [
     "steps.push({ kind: 'check', key, ifVersion: version })",
     'void [key, version]',
     JOBS
+  ),
+  of('U2')(
+    'a command adds jobs below level 7',
+    'store/server/commands/run-jobs.ts',
+    'if (refusal !== undefined) throw new StoreError(refusal.code, refusal.message)',
+    'void refusal',
+    'test/sim/store/upgrade/command-jobs.test.ts'
   )
 ]
