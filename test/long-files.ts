@@ -68,7 +68,7 @@ export const EXTENDED_FILES = [
   'test/process/model/model-unguarded',
   'test/process/operations/{backup,ctrl-c,import-memory}',
   'test/process/storage/{aging,damaged-directory,directory-watch,full-disk,killed-writer,quadstore-kills,scrub}',
-  'test/process/upgrade/{released-rollback,released-upgrade}',
+  'test/process/upgrade/{released-procedures,released-rollback,released-upgrade}',
   'test/sim/membership/{random-histories,restart-traffic}',
   'test/sim/store/failures/{gap,rare-branches,relay}',
   'test/sim/store/liveness/slow-link',

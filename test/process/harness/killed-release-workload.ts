@@ -2,6 +2,7 @@
  * The writes in test/fixtures/killed-*.tar.gz, which killed-release-program.ts generates and killed-release.test.ts
  * opens. A *run* writes under its own name until the whole cluster is killed.
  */
+import assert from 'node:assert/strict'
 import type { Client } from 'coterie'
 import { CHANNELS, createSystemClock, silentLog } from '../../../membership/environment/index.ts'
 import { createWebSocketTransport } from '../../../membership/transport/index.ts'
@@ -41,12 +42,12 @@ export const fixedContents = (run: string): Record<string, string> => ({
   [`${run}/counter`]: '1'
 })
 
-/** The queue and the ephemeral key that `writeRecords` leaves behind. */
-export const QUEUE = 'mail'
+const QUEUE = 'mail'
+/** The key that `writeRecords` leaves behind. */
 export const EPHEMERAL_KEY = 'online/writer'
 
-/** Writes an ephemeral key, and three jobs, each with its state as its ID and value. */
-export async function writeRecords(client: Client): Promise<void> {
+/** Writes three jobs, each with its state as its ID and value. */
+export async function writeJobs(client: Client): Promise<void> {
   const queue = client.queue<string>(QUEUE)
   await queue.add('dead', { id: 'dead', attempts: 1 })
   const failed = new AbortController()
@@ -56,6 +57,19 @@ export async function writeRecords(client: Client): Promise<void> {
   })
   await queue.add('delayed', { id: 'delayed', delayMs: LONG_DELAY_MS })
   await queue.add('waiting', { id: 'waiting' })
+}
+
+/** Checks that every job of `writeJobs` is in its state. */
+export async function expectJobs(client: Client): Promise<void> {
+  const queue = client.queue(QUEUE)
+  for (const state of ['waiting', 'delayed', 'dead'])
+    assert.partialDeepStrictEqual(await queue.get(state), { state, value: state })
+  assert.partialDeepStrictEqual(await queue.counts(), { waiting: 1, delayed: 1, running: 0, dead: 1 })
+}
+
+/** Writes those jobs, and an ephemeral key. */
+export async function writeRecords(client: Client): Promise<void> {
+  await writeJobs(client)
   await client.put(EPHEMERAL_KEY, 'here', { ephemeral: true })
 }
 
