@@ -24,15 +24,16 @@ import { freeAddress } from '../../real-io.ts'
 import {
   type Acknowledged,
   EPHEMERAL_KEY,
+  expectJobs,
   fixedContents,
   incrementOnce,
   keysOf,
   LONG_TTL_MS,
   NODES,
   PARTITIONS,
-  QUEUE,
   writeUntilKilled
 } from '../harness/killed-release-workload.ts'
+import { expectLevel7Records, expectLevel7Series, LEVEL_7_PREFIX } from '../harness/level-7-records.ts'
 
 const RELEASES = [
   { version: '0.2.0', level: 1 },
@@ -40,12 +41,16 @@ const RELEASES = [
   { version: '0.4.0', level: 3 },
   { version: '0.6.0', level: 4 },
   { version: '0.7.0', level: 5 },
-  { version: '0.8.0', level: 6 }
+  { version: '0.8.0', level: 6 },
+  { version: '0.9.0', level: 7 }
 ]
+/** The release whose cluster CI upgrades. It only opens those of the others. */
+const UPGRADED = RELEASES.findLast(({ level }) => level < LEVELS.max)!
 
 /** The level from which a cluster has recorded its clocks, so that downtime counts toward TTLs. */
 const DOWNTIME_LEVEL = 6
-const DOWNTIME_MS = 365 * 86_400_000
+/** Under a year, because the nodes share one machine, whose clock alone cannot prove more. */
+const DOWNTIME_MS = 300 * 86_400_000
 const ttlAfterDowntime = (level: number): number => LONG_TTL_MS - (level < DOWNTIME_LEVEL ? 0 : DOWNTIME_MS)
 
 async function newRoot(): Promise<string> {
@@ -59,6 +64,9 @@ async function unpack(version: string): Promise<string> {
   await promisify(execFile)('tar', ['-xzf', `test/fixtures/killed-${version}.tar.gz`, '-C', root])
   return root
 }
+
+const readAcknowledged = async (root: string, name = 'acknowledged.json'): Promise<Acknowledged> =>
+  JSON.parse(await readFile(join(root, name), 'utf8')) as Acknowledged
 
 /** Sets the wall clock of new processes to `DOWNTIME_MS` after the kill, whenever the test runs. */
 async function setClocks(root: string): Promise<void> {
@@ -115,33 +123,37 @@ async function expectWhole(
 
 /** Checks that every job of `writeRecords` is in its state, and that its ephemeral key is deleted. */
 async function expectRecords(client: Client): Promise<void> {
-  const queue = client.queue(QUEUE)
-  for (const state of ['waiting', 'delayed', 'dead'])
-    expect(await queue.get(state)).toMatchObject({ state, value: state })
-  expect(await queue.counts()).toMatchObject({ waiting: 1, delayed: 1, running: 0, dead: 1 })
+  await expectJobs(client)
   await expect.poll(() => client.get(EPHEMERAL_KEY)).toBeUndefined()
 }
 
 async function expectOpensWhole(root: string, level: number, flags?: readonly string[]): Promise<void> {
-  const old = JSON.parse(await readFile(join(root, 'acknowledged.json'), 'utf8')) as Acknowledged
+  const old = await readAcknowledged(root)
   await setClocks(root)
   const { client } = await start(root, NODES, flags)
   await expectWhole(client, 'old', old, ttlAfterDowntime(level))
   // Level 1 had no jobs or ephemeral keys.
   if (level > 1) await expectRecords(client)
+  if (level >= 7) {
+    await expectLevel7Series(client, await readAcknowledged(root, 'acknowledged-7.json'))
+    await expectLevel7Records(client, 'waiting')
+  }
   expect(await client.check()).toMatchObject({ ok: true, damage: [] })
 }
 
-test.each(RELEASES.slice(0, -1))('a killed cluster of $version opens whole', async ({ version, level }) => {
-  await expectOpensWhole(await unpack(version), level)
-})
+test.each(RELEASES.filter(release => release !== UPGRADED))(
+  'a killed cluster of $version opens whole',
+  async ({ version, level }) => {
+    await expectOpensWhole(await unpack(version), level)
+  }
+)
 
-test.each(ifExtended(RELEASES, RELEASES.slice(-1)))(
+test.each(ifExtended(RELEASES, [UPGRADED]))(
   'a killed cluster of $version opens whole, is upgraded, and survives another kill',
   async release => {
     const { version, level } = release
     const root = await unpack(version)
-    const old = JSON.parse(await readFile(join(root, 'acknowledged.json'), 'utf8')) as Acknowledged
+    const old = await readAcknowledged(root)
     await setClocks(root)
     const ttlMs = ttlAfterDowntime(level)
 
@@ -185,7 +197,7 @@ extendedTest.each(RELEASES.filter(({ level }) => level < LEVELS.min))(
   'a majority of $version opens whole, although it is killed while it raises the level',
   async ({ version }) => {
     const root = await unpack(version)
-    const old = JSON.parse(await readFile(join(root, 'acknowledged.json'), 'utf8')) as Acknowledged
+    const old = await readAcknowledged(root)
     // The nodes wait for the third until the failure detector removes it.
     const flags = ['--preset', 'test']
     const raising = await launch(root, NODES - 1, [...flags, '--log', 'json', '--log-level', 'info'])
@@ -214,17 +226,19 @@ test('the killed cluster of 0.3.0 holds the ephemeral key that its restart must 
   expect(operations.filter(operation => key.equals(operation.key)).map(({ kind }) => kind)).toEqual(['put'])
 })
 
-test.each(RELEASES.slice(1))('a backup of $version is restored with its keys and jobs', async ({ version }) => {
+test.each(RELEASES.slice(1))('a backup of $version is restored with its keys and jobs', async ({ version, level }) => {
   const root = await unpack(version)
   const cluster = await startTestCluster({ partitions: 4 })
   onTestFinished(() => cluster.close())
   await restore(cluster.db, join(root, 'backup'), { keepTtl: true })
   // The backup was taken before the run's last fixed writes.
   const { 'old/ttl/long': _long, 'old/counter': _counter, ...early } = fixedContents('old')
-  expect(Object.fromEntries(await cluster.db.iterator().all())).toEqual({
+  const entries = await cluster.db.iterator().all()
+  expect(Object.fromEntries(entries.filter(([key]) => !key.startsWith(LEVEL_7_PREFIX)))).toEqual({
     ...early,
     'old/deleted': 'deleted',
     'old/large/late': 'overwritten'
   })
   await expectRecords(cluster.db)
+  if (level >= 7) await expectLevel7Records(cluster.db, 'delayed')
 })
