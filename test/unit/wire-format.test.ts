@@ -27,7 +27,7 @@ import { kindPaths, sampleOf } from './formats/samples.ts'
 import { SCHEMAS } from './formats/schemas.ts'
 
 /** The highest level of the latest release. Its fixtures are final. */
-const RELEASED_LEVEL = 6
+const RELEASED_LEVEL = 7
 
 /** The hints that were added since that release (rule U2). The fixtures of the next level will record them. */
 const NEW_HINTS: string[] = []
