@@ -1,9 +1,9 @@
 /**
- * Applies a batch to LMDB, and gets around a fault in its page splits.
+ * Applies a batch to LMDB, and works around a bug in its page splits.
  *
- * The LMDB in `lmdb` 3.5 splits a page of 32 entries or more in the middle, without checking that a small new entry fits
- * into its half. That is safe for pages of 4 KiB, but our keys need larger ones. If one half has only tiny entries, the
- * other is still full, and the write fails with `MDB_PAGE_FULL` each time it is tried.
+ * The LMDB in `lmdb` 3.5 splits a page of 32 entries or more in the middle, without checking that a small new entry
+ * fits into its half. That is safe for pages of 4 KiB, but our keys need larger ones. If one half has only tiny
+ * entries, the other is still full, and every attempt at the write fails with `MDB_PAGE_FULL`.
  *
  * In a leaf, a large placeholder makes room, because LMDB does check for large entries. A branch page has only keys, so
  * further retries also rewrite more and more of the neighbouring entries, which gives them other pages.
@@ -52,7 +52,7 @@ function applyWithRewrite(lmdb: Lmdb, operation: Operation, radius: number): voi
 
 /** Applies all operations or none. Call it within a transaction. */
 export function applyAll(lmdb: Lmdb, operations: readonly Operation[]): void {
-  /** By the index of an operation, how often it has failed. */
+  /** The number of failures of each operation, by its index. */
   const failures = new Map<number, number>()
   for (;;) {
     let index = 0
