@@ -14,10 +14,12 @@ import { recordPages } from '../client/requests/records.ts'
 import { readState } from '../client/routing/router.ts'
 import type { Runner } from '../client/calls/runner.ts'
 import { StoreError } from '../base/errors.ts'
-import { isCatalogKey } from '../protocol/indexes/catalog-record.ts'
+import { droppedIn } from '../protocol/indexes/catalog.ts'
+import { CATALOG_KEY, decodeCatalog, isCatalogKey } from '../protocol/indexes/catalog-record.ts'
 import { isWithin, type KeyRange, prefixEnd } from '../protocol/records/key-range.ts'
 import { PATHS, shardPrefix, SHARDS } from '../protocol/queue/queue-records.ts'
 import { SCHEDULE_PATHS } from '../protocol/queue/queue-schedules.ts'
+import { entriesOf } from '../protocol/scan-messages.ts'
 import {
   awaitsBackup,
   BASE_MAX,
@@ -28,7 +30,7 @@ import {
   type RestoreState
 } from '../protocol/cluster/restore-state.ts'
 import type { Controls } from '../protocol/cluster/cluster-change.ts'
-import { featureRefusal } from '../protocol/cluster/levels.ts'
+import { DECLARED_INDEX_LEVEL, featureRefusal } from '../protocol/cluster/levels.ts'
 import { type BackupSummary, summaryOf } from './check.ts'
 import { type BackupDamage, BackupDamagedError } from './damage.ts'
 import { checksumOf, type Manifest } from './manifest.ts'
@@ -278,8 +280,9 @@ export class Restore {
     const number = isRestoring(before) ? before.number : (before?.number ?? 0) + 1
     const checked = await control.change({ kind: 'restoreCheck', number, backup: id })
     if (checked.phase === 'checking') floor.base = Math.max(floor.base, await this.#confirmEmpty(checked))
+    const drops = await this.#indexDrops(checked)
     for (const name of unrevoked) await control.revoke(name)
-    const { epoch, done, base, ...started } = await control.change({ kind: 'restoreStart', number, ...floor })
+    const { epoch, done, base, ...started } = await control.change({ kind: 'restoreStart', number, ...floor, ...drops })
     if (started.number !== number || started.phase !== 'writing')
       throw new StoreError('STORE_CHANGE_REFUSED', RESTORE_ENDED)
     if (base < versionsAbove) {
@@ -363,6 +366,18 @@ export class Restore {
     if (contents === undefined) return eraAbove(highest)
     await this.#control.change({ kind: 'restoreAbort', number })
     throw this.#notEmpty(contents, undefined)
+  }
+
+  /** Rule V4: the drops of declared indexes, which the new history would forget. Undefined if there is no catalog. */
+  async #indexDrops({ phase, dropped = [] }: RestoreState): Promise<{ dropped: string[] } | undefined> {
+    const { deadlineMs, signal } = this.#options
+    if (phase !== 'checking' || (await this.#control.state()).controls.level < DECLARED_INDEX_LEVEL) return undefined
+    // The nodes serve no reads by key now.
+    const range = { from: CATALOG_KEY, to: prefixEnd(CATALOG_KEY) }
+    const pages = recordPages(this.#client.runner, range, { returns: 'entries', limit: 1 }, { deadlineMs, signal })
+    for await (const page of pages)
+      for (const [, record] of entriesOf(page)) return { dropped: droppedIn(decodeCatalog(record), dropped) }
+    return undefined
   }
 
   #notEmpty(contents: string, last: RestoreState | undefined): StoreError {

@@ -21,6 +21,7 @@
  */
 import { wire } from '../../../membership/base/index.ts'
 import type { Configuration } from '../../../membership/model/index.ts'
+import { CATALOG_LIMITS } from '../indexes/catalog.ts'
 import { ERA_NUMBERS, ERAS, RESERVED_TAGS } from './force-order.ts'
 
 /** The highest first log index of a history. It leaves an era for the history, and a few for aborts and recoveries. */
@@ -31,6 +32,7 @@ export const TOKEN_EPOCH_MAX = 2 ** 33 - 2 ** 26
 const backup = wire.text(64, 1)
 const number = wire.integer(1)
 const epoch = wire.natural()
+const dropped = wire.optional<readonly string[] | undefined>(wire.list(wire.text(16, 1), CATALOG_LIMITS.removedMax))
 
 /** The stored form of the cluster's latest restore. */
 export const RestoreState = wire.object({
@@ -48,7 +50,9 @@ export const RestoreState = wire.object({
   /** Services add this to the epoch when they compute a fencing token. */
   epochOffset: wire.natural(),
   /** Present if the cluster has never served applications, because it was bootstrapped to wait for a restore. */
-  isAwaited: wire.optional<true | undefined>(wire.flag)
+  isAwaited: wire.optional<true | undefined>(wire.flag),
+  /** The fingerprints of the declared indexes that were dropped before `base` (rule V4). */
+  dropped
 })
 /** The latest restore of a cluster. */
 export type RestoreState = wire.Infer<typeof RestoreState>
@@ -58,7 +62,12 @@ export const RESTORE_CHANGES = {
   /** Closes the cluster to applications, so that the restore can verify that the cluster is empty. */
   restoreCheck: wire.object({ number, backup }),
   /** Starts a history at `base` or above, and has services count epochs from `tokenEpoch` or above. */
-  restoreStart: wire.object({ number, base: wire.natural(BASE_MAX), tokenEpoch: wire.natural(TOKEN_EPOCH_MAX) }),
+  restoreStart: wire.object({
+    number,
+    base: wire.natural(BASE_MAX),
+    tokenEpoch: wire.natural(TOKEN_EPOCH_MAX),
+    dropped
+  }),
   /** Records progress, from which an interrupted restore resumes. */
   restoreProgress: wire.object({ epoch, done: wire.natural() }),
   /** Opens the cluster to applications. */
@@ -140,7 +149,8 @@ export function restoreAfter(
       const base = Math.max(change.base, nextBase(restore, forced))
       if (base > BASE_MAX) return 'this cluster has used up its versions: restore into a new cluster'
       const epochOffset = Math.max(restore.epochOffset, change.tokenEpoch - epoch)
-      return runningService(configuration) ?? { ...restore, phase: 'writing', epoch, done: 0, base, epochOffset }
+      const started = { ...restore, phase: 'writing', epoch, done: 0, base, epochOffset } as const
+      return runningService(configuration) ?? { ...started, ...(change.dropped && { dropped: change.dropped }) }
     }
     case 'restoreProgress':
     case 'restoreFinish':
@@ -179,9 +189,10 @@ function afterCheck(
       ? restore
       : 'a restore of another backup, or with other options, is unfinished: finish it, or run coterie restore --abort'
   }
-  const { number: last = 0, base = 0, epochOffset = 0 } = restore ?? {}
+  const { number: last = 0, base = 0, epochOffset = 0, dropped } = restore ?? {}
   if (number !== last + 1) return RESTORE_ENDED
-  return runningService(configuration) ?? { number, backup, phase: 'checking', epoch, done: 0, base, epochOffset }
+  const history = { base, epochOffset, ...(dropped && { dropped }) }
+  return runningService(configuration) ?? { number, backup, phase: 'checking', epoch, done: 0, ...history }
 }
 
 /** Returns a refusal if a service is running. Its owners would keep their tokens, and ignore the restored states. */

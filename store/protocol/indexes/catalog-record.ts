@@ -74,7 +74,7 @@ const changes = wire.codec(
     reject: object(named),
     drop: object({ name: indexName, fingerprint: optional(fingerprint) }),
     use: object({ fingerprints: list(fingerprint, Infinity) }),
-    merge: object({ copy: catalog })
+    merge: object({ copy: catalog, seq: natural() })
   }),
   invalid
 )

@@ -72,14 +72,16 @@ export type CatalogChange =
   | { readonly kind: 'finish' | 'reject'; readonly name: string; readonly fingerprint: string }
   | { readonly kind: 'drop'; readonly name: string; readonly fingerprint?: string | undefined }
   | { readonly kind: 'use'; readonly fingerprints: readonly string[] }
-  /** Adds what a node's copy has, and the catalog has lost with the history of its partition. */
-  | { readonly kind: 'merge'; readonly copy: Catalog }
+  /** Adds what a node's copy has, and the catalog has lost with the history of its partition. `seq` dates the copy. */
+  | { readonly kind: 'merge'; readonly copy: Catalog; readonly seq: number }
 
 export interface ChangeContext {
   /** The nodes' wall clock. */
   readonly nowMs: number
   /** True on a development node, where a new version need not wait for an old one to become idle. */
   readonly isDev: boolean
+  /** The log index at which the latest restore started the partition anew, and the versions dropped before that. */
+  readonly restore?: { readonly base: number; readonly dropped?: readonly string[] | undefined } | undefined
 }
 
 type Entries = Catalog['entries']
@@ -92,6 +94,14 @@ export const prefixOf = (entry: CatalogEntry): string => (isLive(entry) ? entry.
 
 export const stateOf = ({ entries }: Catalog, fingerprint: string): VersionState =>
   entries.find(entry => entry.fingerprint === fingerprint)?.state ?? 'absent'
+
+/** The fingerprints that count as dropped: the catalog's, and those of `earlier` histories that it does not list. */
+export function droppedIn(catalog: Catalog, earlier: readonly string[]): string[] {
+  return [
+    ...earlier.filter(fingerprint => stateOf(catalog, fingerprint) === 'absent'),
+    ...catalog.entries.filter(({ state }) => state === 'dropped').map(({ fingerprint }) => fingerprint)
+  ].slice(-CATALOG_LIMITS.removedMax)
+}
 
 /** The version that a name stands for. A revived version keeps its age, so an old instance cannot switch a name back. */
 export const newestReady = (versions: readonly LiveVersion[], name: string): LiveVersion | undefined =>
@@ -113,7 +123,7 @@ export function catalogAfter(catalog: Catalog, change: CatalogChange, context: C
   return { changedAt: context.nowMs, entries: forgetOldest(retireUnused(changed)) }
 }
 
-function entriesAfter(entries: Entries, change: CatalogChange, { isDev }: ChangeContext): Entries | string {
+function entriesAfter(entries: Entries, change: CatalogChange, { isDev, restore }: ChangeContext): Entries | string {
   switch (change.kind) {
     case 'declare':
     case 'revive': {
@@ -140,8 +150,11 @@ function entriesAfter(entries: Entries, change: CatalogChange, { isDev }: Change
       return entries.map(entry =>
         isLive(entry) && change.fingerprints.includes(entry.fingerprint) ? { ...entry, idleMs: 0 } : entry
       )
-    case 'merge':
-      return change.copy.entries.reduce(mergeEntry, entries)
+    case 'merge': {
+      // The node may have missed a drop, of which the restored catalog knows nothing.
+      const dropped = new Set(restore !== undefined && change.seq < restore.base ? restore.dropped : [])
+      return change.copy.entries.filter(({ fingerprint }) => !dropped.has(fingerprint)).reduce(mergeEntry, entries)
+    }
   }
 }
 

@@ -55,15 +55,15 @@ export function isInternalKeyAt(bytes: Uint8Array, start: number, end: number): 
 }
 
 /**
- * The prefix of a set of listed records, which are the records of queues and ephemeral keys. Unlike other internal
- * keys, they can be read by range. They use the names of the services' former sessions, because those are the only
- * names with free text that no release has let a client write.
+ * The prefix of a set of listed records, which are those of queues and ephemeral keys, and the catalog of indexes.
+ * Unlike other internal keys, they can be read by range. They use the names of the services' former sessions, because
+ * those are the only names with free text that no release has let a client write.
  * @param tag up to 64 letters, digits and `_.-`
  * @param path text without braces, as is everything after it
  */
 export const listedPrefix = (tag: string, path: string): string => `{coterie.service.${tag}}session/${path}`
 
-const LISTED_KEY = /^\{coterie\.service\.[^}]+\}session\/((?:queue|ephemeral)\/.*)$/s
+const LISTED_KEY = /^\{coterie\.service\.[^}]+\}session\/((?:queue|ephemeral)\/.*|catalog)$/s
 
 /** Returns what follows `session/` in the key of a listed record, with one character per byte. */
 export function listedPath(key: Uint8Array): string | undefined {

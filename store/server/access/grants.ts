@@ -162,12 +162,13 @@ export class Grants {
   }
 
   /**
-   * Checks a scan of listed records. It must stay within one queue, or within the names of all queues. Only nodes may
-   * list sessions.
+   * Checks a scan of listed records. It must stay within one queue, the names of all queues, or the catalog of
+   * indexes, which a restore reads. Only nodes may list sessions.
    */
   records({ from, to }: KeyRange): MissingPermission | undefined {
     const prefix = commonPrefix({ from, to })
     if (queueOfKey(prefix) !== undefined) return this.key('read', prefix)
+    if (isCatalogKey(prefix)) return this.role('admin')
     if (hasPrefix(prefix, [QUEUE_NAMES]) && (this.#roles.monitor || hasPrefix(NO_BYTES, this.#prefixes.read)))
       return undefined
     return this.role(hasPrefix(prefix, [QUEUE_NAMES]) ? 'monitor' : 'node')

@@ -7,6 +7,7 @@ import type { Operation } from '../../protocol/client-messages.ts'
 import { optionChecks } from '../../base/validation.ts'
 import { BUILT_IN } from '../../protocol/records/built-in-inputs.ts'
 import { WIRE_LIMITS } from '../../protocol/client-messages.ts'
+import type { RestoreState } from '../../protocol/cluster/restore-state.ts'
 import type { JobOptions } from '../../protocol/queue/job-options.ts'
 import type { LongRuns } from './long-runs.ts'
 
@@ -146,6 +147,8 @@ export interface BuiltInStore extends CommandStore {
   readonly tag: Uint8Array
   /** The cluster's level. */
   readonly level: number
+  /** The cluster's latest restore. */
+  readonly restore?: RestoreState | undefined
   readonly wallNow: () => number
   /** The wall clocks of this node and of the partition's other witnesses, as far as they are known. */
   readonly nodeClocks: () => readonly number[]

@@ -31,6 +31,7 @@ interface ExecutionComponents {
   readonly clock: Clock
   readonly cpu: CpuMeter
   readonly level: number
+  readonly restore: BuiltInStore['restore']
   readonly nodeClocks: BuiltInStore['nodeClocks']
   readonly commitNow: BuiltInStore['commitNow']
   readonly workers: BuiltInStore['workers']
@@ -97,7 +98,7 @@ export class Execution {
   }
 
   start(command: RegisteredCommand, input: Uint8Array, tag: Uint8Array): void {
-    const { run, clock, level, nodeClocks, commitNow, workers, longRuns } = this.#components
+    const { run, clock, level, restore, nodeClocks, commitNow, workers, longRuns } = this.#components
     const { timeoutMs, isUserCode, hasWatchdog } = this.#options
     const store: CommandStore = {
       get: ((key, options) => this.#read(() => run.get(key, options))) as CommandRun['get'],
@@ -120,6 +121,7 @@ export class Execution {
       const more: Omit<BuiltInStore, keyof CommandStore> = {
         tag,
         level,
+        restore,
         wallNow: () => clock.wallNow(),
         nodeClocks,
         ttlOf: key => run.ttlOf(key),

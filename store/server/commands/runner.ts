@@ -39,7 +39,7 @@ import type { PageSpec } from '../../protocol/scan-messages.ts'
 import type { ExecutedCommand, Request } from '../replication/state/inputs.ts'
 import { CommandChain, type Follower, partsOfCommand } from './chain.ts'
 import { type ClientOrder, STILL_BEHIND } from './client-order.ts'
-import type { Command, Commands, ShardWorkers } from './command.ts'
+import type { BuiltInStore, Command, Commands, ShardWorkers } from './command.ts'
 import { uncontained } from './containment.ts'
 import { Execution, type Outcome } from './execution.ts'
 import type { Inboxes } from './inboxes.ts'
@@ -194,6 +194,7 @@ interface ReplicaRequest {
 export class CommandRunner {
   /** The cluster's level. */
   level = 0
+  restore: BuiltInStore['restore']
   readonly longRuns: LongRuns
   readonly #components: CommandRunnerComponents
   readonly #options: CommandRunnerOptions
@@ -462,6 +463,7 @@ export class CommandRunner {
         clock: this.#components.clock,
         cpu: this.#cpu,
         level: this.level,
+        restore: this.restore,
         nodeClocks: () => this.#components.nodeClocks(job.scope.partition),
         commitNow,
         workers: job.command === QUEUE_COMMAND ? this.#components.workersOf?.(job.scope.partition, job.tag) : undefined,

@@ -80,6 +80,25 @@ export const DECLARED_CLUSTER_MUTANTS: readonly Mutant[] = [
     'if (known !== undefined) return entries',
     'if (known !== undefined && isLive(known)) return entries'
   ),
+  mutant('a restore forgets the drops', at('V4', 'backup/restore', CLUSTER), '...floor, ...drops', '...floor'),
+  mutant(
+    'a drop outlasts a later declaration',
+    at('V4', 'protocol/indexes/catalog', CLUSTER),
+    '&& change.seq < restore.base',
+    ''
+  ),
+  mutant(
+    'a second restore forgets the drops',
+    at('V4', 'protocol/cluster/restore-state', CLUSTER),
+    'epochOffset, ...(dropped && { dropped })',
+    'epochOffset'
+  ),
+  mutant(
+    'a drop outlasts a declaration between two restores',
+    at('V4', 'protocol/indexes/catalog', CLUSTER),
+    "earlier.filter(fingerprint => stateOf(catalog, fingerprint) === 'absent')",
+    'earlier'
+  ),
   mutant(
     "a tenant sees others' versions",
     at('A6', 'server/access/catalog-view', ACCESS),

@@ -22,7 +22,7 @@ export async function changeCatalog(store: BuiltInStore, input: unknown, isDev: 
   const before = decodeCatalog(await store.get(CATALOG_KEY, { valueEncoding: 'view' }))
   const clocks = store.nodeClocks()
   const nowMs = clocks.length === 0 ? before.changedAt : Math.max(0, medianNear(clocks, before.changedAt))
-  const after = catalogAfter(before, change, { nowMs, isDev })
+  const after = catalogAfter(before, change, { nowMs, isDev, restore: store.restore })
   if (typeof after === 'string') return { kind: 'refused', code: 'STORE_CHANGE_REFUSED', message: after }
   if (before.entries.length > 0 || after.entries.length > 0)
     store.put(CATALOG_KEY, encodeCatalog(after), { valueEncoding: 'view' })

@@ -153,7 +153,7 @@ export class CatalogFollower {
       let reading = await this.#link.read()
       if (this.#digest !== undefined && mayHaveLostChanges(reading, this.#copy)) {
         this.#checkRunning()
-        await this.#link.change({ kind: 'merge', copy: this.#copy.catalog })
+        await this.#link.change({ kind: 'merge', copy: this.#copy.catalog, seq: this.#copy.seq })
         reading = await this.#link.read()
       }
       this.#checkRunning()

@@ -4,6 +4,7 @@
  *
  * Pure.
  */
+import { isCatalogKey } from '../../../protocol/indexes/catalog-record.ts'
 import { NAMES_PREFIX } from '../../../protocol/queue/queue-records.ts'
 import {
   awaitsBackup,
@@ -21,8 +22,8 @@ export const RESTORING: Rejection = ['STORE_RESTORING', RESTORE_UNFINISHED]
 const AWAITING: Rejection = ['STORE_RESTORING', RESTORE_AWAITED]
 const BEHIND: Rejection = ['NOT_READY', 'this node has not seen the latest configuration yet']
 
-const isQueueListing = ({ only, from }: ScanSpec): boolean =>
-  only === 'records' && Buffer.from(from).toString().startsWith(NAMES_PREFIX)
+const listsQueuesOrIndexes = ({ only, from }: ScanSpec): boolean =>
+  only === 'records' && (isCatalogKey(from) || Buffer.from(from).toString().startsWith(NAMES_PREFIX))
 
 /**
  * Returns the reason to reject a request, if there is any.
@@ -44,11 +45,11 @@ export function restoreRejection(
   }
   if (!isRestoring(restore)) return undefined
   if (awaitsBackup(restore)) return AWAITING
-  // In `checking`, the restore counts the keys and lists the queues, and prepared transactions can end. A later prepare
-  // could commit after the count. Reads must stop already, because a leader that misses the next phase keeps its read
-  // lease for a while.
+  // In `checking`, the restore counts the keys and lists the queues and indexes, and prepared transactions can end. A
+  // later prepare could commit after the count. Reads must stop already, because a leader that misses the next phase
+  // keeps its read lease for a while.
   const isPartOfCheck =
     (request.kind === 'twoPhase' && request.message.kind !== 'prepare') ||
-    (request.kind === 'scan' && (request.scan.returns === 'count' || isQueueListing(request.scan)))
+    (request.kind === 'scan' && (request.scan.returns === 'count' || listsQueuesOrIndexes(request.scan)))
   return restore.phase === 'checking' && isPartOfCheck ? undefined : RESTORING
 }

@@ -2,6 +2,7 @@
 import { existsSync } from 'node:fs'
 import { describe, expect, onTestFinished, test } from 'vitest'
 import { partitionOf } from '../../../../ring/index.ts'
+import type { BackupProgress } from '../../../../store/backup/progress.ts'
 import { abortRestore } from '../../../../store/backup/restore.ts'
 import type { Client } from '../../../../store/client/client.ts'
 import { changeCatalog } from '../../../../store/client/indexes/catalog.ts'
@@ -225,8 +226,12 @@ describe('a node', () => {
   })
 
   test('brings back a catalog that a forced recovery has lost', async () => {
-    const setup = await Setup.formed({ replicas: 1 })
+    const setup = await Setup.formed({ replicas: 1 }, [])
     const { cluster, db } = setup
+    // A drop before a restore must not count against a later declaration.
+    await setup.create(1)
+    await setup.settle(db.dropIndex('issues'))
+    await setup.settle(restoreOf(db, memoryBackup(ENTRIES)).intoEmptyCluster(0))
     const [kept, dropped] = [await setup.create(1), await setup.create(2)]
     await setup.settle(db.dropIndex('issues', { fingerprint: dropped.fingerprint }))
     await setup.runFor(3000)
@@ -284,6 +289,14 @@ describe('a restore', () => {
   const restored = (setup: Setup, backup = memoryBackup(ENTRIES)): Promise<unknown> =>
     setup.settle(restoreOf(setup.db, backup).intoEmptyCluster(0))
 
+  async function abortedRestore(setup: Setup, backup = memoryBackup(ENTRIES)): Promise<void> {
+    const stop = new AbortController()
+    const onProgress = ({ phase }: BackupProgress): void => void (phase === 'restore' && stop.abort())
+    const interrupted = restoreOf(setup.db, backup, { signal: stop.signal, onProgress, bytesPerSecond: 100 })
+    await expect(setup.settle(interrupted.intoEmptyCluster(0))).rejects.toThrow()
+    expect(await setup.settle(abortRestore(setup.db))).toBe(true)
+  }
+
   test("builds the backup's indexes on every node, without a query", async () => {
     const source = await Setup.formed()
     const index = await source.create(1)
@@ -305,19 +318,40 @@ describe('a restore', () => {
     const backup = await source.settle(backUpToMemory(source.db))
     const target = await Setup.formed({ seed: 2 }, [])
     const early = await target.create(2)
-    const stop = new AbortController()
-    const interrupted = restoreOf(target.db, backup, {
-      signal: stop.signal,
-      onProgress: () => stop.abort(),
-      bytesPerSecond: 100
-    })
-    await expect(target.settle(interrupted.intoEmptyCluster(0))).rejects.toThrow()
-    expect(await target.settle(abortRestore(target.db))).toBe(true)
+    await abortedRestore(target, backup)
     expect(await target.count(early)).toBe(0)
     await restored(target, backup)
     expect((await target.settle(target.db.openIndex('issues'))).fingerprint).toBe(early.fingerprint)
     expect(await target.count(early)).toBe(KEYS)
     await target.cluster.built([backedUp, other, early])
+  })
+
+  test.each([
+    ['finishes', 0],
+    ['is aborted', 1],
+    ['is aborted twice', 2]
+  ])('that %s brings back no index whose drop a node has missed', async (_, aborts) => {
+    const setup = await Setup.formed({}, [])
+    const { cluster, db } = setup
+    await cluster.built([await setup.create(1)])
+    cluster.crash(2, false, { losesUnsynced: false })
+    await setup.settle(db.dropIndex('issues'))
+    for (let abort = 0; abort < aborts; abort++) await abortedRestore(setup)
+    if (aborts === 0) await restored(setup)
+    cluster.start(2)
+    await setup.settle(cluster.starts.get(2)!)
+    await cluster.built([])
+    expect(await setup.states()).toEqual([])
+  })
+
+  test('keeps an index that was declared again since an earlier one', async () => {
+    const setup = await Setup.formed({}, [])
+    await setup.create(1)
+    await setup.settle(setup.db.dropIndex('issues'))
+    await abortedRestore(setup)
+    const index = await setup.create(1)
+    await restored(setup)
+    expect(await setup.count(index)).toBe(KEYS)
   })
 
   test('that a new cluster awaits holds createIndex back, and may come from a backup without indexes', async () => {

@@ -190,13 +190,13 @@ describe('a merge', () => {
     const copy = new Timeline().create(V2, V3).catalog
     const timeline = new Timeline().create(V1, V3)
     timeline.apply({ kind: 'drop', ...V3 })
-    timeline.apply({ kind: 'merge', copy })
+    timeline.apply({ kind: 'merge', copy, seq: 1 })
     expect([timeline.states(V1, V2, V3), timeline.newest]).toEqual([['ready', 'ready', 'dropped'], V2.fingerprint])
   })
 
   test('retires what has no room, so that its handles declare it again', () => {
     const timeline = new Timeline().create(V1, V2, V3, V4)
-    timeline.apply({ kind: 'merge', copy: new Timeline().create(V5).catalog })
+    timeline.apply({ kind: 'merge', copy: new Timeline().create(V5).catalog, seq: 1 })
     expect(timeline.states(V5)).toEqual(['retired'])
   })
 
@@ -204,7 +204,7 @@ describe('a merge', () => {
     const timeline = new Timeline().create(V1, V2)
     timeline.apply({ kind: 'drop', ...V1 })
     timeline.catalog = decodeCatalog(restoredCatalog(encodeCatalog(timeline.catalog)))
-    timeline.apply({ kind: 'merge', copy: new Timeline().create(V1).catalog })
+    timeline.apply({ kind: 'merge', copy: new Timeline().create(V1).catalog, seq: 1 })
     expect(timeline.states(V1, V2)).toEqual(['ready', 'ready'])
   })
 })
@@ -224,7 +224,7 @@ test.each(seedsToRun(5))(
         { kind: 'declare', version },
         { kind: random.pick(['finish', 'finish', 'reject', 'drop'] as const), ...version },
         { kind: 'use', fingerprints: [version.fingerprint] },
-        { kind: 'merge', copy: random.pick(copies) }
+        { kind: 'merge', copy: random.pick(copies), seq: 1 }
       ])
       timeline.nowMs += random.below(HOUR_MS)
       if (change.kind === 'drop' && timeline.states(version)[0] !== 'absent') dropped.add(version)

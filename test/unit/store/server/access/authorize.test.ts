@@ -7,6 +7,7 @@ import { Grants } from '../../../../../store/server/access/grants.ts'
 import { ClientRequest } from '../../../../../store/protocol/client-messages.ts'
 import { encodeInput } from '../../../../../store/protocol/command-outcome.ts'
 import { type CatalogChange, EMPTY_CATALOG } from '../../../../../store/protocol/indexes/catalog.ts'
+import { prefixEnd } from '../../../../../store/protocol/records/key-range.ts'
 import { CATALOG_COMMAND, CATALOG_KEY, encodeChange } from '../../../../../store/protocol/indexes/catalog-record.ts'
 import { checkDeclaration, fingerprintOf } from '../../../../../store/protocol/indexes/declaration.ts'
 import { WatchRequest } from '../../../../../store/protocol/watch-messages.ts'
@@ -80,6 +81,8 @@ const READS: readonly Case[] = [
   [{ keys: [bytes('coterie.elect/{z}')] }, READERS_OF_ALL]
 ]
 const SCANS: readonly Case[] = [
+  [{ scan: { only: 'records', from: CATALOG_KEY, to: prefixEnd(CATALOG_KEY) } }, ADMINS],
+  [{ scan: { only: 'records', from: CATALOG_KEY, to: null } }, NODES],
   [{ scan: range }, READERS],
   [{ scan: { ...range, to: null } }, READERS_OF_ALL],
   [{ scan: { ...range, to: bytes('a0\0') } }, READERS_OF_ALL]
@@ -129,7 +132,7 @@ const TABLE: Record<GuardedRequest['kind'], readonly Case[]> = {
     [catalog({ kind: 'reject', ...version }), DROPPERS],
     [catalog({ kind: 'drop', name: 'issues' }), DROPPERS],
     [catalog({ kind: 'use', fingerprints: [] }), NODES],
-    [catalog({ kind: 'merge', copy: EMPTY_CATALOG }), NODES],
+    [catalog({ kind: 'merge', copy: EMPTY_CATALOG, seq: 1 }), NODES],
     [builtIn('catalog', key), NODES],
     [{ command: 'coterie.lock', input: encodeInput({ key: 'coterie.elect/{a/1}', value: 'v'.repeat(1e6) }) }, WRITERS],
     [{ command: 'coterie.touch', input: encodeInput({ key, padding: new Array(10_000).fill({}) }) }, ADMINS],
