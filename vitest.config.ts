@@ -77,7 +77,7 @@ export default defineConfig(({ mode }) => ({
     // Reloading the modules takes as long as many test files do, so only the extended run, with its benchmarks,
     // isolates them.
     isolate: mode === 'extended',
-    execArgv: mode === 'short' || mode === 'long' ? V8_FLAGS : [],
+    execArgv: ['built', 'short', 'long'].includes(mode) ? V8_FLAGS : [],
     // Without isolation, a spy on a prototype would outlive its file.
     restoreMocks: true,
     sequence: { sequencer: WaitingFirst }

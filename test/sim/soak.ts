@@ -8,7 +8,8 @@
  *     --seed S        one seed alone, with its whole trace if it fails
  *     --duration MS   virtual time under faults, per seed (20000)
  *     --workers W     processes (one per core)
- *     --durability D  sync, or os: acknowledges before it syncs, and loses power (sync)
+ *     --durability D  sync, or os: acknowledges before it syncs, and loses power. With os, `all` leaves out the
+ *                     scenarios that it does not affect (sync)
  *     --scenario S    store, transactions, both of those, queues, links, restarts, clocks, liveness, indexes,
  *                     declared, recoveries, repairs, downtime, directed, or all (all)
  *     --json          the result as one JSON line
@@ -95,6 +96,9 @@ const SCENARIOS = {
     runLivenessScenario(seed, { durationMs, durability, ...options })
 }
 type Scenario = keyof typeof SCENARIOS
+
+/** These ignore `--durability`, so a second run of their seeds would only repeat the first. */
+const ONE_DURABILITY: readonly Scenario[] = ['declared', 'recoveries', 'repairs', 'downtime', 'directed']
 
 /** The mutants give no `scenario` and no `durability`, which means 'store' and 'sync'. */
 interface Order {
@@ -227,9 +231,10 @@ async function main(): Promise<number> {
   const { durability } = values
   if (durability !== 'sync' && durability !== 'os')
     throw new UsageError(`--durability must be sync or os, not '${durability}'`)
-  const scenarios = (Object.keys(SCENARIOS) as Scenario[]).filter(name =>
-    [name, 'all', ...(name === 'store' || name === 'transactions' ? ['both'] : [])].includes(values.scenario)
-  )
+  const scenarios = (Object.keys(SCENARIOS) as Scenario[]).filter(name => {
+    if (values.scenario === 'all') return durability === 'sync' || !ONE_DURABILITY.includes(name)
+    return values.scenario === 'both' ? name === 'store' || name === 'transactions' : values.scenario === name
+  })
   if (scenarios.length === 0)
     throw new UsageError(`--scenario must be ${Object.keys(SCENARIOS).join(', ')} or all, not '${values.scenario}'`)
   const runs = scenarios.flatMap(scenario => livenessRuns(values).map(liveness => ({ scenario, liveness })))
