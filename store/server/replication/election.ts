@@ -169,11 +169,13 @@ export class Election {
   /**
    * Starts leading with the generation's inherited ballot, if that belongs to this store. Called only in the step that
    * enters the generation, so the ballot is started at most once. A store that cannot start it then needs a higher
-   * ballot later. If the ballot belongs to a slow store, the first fit member becomes a candidate instead.
+   * ballot later. If the ballot belongs to a crashed or slow store, the first fit member becomes a candidate instead.
    */
   inherit(now: number): void {
-    const { view, promised: ballot, highestBallot, self, hasBase } = this.#state
+    const { view, promised: ballot, highestBallot, self, hasBase, crashed } = this.#state
     this.#relief = NONE
+    // A crashed store keeps its slots until membership removes it, and its crash is not reported again.
+    if (crashed.has(highestBallot.store) && this.#state.hasMajorityWithout(crashed)) return this.onCrashes(now)
     // A store that has just joined may not know yet that the owner of the highest ballot is slow.
     const [successor] = this.#successors
     if (successor === self) this.lead(now, true)

@@ -813,6 +813,14 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/store/server/replication/crashed-leader.test.ts'
   },
   {
+    name: 'a generation waits for a first leader that is known to have crashed',
+    rule: 'S4',
+    file: 'store/server/replication/election.ts',
+    find: 'return this.onCrashes(now)',
+    replace: 'return',
+    test: 'test/unit/store/server/replication/inherited-ballot.test.ts'
+  },
+  {
     name: 'the first leader of a generation need not have its base',
     rule: 'S4',
     file: 'store/server/replication/election.ts',

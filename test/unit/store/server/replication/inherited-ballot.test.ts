@@ -8,7 +8,7 @@
  */
 import { describe, expect } from 'vitest'
 import { inheritedBallot } from '../../../../../store/server/log/entries.ts'
-import { type Matching, of, type ReplicaNet } from './replica-harness.ts'
+import { id, type Matching, of, type ReplicaNet } from './replica-harness.ts'
 import { formNet, test } from './routes.ts'
 
 /** The placement of group ABC changes. A has committed the stop sign, but no other store knows that. */
@@ -67,6 +67,15 @@ describe('the first leader of a generation', () => {
     net.settle(held)
     expect(net.answer(ticket), 'no time has passed').toBe('written 9')
     expect(net.replica('B').group!.generation).toBe(1)
+  })
+
+  test('is replaced without a tick if the others know that it has crashed', () => {
+    const net = stopped('DBA')
+    net.crash('D')
+    net.foundCrashed.get('B')!.add(id('D'))
+    tell(net, 'B')
+    net.settle()
+    expect(net.leader).toBe('B')
   })
 
   test('does not start the ballot again after a restart', () => {
