@@ -8,7 +8,7 @@
  * - Without a cause, the manual promises that nothing is copied.
  * - Each cause permits copies to as many stores as there are replicas. The promise does not cover an absence that meets
  *   such a change, so each one permits two more: to a substitute, and back.
- * - Whatever the causes, a store gets no copy if it has an intact replica and the leader's log has the later values.
+ * - Whatever the causes, a store gets no copy if it has an intact replica and the leader's log reaches back to it.
  *
  * The oracle does not know which store should get a slot, or when a leader should stop waiting. Whether a change moves
  * the fewest replicas is left to the ring's tests.
@@ -111,11 +111,13 @@ export class WasteOracle implements ClusterObserver {
     if (message.round > (transfer?.round ?? -1)) this.#transfers.set(name, { round: message.round })
   }
 
-  #had(partition: number, store: StoreId, { ack }: Transfer, { data }: Replica): Had {
+  #had(partition: number, store: StoreId, { ack }: Transfer, { data, state }: Replica): Had {
     const { oracle } = this.#cluster
     if (oracle.isDamaged(partition, store)) return 'damaged replica'
     if (ack === undefined || ack.position < 0) return 'nothing'
-    const isBehindLog = ack.position < (data?.log.valuesCompactedIndex ?? Infinity)
+    // The first append names the ballot of the store's last entry, so the log must still have that entry too.
+    const isBehindLog =
+      ack.position < (data?.log.valuesCompactedIndex ?? Infinity) || state.ballotAt(ack.position) === undefined
     if (ack.complete) return isBehindLog ? 'log too short' : 'a usable replica'
     // The ack describes a copy in progress, which is ahead of the replica that it is to replace.
     return isBehindLog && oracle.hasReplica(partition, store) ? 'log too short' : 'nothing'
