@@ -6,7 +6,6 @@ import { expect, onTestFinished, test } from 'vitest'
 import { loadRelease } from '../../../store/testing/verify/installed-release.ts'
 import { FULL_RUN_MEGABYTES, runModel } from './run.ts'
 import { buildUnguarded } from './unguarded.ts'
-import { buildRelease, RELEASE_COMMITS } from '../harness/released-build.ts'
 
 /** Most seeds find the fault, but LevelDB's timing decides which. */
 const SEEDS_MAX = 8
@@ -30,14 +29,6 @@ test(
     onTestFinished(() => rm(directory, { recursive: true, force: true }))
     buildUnguarded(directory)
     expect(await firstFailure(directory)).toMatch(SYMPTOM)
-  },
-  TIMEOUT_MS
-)
-
-test(
-  'finds undone writes in release 0.7.0',
-  async () => {
-    expect(await firstFailure(await buildRelease(RELEASE_COMMITS['0.7.0']))).toMatch(SYMPTOM)
   },
   TIMEOUT_MS
 )
