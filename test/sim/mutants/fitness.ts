@@ -51,6 +51,12 @@ export const FITNESS_MUTANTS: readonly Mutant[] = [
     'probesMissed > this.#probes.probesMissed',
     'false'
   ),
+  mutant(
+    'slow reads never count',
+    liveness('store/server/liveness/fitness/sampler'),
+    'const { disk } = this.#components const { write,',
+    'const { disk } = this.#components; disk.oldestKeyRead = () => undefined; disk.testRead = done => done(); const { write,'
+  ),
   mutant('reads are never tested', fitness('store/server/liveness/fitness/sampler'), 'now < this.#until.read', 'false'),
   mutant(
     'a detour ends without a response',

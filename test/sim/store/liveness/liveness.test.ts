@@ -11,7 +11,7 @@ import { runLivenessScenario } from '../scenarios/liveness-scenario.ts'
 /** Enough for every kind of operation to run twice. */
 const OPERATIONS_MIN = 30
 
-const FAULTS = ifExtended(LASTING_FAULTS, ['disk-hung', 'freezes-briefly', 'loses-outbound'])
+const FAULTS = ifExtended(LASTING_FAULTS, ['disk-hung', 'reads-slow', 'freezes-briefly', 'loses-outbound'])
 
 test.each(FAULTS)('two sound nodes serve everything while the third has the fault %s', async fault => {
   for (const seed of seedsToRun(1)) {

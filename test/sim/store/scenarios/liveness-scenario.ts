@@ -67,8 +67,8 @@ const CUT_SHAPES = [{ size: 9 }, { size: 9, zones: 3 }]
 
 const SETTLE_MS = 45_000
 /**
- * A node that starts with its fault may join late, and a disk may have no work until it gets its first replica. Only
- * then can the cluster begin to notice the fault.
+ * A node that starts with its fault may join late, and a disk may have no work until it gets its first replica, and
+ * no reads until its node first leads. Only then can the cluster begin to notice the fault.
  */
 const LATE_SETTLE_MS = 30_000
 const SLOW_SHARE_MAX = 0.01
@@ -99,7 +99,7 @@ class LivenessScenario {
   readonly #isTrio: boolean
   readonly #cut: GroupCut | undefined
   #sickness: readonly string[] = []
-  /** When the sick nodes that were down have first joined, and when sick disks without a replica have got one. */
+  /** When the sick nodes that were down have first joined, and when sick disks without work have got some. */
   readonly #lateJoinsMs: number[] = []
   #pauseMs: number
   #isStopped = false
@@ -269,6 +269,15 @@ class LivenessScenario {
         isUsed = holdsReplica(index)
       }, 100)
     }
+    const leads = (index: number): boolean =>
+      nodes
+        .get(index)
+        ?.replicas.values()
+        .some(it => it.isLeading) === true
+    const unread = new Set(plan.flatMap(({ index, fault }) => (fault === 'reads-slow' && !leads(index) ? index : [])))
+    simulation.addInvariant(() => {
+      for (const index of unread) if (leads(index) && unread.delete(index)) this.#lateJoinsMs.push(simulation.nowMs)
+    }, 100)
   }
 
   async #checkProgress(
