@@ -14,7 +14,8 @@ import { LINUX, POSIX } from '../../platform.ts'
 describe('benchmarks', () => {
   test.runIf(LINUX)('matrix: rows pass their checks at both sizes, and the meter sees sends and reads', async () => {
     const only = ['count-all', 'consistent-*', 'http-scan', 'large-get', 'queue-list', 'index-query']
-    const rows = await matrixBench({ only, records: 100, keyShape: 'uuid', turns: 1, turnMs: 1, restMs: 0 })
+    // The nodes get their rest, because LevelDB has all records only after their deferred work.
+    const rows = await matrixBench({ only, records: 100, keyShape: 'uuid', turns: 1, turnMs: 1 })
     expect(rows).toHaveLength(2 * 7)
     expect(rows.filter(({ failure, cpuUs }) => failure !== undefined || cpuUs === null)).toEqual([])
     const [small, large] = rows.filter(({ row }) => row === 'count-all')
