@@ -139,6 +139,14 @@ export const MEMBERSHIP_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/membership/leaving/leaving.test.ts'
   },
   {
+    name: 'a new member does not offer its configuration',
+    rule: 'M11',
+    file: 'membership/joining/admission.ts',
+    find: 'if (first) this.#offer(view)',
+    replace: '',
+    test: 'test/unit/membership/joining/spread.test.ts'
+  },
+  {
     name: 'gossip sends a neighbour only the first report about a subject',
     rule: 'M11',
     file: 'membership/dissemination/gossip.ts',

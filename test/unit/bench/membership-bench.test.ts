@@ -2,14 +2,12 @@
  * Runs the membership benchmark at a small size, to check that its driver is deterministic and that each scenario
  * matches the paper.
  *
- * The tests catch the following mutations: no limit on the configurations that a member pushes; joiners that do not
- * offer their configuration; no delta compression; gossip that forwards everything immediately; a recovery that waits
- * for its timeout although the fast quorum is unreachable; the windowed ping among three members with message loss; no
- * quiet windows before a proposal, or at most one for pure joins; observers that redirect a joiner that already
- * contacted the right observers.
+ * The tests catch the following mutations: no limit on the configurations that a member pushes; no delta compression;
+ * gossip that forwards everything immediately; a recovery that waits for its timeout although the fast quorum is
+ * unreachable; the windowed ping among three members with message loss; no quiet windows before a proposal, or at most
+ * one for pure joins; observers that redirect a joiner that already contacted the right observers.
  */
 import { describe, expect, test } from 'vitest'
-import { Driver } from '../../bench/membership/driver.ts'
 import { conflictRates } from '../../bench/membership/conflicts.ts'
 import { modeCost } from '../../bench/membership/centralized.ts'
 import { broadcastCost } from '../../bench/membership/broadcasts.ts'
@@ -84,28 +82,6 @@ describe('formation (Figures 5 to 7, Table 1)', () => {
       // The first member sends at most 16 MiB of snapshots, plus small messages to every member.
       expect(most).toBeLessThan(18 * 2 ** 20)
       if (nodes > NODES) expect(most).toBeLessThan(bytes / 2)
-    }
-  })
-
-  test('members forward the configuration despite message loss and the crash of its first senders (rules M8, M11)', () => {
-    for (const seed of seedsToRun(5)) {
-      const driver = new Driver({ seed, nodes: NODES })
-      const { processes } = driver
-      driver.start('found', NODES)
-      for (let i = 1; i < NODES; i++) driver.start('join')
-      for (const process of processes) process.ingressLoss = 0.1
-      const told = (): typeof processes =>
-        processes.filter(({ configuration, index }) => index > 0 && configuration !== undefined)
-      expect(driver.run(10_000, () => told().length >= 10, 0)).toBe(true)
-      const dead = [processes[0]!, ...told().slice(0, 5)]
-      for (const process of dead) driver.crash(process)
-      const diedMs = driver.nowMs
-      const alive = processes.filter(process => !dead.includes(process))
-      // Without offers, only probes would spread the configuration, which for many members takes a second.
-      const isSpread = driver.run(diedMs + 700, () => alive.every(({ configuration }) => configuration !== undefined))
-      expect({ seed, isSpread }).toEqual({ seed, isSpread: true })
-      for (const process of processes) process.ingressLoss = 0
-      expect(driver.run(diedMs + 30_000, () => driver.agreed(alive, alive.length))).toBe(true)
     }
   })
 
