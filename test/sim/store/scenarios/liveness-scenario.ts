@@ -71,6 +71,8 @@ const SETTLE_MS = 45_000
  * no reads until its node first leads. Only then can the cluster begin to notice the fault.
  */
 const LATE_SETTLE_MS = 30_000
+/** A flapping link may be noticed only in its third outage, so it needs the whole settling time after the join. */
+const lateSettleMsOf = (fault: LastingFault): number => (fault === 'link-flaps' ? SETTLE_MS : LATE_SETTLE_MS)
 const SLOW_SHARE_MAX = 0.01
 /**
  * The pauses between operations before and after the settling time, and how long operations are judged. The join comes
@@ -99,8 +101,8 @@ class LivenessScenario {
   readonly #isTrio: boolean
   readonly #cut: GroupCut | undefined
   #sickness: readonly string[] = []
-  /** When the sick nodes that were down have first joined, and when sick disks without work have got some. */
-  readonly #lateJoinsMs: number[] = []
+  /** The settling times that began when a sick node first joined, or when a sick disk without work got some. */
+  readonly #lateSettling: { readonly fromMs: number; readonly toMs: number }[] = []
   #pauseMs: number
   #isStopped = false
 
@@ -254,18 +256,22 @@ class LivenessScenario {
     if (plan.some(({ fault }) => fault === 'cut-from-clients')) probes.skipped.add('snapshot')
     const down = sick.filter(index => !simulation.host(this.#cluster.addressOf(index)).running)
     this.#sickness = inflict(this.#cluster, plan)
-    const late = new Set(down.flatMap(index => nodes.get(index) ?? []))
+    const settleFromNow = (index: number): void => {
+      const [fromMs, { fault }] = [simulation.nowMs, plan.find(sick => sick.index === index)!]
+      this.#lateSettling.push({ fromMs, toMs: fromMs + lateSettleMsOf(fault) })
+    }
+    const late = new Set(down)
     nodes.get(core[0]!)!.on('view-change', ({ joined }) => {
-      for (const node of late)
-        if (joined.some(({ address }) => address === node.address) && late.delete(node))
-          this.#lateJoinsMs.push(simulation.nowMs)
+      for (const index of late)
+        if (joined.some(({ address }) => address === this.#cluster.addressOf(index)) && late.delete(index))
+          settleFromNow(index)
     })
     const holdsReplica = (index: number): boolean =>
       [...(nodes.get(index)?.replicas.values() ?? [])].some(({ isMember }) => isMember)
     for (const { index } of plan.filter(({ fault }) => isDiskFault(fault))) {
       let isUsed = holdsReplica(index)
       simulation.addInvariant(() => {
-        if (!isUsed && holdsReplica(index)) this.#lateJoinsMs.push(simulation.nowMs)
+        if (!isUsed && holdsReplica(index)) settleFromNow(index)
         isUsed = holdsReplica(index)
       }, 100)
     }
@@ -276,7 +282,7 @@ class LivenessScenario {
         .some(it => it.isLeading) === true
     const unread = new Set(plan.flatMap(({ index, fault }) => (fault === 'reads-slow' && !leads(index) ? index : [])))
     simulation.addInvariant(() => {
-      for (const index of unread) if (leads(index) && unread.delete(index)) this.#lateJoinsMs.push(simulation.nowMs)
+      for (const index of unread) if (leads(index) && unread.delete(index)) settleFromNow(index)
     }, 100)
   }
 
@@ -291,7 +297,7 @@ class LivenessScenario {
     const settledMs = simulation.nowMs
     probes.isSettled = true
     const meetsLateJoin = ({ startMs, dueMs, tookMs = Infinity }: Probe): boolean =>
-      this.#lateJoinsMs.some(joinMs => dueMs + tookMs >= joinMs && startMs < joinMs + LATE_SETTLE_MS)
+      this.#lateSettling.some(({ fromMs, toMs }) => dueMs + tookMs >= fromMs && startMs < toMs)
     const judged = (): Probe[] => probes.records.filter(probe => probe.startMs >= settledMs && !meetsLateJoin(probe))
     this.#pauseMs = this.#pace.judgedPauseMs
     probes.killOwner()
