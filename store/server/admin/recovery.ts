@@ -119,6 +119,7 @@ export async function applyQuorumRecovery(
         : `the order was planned in epoch ${order.epoch}, and this node has another configuration: make a new plan`
     )
   }
+  if (membership.status === 'removed') refuse('this node was removed, and is about to rejoin: make a new plan')
   if (membership.status !== 'isolated' && membership.status !== 'joining')
     refuse('this node reaches a majority of the voters again: they are not lost')
   const members = checkMembers(given)

@@ -139,6 +139,14 @@ export const MEMBERSHIP_MUTANTS: readonly Mutant[] = [
     test: 'test/unit/membership/leaving/leaving.test.ts'
   },
   {
+    name: 'a removed node claims that the lost voters are back',
+    rule: 'M17',
+    file: 'store/server/admin/recovery.ts',
+    find: "membership.status === 'removed'",
+    replace: 'false',
+    test: 'test/sim/store/failures/lost-quorum.test.ts'
+  },
+  {
     name: 'a new member does not offer its configuration',
     rule: 'M11',
     file: 'membership/joining/admission.ts',

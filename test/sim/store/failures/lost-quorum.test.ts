@@ -8,7 +8,7 @@ import { majorityOf } from '../../../../membership/model/voters.ts'
 import { partitionOf } from '../../../../ring/index.ts'
 import { planForce } from '../../../../store/server/admin/force.ts'
 import type { ClusterChange } from '../../../../store/protocol/cluster/cluster-change.ts'
-import { seedsToRun } from '../../../effort.ts'
+import { HAS_USUAL_SEEDS, seedsToRun } from '../../../effort.ts'
 import { Disaster, KEYS, PARTITIONS } from '../scenarios/disaster.ts'
 
 const SHAPES = [
@@ -70,6 +70,8 @@ async function recoverOneOfThree(seed: number): Promise<Disaster> {
 
 describe('after a random loss of the quorum', () => {
   const runs = SHAPES.flatMap((shape, index) => seedsToRun(1, index + 1).map(seed => ({ ...shape, seed })))
+  // With this seed, the plan names a node that has just learned of its removal.
+  if (HAS_USUAL_SEEDS) runs.push({ size: 6, voters: 3, replicas: 3, seed: 7_700_081 })
   for (const { size, voters, replicas, seed } of runs) {
     const shape = `${size} nodes, ${voters} voters, ${replicas} replicas`
     test(`the survivors continue, the lost nodes stay out, and new nodes join: ${shape}, seed ${seed}`, async () => {
@@ -110,6 +112,12 @@ describe('after a random loss of the quorum', () => {
       await simulation.runFor(200)
 
       let plan = await disaster.followAdvice(survivors[0]!)
+      const chosen = [...cluster.nodes.values()].find(({ address }) => address === plan.node)!
+      if (chosen.status().membership === 'removed') {
+        await expect(chosen.force(plan.order)).rejects.toThrow(/about to rejoin: make a new plan/)
+        await disaster.until('the node tries to rejoin', () => chosen.status().membership !== 'removed')
+        plan = await disaster.followAdvice(survivors[0]!)
+      }
       if (plan.order.recovery !== undefined && random.chance(0.5)) {
         // The node crashes before or after it has stored the recovery. The operator repeats the command.
         const index = survivors.find(one => cluster.addressOf(one) === plan.node)!
