@@ -21,18 +21,19 @@
  */
 import { wire } from '../../../membership/base/index.ts'
 import type { Configuration } from '../../../membership/model/index.ts'
-import { CATALOG_LIMITS } from '../indexes/catalog.ts'
 import { ERA_NUMBERS, ERAS, RESERVED_TAGS } from './force-order.ts'
 
 /** The highest first log index of a history. It leaves an era for the history, and a few for aborts and recoveries. */
 export const BASE_MAX = (ERAS - 8) * ERA_NUMBERS
 /** The highest `tokenEpoch`. Above 2^33 epochs, the fencing tokens of services would not be safe integers. */
 export const TOKEN_EPOCH_MAX = 2 ** 33 - 2 ** 26
+/** The number of dropped indexes that a restore remembers, which is as many as their catalog does. */
+export const DROPPED_MAX = 256
 
 const backup = wire.text(64, 1)
 const number = wire.integer(1)
 const epoch = wire.natural()
-const dropped = wire.optional<readonly string[] | undefined>(wire.list(wire.text(16, 1), CATALOG_LIMITS.removedMax))
+const dropped = wire.optional<readonly string[] | undefined>(wire.list(wire.text(16, 1), DROPPED_MAX))
 
 /** The stored form of the cluster's latest restore. */
 export const RestoreState = wire.object({

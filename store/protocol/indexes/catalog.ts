@@ -9,6 +9,7 @@
  * Pure.
  */
 import { createHash } from 'node:crypto'
+import { DROPPED_MAX, type RestoreState } from '../cluster/restore-state.ts'
 import type { DeclaredVersion } from './declaration.ts'
 
 const MINUTE_MS = 60_000
@@ -81,7 +82,7 @@ export interface ChangeContext {
   /** True on a development node, where a new version need not wait for an old one to become idle. */
   readonly isDev: boolean
   /** The log index at which the latest restore started the partition anew, and the versions dropped before that. */
-  readonly restore?: { readonly base: number; readonly dropped?: readonly string[] | undefined } | undefined
+  readonly restore?: Pick<RestoreState, 'base' | 'dropped'> | undefined
 }
 
 type Entries = Catalog['entries']
@@ -100,7 +101,7 @@ export function droppedIn(catalog: Catalog, earlier: readonly string[]): string[
   return [
     ...earlier.filter(fingerprint => stateOf(catalog, fingerprint) === 'absent'),
     ...catalog.entries.filter(({ state }) => state === 'dropped').map(({ fingerprint }) => fingerprint)
-  ].slice(-CATALOG_LIMITS.removedMax)
+  ].slice(-DROPPED_MAX)
 }
 
 /** The version that a name stands for. A revived version keeps its age, so an old instance cannot switch a name back. */
