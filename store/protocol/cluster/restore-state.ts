@@ -27,7 +27,7 @@ import { ERA_NUMBERS, ERAS, RESERVED_TAGS } from './force-order.ts'
 export const BASE_MAX = (ERAS - 8) * ERA_NUMBERS
 /** The highest `tokenEpoch`. Above 2^33 epochs, the fencing tokens of services would not be safe integers. */
 export const TOKEN_EPOCH_MAX = 2 ** 33 - 2 ** 26
-/** The number of dropped indexes that a restore remembers, which is as many as their catalog does. */
+/** Maximum number of dropped index versions that a restore remembers. The catalog has the same limit. */
 export const DROPPED_MAX = 256
 
 const backup = wire.text(64, 1)

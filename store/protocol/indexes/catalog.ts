@@ -21,7 +21,7 @@ export const CATALOG_LIMITS = Object.freeze({
   /** Maximum number of live versions of one name. */
   versionsMax: 4,
   /** The number of removed versions that are remembered. A forgotten one counts as dropped. */
-  removedMax: 256,
+  removedMax: DROPPED_MAX,
   /** A node records the uses of versions at most this often. */
   useIntervalMs: MINUTE_MS,
   /** A version can be replaced by one that has no room after this much idle time. */

@@ -14,7 +14,7 @@ import { LINUX, POSIX } from '../../platform.ts'
 describe('benchmarks', () => {
   test.runIf(LINUX)('matrix: rows pass their checks at both sizes, and the meter sees sends and reads', async () => {
     const only = ['count-all', 'consistent-*', 'http-scan', 'large-get', 'queue-list', 'index-query']
-    // The nodes get their rest, because LevelDB has all records only after their deferred work.
+    // Keeps the default `restMs`, because records reach LevelDB only with the nodes' deferred writes.
     const rows = await matrixBench({ only, records: 100, keyShape: 'uuid', turns: 1, turnMs: 1 })
     expect(rows).toHaveLength(2 * 7)
     expect(rows.filter(({ failure, cpuUs }) => failure !== undefined || cpuUs === null)).toEqual([])

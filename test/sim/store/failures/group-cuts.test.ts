@@ -16,7 +16,7 @@ const NAMES = ['a0', 'a1', 'a2', 'b0', 'b1', 'b2', 'c0', 'c1', 'c2']
 /** The second and third client are on the two sides, as those inside the nodes are. */
 const SIDE_A = ['a0', 'a1', 'a2', 'client-2']
 const SIDE_C = ['c0', 'c1', 'c2', 'client-3']
-/** An observer may need 10 s to find a subject faulty. The path is broken 2 s later, and those of the survey after 9 s. */
+/** An observer may need 10 s to find a subject faulty, 2 s to find that path broken, and 7 s to survey the others. */
 const SETTLE_MS = 20_000
 /** Longer than `takeoverMs`, after which a follower that gets no response would replace its leader. */
 const TAKEOVER_MS = 11_000

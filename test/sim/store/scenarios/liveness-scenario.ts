@@ -67,8 +67,8 @@ const CUT_SHAPES = [{ size: 9 }, { size: 9, zones: 3 }]
 
 const SETTLE_MS = 45_000
 /**
- * A node that starts with its fault may join late, and a disk may have no work until it gets its first replica, and
- * no reads until its node first leads. Only then can the cluster begin to notice the fault.
+ * A node that starts with its fault may join late. A disk may have no work until it gets its first replica, and no
+ * reads until its node first leads. Only then can the cluster begin to notice the fault.
  */
 const LATE_SETTLE_MS = 30_000
 /** A flapping link may be noticed only in its third outage, so it needs the whole settling time after the join. */
